@@ -118,7 +118,7 @@ class Lib:
     ENTRY_COMMANDS: Final[int]
     ENTRY_TERM_START: Final[int]
     ENTRY_TIME: Final[int]
-    CACHE_READS_MAX: Final[int]
+    EXEMPT_MESSAGES_MAX: Final[int]
     ENTRY_SKIP: Final[int]
     ENTRY_CONFIGURATION: Final[int]
     ENTRY_CHECK: Final[int]

@@ -2,7 +2,8 @@
 
 One batch of commands is in flight at a time, while the next is being read. A member that sends too
 fast is served more slowly, and one that does not read is disconnected, so neither delays the others.
-While the cluster is slow, batches shrink, since other members and heartbeats wait behind them.
+While the cluster is slow, batches shrink, since other members wait behind them. Heartbeats go by a
+session of their own, so a member does not hang up while its messages wait, as they may for timers.
 
 A lone message leaves for the cluster in the callback that read it, and its answer leaves in the
 callback that read the event.
@@ -66,6 +67,10 @@ class Connection(asyncio.BufferedProtocol):
     _rate: int = field(default=0, init=False)
     _work: Wakeup = field(factory=Wakeup, init=False)
     _output: list[bytes] = field(factory=list[bytes], init=False)
+    _prompts: dict[str, asyncio.Task[None]] = field(
+        factory=dict[str, asyncio.Task[None]], init=False
+    )
+    """The last Heartbeat and the last TestRequest that were asked for, by MsgType."""
     _opened_s: float = field(factory=time.monotonic, init=False)
     _throttled_until_s: float = field(default=0.0, init=False)
     _backlog_since_s: float | None = field(default=None, init=False)
@@ -75,7 +80,7 @@ class Connection(asyncio.BufferedProtocol):
 
     def __attrs_post_init__(self) -> None:
         self.conversation = Conversation(
-            self.acceptor.translator, self.id, self._admit, self._report
+            self.acceptor.translator, self.id, self._admit, self._report, self._keep_alive
         )
         self._times = MessageTimes(self.acceptor.metrics)
         self._limit_to(None)
@@ -245,6 +250,8 @@ class Connection(asyncio.BufferedProtocol):
             await self._until(lambda: self._is_lost, LINGER_S)
         finally:
             self._transport.abort()
+            for prompt in self._prompts.values():
+                prompt.cancel()
             if self._transcript is not None:
                 self._transcript.end(conversation.member)
             self._times.close(conversation.taken)
@@ -289,6 +296,21 @@ class Connection(asyncio.BufferedProtocol):
         except (ClientError, Rejected) as error:
             # The wills end the session's connection, and the member resends what was not taken.
             self.drop(f"The cluster did not take its messages: {error}")
+
+    def _keep_alive(self, type: str) -> None:
+        previous, client = self._prompts.get(type), self.acceptor.prompter
+        if client is not None and (previous is None or previous.done()):
+            self._prompts[type] = asyncio.create_task(self._prompt(client, type))
+
+    async def _prompt(self, client: Client, type: str) -> None:
+        command = self.acceptor.translator.session.fix_prompt(self.id, type)
+        try:
+            (outcome,) = await self._ask(client, [command])
+        except ClientError as error:
+            return self.drop(f"The cluster did not take a heartbeat: {error}")
+        if not self.conversation.is_over:
+            self.conversation.settle_own(outcome)
+        self._work.notify()
 
     async def _ask(self, client: Client, batch: list[Any]) -> list[object]:
         """The replies, and the errors that are answers. It outwaits an overload, and raises any

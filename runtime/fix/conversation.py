@@ -117,6 +117,9 @@ class Conversation:
     admit: Admit = lambda comp_id, sub_id, password: Admission(comp_id)
     report: Callable[[str, str], None] = lambda counter, sentence: None
     """Takes the name of a counter to increase, and a sentence for the operator, if any."""
+    keep_alive: Callable[[str], None] | None = None
+    """Has the session send a Heartbeat or a TestRequest, without waiting for the batch in flight.
+    Its outcome goes to `settle_own`. If None, that command is the next batch."""
     reason: str = field(default="", init=False)
     """Why the connection ends."""
     has_hung_up: bool = field(default=False, init=False)
@@ -308,7 +311,8 @@ class Conversation:
 
     def _held(self) -> list[Request]:
         """The early messages whose turn has come."""
-        batch, early, expected = list[Request](), self._gaps.early, self._gaps.expected
+        batch: list[Request] = []
+        early, expected = self._gaps.early, self._gaps.expected
         while (request := early.get(expected + len(batch))) and self._fits(batch, request):
             batch.append(early.pop(request.header.number))
         return batch
@@ -328,7 +332,8 @@ class Conversation:
         return [request] if is_due else []
 
     def _arrived(self, room: int) -> list[Request]:
-        batch, waiting, early = list[Request](), self.waiting, self._gaps.early
+        batch: list[Request] = []
+        waiting, early = self.waiting, self._gaps.early
         if self._deferred and self._deferred.request.type == LOGON:
             return batch
         while waiting and len(batch) < room and self._fits(batch, waiting[0]):
@@ -348,7 +353,7 @@ class Conversation:
         answered: list[Request] = []
         before, self._now_s = self._gaps.expected, now_s
         if not self.in_flight:
-            self._settle_own(outcomes[0])
+            self.settle_own(outcomes[0])
         else:
             self._batch_size = min(2 * self._batch_size, BATCH_MAX)
         for request, outcome in zip(self.in_flight, outcomes, strict=False):
@@ -423,7 +428,8 @@ class Conversation:
         else:
             self.waiting.appendleft(refusal)
 
-    def _settle_own(self, outcome: object) -> None:
+    def settle_own(self, outcome: object) -> None:
+        """Take the reply or the error of a command that no message of the member has caused."""
         if isinstance(outcome, Page):
             if outcome.has_forgotten:
                 self.report("forgotten", "asked for messages that are no longer kept")
@@ -526,7 +532,8 @@ class Conversation:
         if (due := self._heartbeats.take_due(now_s)) is Due.DISCONNECT:
             self.close("It did not answer a TestRequest")
         elif due is not None:
-            self._prompt(TEST_REQUEST if due is Due.TEST_REQUEST else HEARTBEAT)
+            prompt = self.keep_alive or self._prompt
+            prompt(TEST_REQUEST if due is Due.TEST_REQUEST else HEARTBEAT)
 
 
 def _number_in(values: dict[int, str]) -> int | None:

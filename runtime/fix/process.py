@@ -78,6 +78,8 @@ class Acceptor:
         self._strangers: dict[int, Connection] = {}
         self.client: EagerClient | None = None
         """None until the cluster can take the members' messages."""
+        self.prompter: Client | None = None
+        """For the heartbeats, which must not wait behind those messages."""
         self._ids: dict[str, int] = {}
         self._changed = asyncio.Event()
         """Set and replaced when there is a client, and when a connection has ended."""
@@ -191,9 +193,11 @@ class Acceptor:
                     # In one session with the members' messages, the reports would wait behind
                     # them during an overload, and the wills would hang up on everybody.
                     reporter = Client.connect(self.config.connect, cluster=cluster, **options)
+                    prompter = Client.connect(self.config.connect, cluster=cluster, **options)
                     inherit_addresses(reporter, client)
-                    async with reporter:
-                        await self._serve_with(client, reporter, outage)
+                    inherit_addresses(prompter, client)
+                    async with reporter, prompter:
+                        await self._serve_with(client, reporter, prompter, outage)
             except Forbidden as error:
                 raise OperatorError(
                     f"The cluster refuses: {error}. Set LEFTFOLD_TOKEN to one with the role gateway."
@@ -203,13 +207,15 @@ class Acceptor:
             except ClientError as error:
                 await outage.wait(error)
 
-    async def _serve_with(self, client: EagerClient, reporter: Client, outage: Outage) -> None:
+    async def _serve_with(
+        self, client: EagerClient, reporter: Client, prompter: Client, outage: Outage
+    ) -> None:
         names = [message_names(type(will))[0] for will in self._wills(1)]
         ids, position = await client.query_with_position(NO_KEY, ReadIds(names))
         if not ids.assigned.keys() >= {*names}:
             raise Disconnected(f"its active build has no {self.translator.session.__name__}")
         outage.end()
-        self.client, self._ids = client, ids.assigned
+        self.client, self.prompter, self._ids = client, prompter, ids.assigned
         self._announce_change()
         reports = asyncio.create_task(
             keep_reporting(lambda: self._report_presence(reporter), self.config.grace_s)
@@ -225,7 +231,7 @@ class Acceptor:
                         connection.conversation.events_lost()
         finally:
             reports.cancel()
-            self.client = None
+            self.client = self.prompter = None
             for connection in self.by_member.values():
                 connection.drop("The acceptor has lost its session with the cluster")
 

@@ -74,7 +74,7 @@ class TimerPacer:
         self.shared.set_timer_options(
             has_timers=len(app.timers) > len(own_ids),
             wait_ns=round((app.wait_for_timers_s or 0) * NS_PER_S),
-            cache_reads=[id for id, route in app.queries.items() if _is_from(route, CACHE)],
+            exempt_ids=_exempt_ids(app),
         )
 
     def _size_forecast(self, machine: Machine) -> None:
@@ -114,6 +114,13 @@ class TimerPacer:
             self._costs_ns[id] = max(1, factor * cost_ns)
         for id in list(self._costs_ns)[:-HANDLERS_MAX]:
             del self._costs_ns[id]
+
+
+def _exempt_ids(app: App) -> list[int]:
+    """The requests that never wait for timers: the cache's reads, and the heartbeats of FIX sessions."""
+    reads = [id for id, route in app.queries.items() if _is_from(route, CACHE)]
+    of_fix = ((id, route) for id, route in app.commands.items() if _is_from(route, FIX))
+    return reads + [id for id, route in of_fix if route.method.function.__name__ == "fix_prompt"]
 
 
 def _is_from(route: Route, *packages: str) -> bool:

@@ -88,8 +88,8 @@ int request_follows_timers(const struct timer_outlook *timers, const uint8_t *sl
     uint16_t message = wire_u16(slot + WIRE_TAG_AT);
     if (!message)
         return wire_u16(slot + WIRE_VERSION_AT) != WRAPPER_FIND_ACTOR;
-    for (int at = 0; at < CACHE_READS_MAX; at++)
-        if (timers->cache_reads[at] == message)
+    for (int at = 0; at < EXEMPT_MESSAGES_MAX; at++)
+        if (timers->exempt_ids[at] == message)
             return 0;
     return 1;
 }

@@ -49,7 +49,7 @@ struct request_costs {
 
 /* The kind of a client's slot. */
 uint32_t request_kind(const uint8_t *slot);
-/* Whether a client's slot runs code of the app, and so must not overtake the app's timers. The cache's reads do not. */
+/* Whether a client's slot runs code of the app, and so must not overtake the app's timers. `exempt_ids` may. */
 int request_follows_timers(const struct timer_outlook *timers, const uint8_t *slot);
 /* Whether any slot of a run does. */
 int any_request_follows_timers(const struct timer_outlook *timers, const uint8_t *run, uint64_t bytes);

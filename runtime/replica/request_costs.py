@@ -37,9 +37,10 @@ class RequestCosts:
         """Logic has applied an entry, after which the timers look like this (timer_outlook.h)."""
         lib.request_costs_set_outlook(self.table, due_ns, backlog_ns)
 
-    def set_timer_options(self, *, has_timers: bool, wait_ns: int, cache_reads: list[int]) -> None:
+    def set_timer_options(self, *, has_timers: bool, wait_ns: int, exempt_ids: list[int]) -> None:
         """Logic has a new build: set the other fields of timer_outlook.h."""
         timers = self.table.timers
-        timers.cache_reads = cache_reads + [0] * (lib.CACHE_READS_MAX - len(cache_reads))
+        padded_ids = exempt_ids + [0] * lib.EXEMPT_MESSAGES_MAX
+        timers.exempt_ids = padded_ids[: lib.EXEMPT_MESSAGES_MAX]
         timers.wait_ns = wait_ns
         timers.has_timers = has_timers

@@ -11,7 +11,7 @@
 #include <stdint.h>
 #endif
 
-#define CACHE_READS_MAX 4
+#define EXEMPT_MESSAGES_MAX 8
 
 struct timer_outlook {
     int64_t due_ns;      /* the log time of the first timer; INT64_MAX if there is none */
@@ -19,5 +19,5 @@ struct timer_outlook {
     /* These depend only on the active build. */
     uint64_t has_timers; /* whether it has timer methods; if not, nothing else here counts */
     int64_t wait_ns;     /* its `wait_for_timers_s`, or 0 */
-    uint16_t cache_reads[CACHE_READS_MAX]; /* the message ids of the cache's queries; the rest is 0 */
+    uint16_t exempt_ids[EXEMPT_MESSAGES_MAX]; /* of the cache's queries and FIX's heartbeats; the rest is 0 */
 };

@@ -1,0 +1,108 @@
+"""While requests wait for timers, each door holds the app's requests and keeps its connections."""
+
+import re
+import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
+
+import pytest
+from fix_engines.acceptors import acceptor
+from fix_engines.peers import SocketPeer
+from jammed import Member, Mill
+from processes.command import leftfold
+from processes.replica import DEADLINE_S, replica, wait_until
+from processes.resp_client import RespClient, encoded
+from processes.web_server import request, web_server
+
+from leftfold import BlockingClient
+
+APP = "jammed:app"
+TURN_S = 0.021
+pytestmark = pytest.mark.campaign
+
+
+def status(running):
+    return leftfold("status", running.directory).stdout
+
+
+def is_healthy(server):
+    with closing(HTTPConnection("127.0.0.1", server.http_port, timeout=DEADLINE_S)) as connection:
+        connection.request("GET", "/healthz")
+        return connection.getresponse().status == 200
+
+
+@contextmanager
+def waiting_for_timers(running):
+    """The backlog ends with the block."""
+    end = running.directory.with_name("end")
+    with BlockingClient.connect(f"127.0.0.1:{running.port}") as client:
+        client.ask(1, Mill.jam(str(end)))
+    wait_until(
+        lambda: "requests wait" in status(running),
+        "status says that requests wait",
+        lambda: status(running),
+    )
+    yield
+    end.touch()
+
+
+def test_fix_members_hear_heartbeats_and_stay_logged_on(tmp_path):
+    with (
+        replica(tmp_path / "data", APP) as running,
+        acceptor(tmp_path, f"127.0.0.1:{running.port}", app=APP) as server,
+        SocketPeer(server.port, name="ANN") as ann,
+        SocketPeer(server.port, name="BOB") as bob,
+    ):
+        assert bob.log_on()[35] == "A"
+        assert ann.log_on(heartbeat_s=3)[35] == "A"
+
+        with waiting_for_timers(running):
+            bob.send("D", "11=b|")
+            ann.send("D", "11=a|")
+            for _ in range(2):
+                type, test_id = ann.next(35, 112)
+                assert type in ("0", "1")
+                ann.send("0", f"112={test_id}|" if test_id else "")
+
+        assert bob.next(35, 11) == ("D", "b")
+        while (answer := ann.next(35, 11))[0] != "D":
+            ann.send("0")
+        assert answer == ("D", "a")
+        with BlockingClient.connect(f"127.0.0.1:{running.port}") as client:
+            assert client.query("ANN", Member.left()) == 0
+
+
+def test_redis_writes_wait_and_reads_do_not(tmp_path):
+    with replica(tmp_path / "data", APP, resp_port=0) as running:
+        port = running.status()["resp_port"]
+        with RespClient(port) as writer, RespClient(port) as reader:
+            assert writer.ask(b"SET", b"a", b"1") == b"+OK\r\n"
+
+            with waiting_for_timers(running):
+                writer.send(encoded(b"SET", b"a", b"2"))
+                for _ in range(5):
+                    assert reader.ask(b"GET", b"a") == b"$1\r\n1\r\n"
+
+            assert writer.replies(1) == [b"+OK\r\n"]
+
+
+def test_http_requests_wait_and_the_probe_does_not(tmp_path):
+    with (
+        replica(tmp_path / "data", APP) as running,
+        web_server(tmp_path, f"127.0.0.1:{running.port}", "--http", "0", app=APP) as server,
+        ThreadPoolExecutor() as pool,
+    ):
+        wait_until(lambda: is_healthy(server), "it has a leader")
+
+        with waiting_for_timers(running):
+            sent_s = time.time()
+            command = pool.submit(request, server, "POST", "/ask/Mill/1/unseen_s", b"{}")
+            query = pool.submit(request, server, "GET", "/query/Mill/1/last_turn_s")
+            assert is_healthy(server)
+            wait_until(
+                lambda: re.search(r"[2-9] requests queued", status(running)), "both are queued"
+            )
+
+        assert command.result()[1] < TURN_S
+        assert query.result()[1] > sent_s - TURN_S
