@@ -4,6 +4,9 @@ Guarantees: they fire in the order of their due times, however late the entry is
 when the one before has run, so that order includes the next run of a schedule, and what a timer has
 just set. A timer that was set in this entry for the entry's own time waits for the next one, so no
 chain of timers can starve the others. Before cluster version 15, an entry fixed its list first.
+
+The end of an effect's backoff or lease runs no method, and does not wait behind a backlog. Otherwise a
+schedule that is catching up would use up the retry period.
 """
 
 from typing import NamedTuple
@@ -28,6 +31,10 @@ ENTRY_ROOM = 1 << 16
 """The room in a paced entry, in units so small that every timer takes at least one."""
 GROUP_MAX = 16
 """Quick timers are taken this many at a time, for speed. Slow ones among them overfill the entry."""
+EFFECTS_OUT_OF_TURN_MAX = 128
+"""A full entry also looks at this many due effects."""
+ONLY_OWN = True
+"""For `hold_due`: only the timers of effects, of the cache and of FIX sessions."""
 
 
 class Turn(NamedTuple):
@@ -94,9 +101,34 @@ class DueTimers:
             fired.append(timer)
             self._fire_one(count, timer)
         table.note_overrun(-1 if timer is None else turn.time_ns)
-        for effect in new_effects:
-            if held := table.get(effect.id):
-                table.put(held)
+        if room <= 0 or len(fired) >= turn.count_max:
+            self._fire_effects_out_of_turn(turn)
+        self._release(new_effects)
+
+    def _fire_effects_out_of_turn(self, turn: Turn) -> None:
+        """Only effects count toward the limit: replicas may differ in which other timers they see."""
+        table, effects = self.state.timers.by_id, Effects(self.app, self.state, self.executor)
+        passed_over: list[Timer] = []
+        effects_left = EFFECTS_OUT_OF_TURN_MAX
+        while effects_left and (held := table.hold_due(turn.time_ns, 1, ONLY_OWN)):
+            (timer,) = held
+            if timer.owner in self.state.quarantined:
+                continue  # It is woken with its actor.
+            is_effect = timer.message_id == EFFECT
+            effects_left -= is_effect
+            if is_effect and not effects.may_deliver(timer):
+                self.fired.append(timer)
+                self._fire_one(len(self.fired) - 1, timer)
+            else:
+                passed_over.append(timer)
+        self._release(passed_over)
+
+    def _release(self, held: list[Timer]) -> None:
+        """Make these timers due again, unless they have been removed."""
+        table = self.state.timers.by_id
+        for timer in held:
+            if current := table.get(timer.id):
+                table.put(current)
 
     def _next(self, turn: Turn) -> Timer | None:
         """The timer that fires next, if this entry may fire it."""

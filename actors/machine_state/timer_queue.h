@@ -27,6 +27,9 @@ static inline struct queued_timer *queued_at(const struct timer_queue *queue, ui
     return &queue->pages[place / PAGE_TIMERS][place % PAGE_TIMERS];
 }
 
+/* The top of a heap, or NULL. */
+static inline struct timer *first_queued(const struct timer_queue *queue) { return queue->count ? queued_at(queue, 0)->timer : NULL; }
+
 int fires_before(const struct queued_timer *left, const struct queued_timer *right);
 /* Make room for one more timer. Returns 0, with an exception set, if there is no memory. */
 int reserve_timer_place(struct timer_queue *queue);

@@ -54,7 +54,7 @@ struct timer *first_timer(const struct timer_table *self)
     const struct timer_queue *app = &self->queues[APP_TIMERS], *own = &self->queues[OWN_TIMERS];
     if (app->count && (!own->count || fires_before(queued_at(app, 0), queued_at(own, 0))))
         return queued_at(app, 0)->timer;
-    return own->count ? queued_at(own, 0)->timer : NULL;
+    return first_queued(own);
 }
 
 /* Ids */
@@ -489,11 +489,12 @@ static PyObject *timers_hold_due(PyObject *object, PyObject *arguments)
     struct timer_table *self = table_of(object);
     unsigned long long now_ns;
     Py_ssize_t count;
-    if (!PyArg_ParseTuple(arguments, "Kn", &now_ns, &count))
+    int only_own = 0;
+    if (!PyArg_ParseTuple(arguments, "Kn|p", &now_ns, &count, &only_own))
         return NULL;
     PyObject *new_due = PyList_New(0);
     while (new_due && Py_SIZE(new_due) < count) {
-        struct timer *timer = first_timer(self);
+        struct timer *timer = only_own ? first_queued(&self->queues[OWN_TIMERS]) : first_timer(self);
         if (!timer || timer->deadline_ns > now_ns)
             break;
         append_new(&new_due, move_to_queue(self, timer, HELD_TIMERS) ? timer_object(self, timer) : NULL);
@@ -647,7 +648,7 @@ static PyMethodDef methods[] = {
     {"take", timers_take, METH_O, "(id): remove and return a timer; None if there is none."},
     {"page", timers_page, METH_VARARGS, "(position, count): the next timers in the order of insertion, and the position after them."},
     {"of_actor", timers_of_actor, METH_VARARGS, "(actor type, key): its timers, oldest first."},
-    {"hold_due", timers_hold_due, METH_VARARGS, "(now_ns, count): the first that are due. They are not due again until `wake`."},
+    {"hold_due", timers_hold_due, METH_VARARGS, "(now_ns, count, only_own=False): the first that are due. They are not due again until `wake`."},
     {"wake", timers_wake, METH_NOARGS, "Make the held timers due again."},
     {"next_deadline_ns", timers_next_deadline, METH_NOARGS, "The first deadline of those that are not held, or None."},
     {"first", timers_first, METH_NOARGS, "The timer that has that deadline, or None."},

@@ -278,6 +278,13 @@ class Effects:
         else:
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
 
+    def may_deliver(self, timer: Timer) -> bool:
+        """Whether firing this timer now may run a method. Otherwise it ends a lease or a backoff."""
+        effect = decode_effect(timer.body)
+        if effect.phase is RUNNING:
+            return False
+        return effect.phase is FINISHED or effect.give_up_ns <= self.state.time_ns
+
     def _put_off(self, timer: Timer, effect: PendingEffect) -> int | None:
         """Return the new deadline of a timer that is due, if a worker must get more time."""
         if not (grace_ns := self._grace_ns(effect)):

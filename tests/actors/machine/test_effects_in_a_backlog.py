@@ -1,0 +1,123 @@
+"""A backlog of timers delays no retry of an effect, but its results keep their place among them."""
+
+import random
+from datetime import timedelta
+
+import pytest
+
+from leftfold import Actor, App, Effect, Folded, GaveUp, Retry, command, effect, on_result, timer
+from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine_state.pending_effects import Phase
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import Paced
+from leftfold.actors.system_messages.system_requests import FailEffect, LeaseEffect
+
+SECOND_NS = 10**9
+pytestmark = pytest.mark.filterwarnings("ignore:W502")
+
+
+@effect(lease_s=10, retry=Retry(give_up_after_s=60))
+class Charge(Effect[None]):
+    pass
+
+
+class Shop(Actor[int]):
+    ticks: int = 0
+    ticks_at_end: int | None = None
+
+    @command
+    def open(self) -> None:
+        self.context.schedule(Shop.tick(), every=timedelta(seconds=1))
+
+    @timer
+    def tick(self) -> None:
+        self.ticks += 1
+
+    @command
+    def buy(self) -> str:
+        return self.context.start(Charge())
+
+    @command
+    def remind(self, after_s: int) -> None:
+        self.context.set_timer(Shop.reminder(), after=timedelta(seconds=after_s))
+
+    @timer
+    def reminder(self) -> None:
+        pass
+
+    @on_result
+    def charged(self, charge: Charge, result: GaveUp | None) -> None:
+        self.ticks_at_end = self.ticks
+
+
+app = App(actors=[Shop])
+
+
+def four_timers(fold, after_s):
+    fold.time_ns += after_s * SECOND_NS
+    fold.apply(EntryKind.TIME, Paced().encode())
+
+
+def behind_a_backlog():
+    """An effect that has a lease, and was started while a schedule is 100 runs behind."""
+    fold = Folded(app)
+    fold.at(Shop, 1).open()
+    four_timers(fold, 104)
+    key = fold.at(Shop, 1).buy()
+    fold.ask_system(LeaseEffect(key))
+    return fold, key
+
+
+def test_a_retry_does_not_wait_for_a_schedule_to_catch_up():
+    fold, key = behind_a_backlog()
+    fold.ask_system(FailEffect(key, 1, "refused"))
+
+    four_timers(fold, 5)
+
+    assert fold.machine.state.timers.effect_with(key).phase is Phase.READY
+    assert fold.actor(Shop, 1).ticks == 8
+
+
+def test_neither_does_the_end_of_a_dead_workers_lease():
+    fold, key = behind_a_backlog()
+
+    four_timers(fold, 10)
+
+    assert fold.machine.state.timers.effect_with(key).phase is Phase.BACKOFF
+    assert fold.actor(Shop, 1).ticks == 8
+
+
+def test_an_effect_is_given_up_after_the_runs_that_were_due_before():
+    fold = Folded(app)
+    fold.at(Shop, 1).buy()
+    fold.at(Shop, 1).open()
+
+    four_timers(fold, 100)
+    while fold.actor(Shop, 1).ticks_at_end is None:
+        four_timers(fold, 0)
+
+    assert fold.actor(Shop, 1).ticks_at_end == 59
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_restored_replica_with_other_own_timers_fires_the_same(seed):
+    rng, fold = random.Random(seed), Folded(app, strict=False)
+    running = fold.machine
+    reminder_id = fold.app.id_of(type(Shop.reminder()))
+    fold.at(Shop, 0).open()
+    for _ in range(15):
+        for _ in range(40):
+            shop = fold.at(Shop, rng.randrange(5))
+            shop.remind(rng.randrange(20))
+            key = shop.buy()
+            if rng.random() < 0.5:
+                fold.ask_system(LeaseEffect(key))
+        restored = Machine.restore(app, running.limits, running.seed, running.snapshot())
+        restored.state.timers.by_id.set_own_ids(reminder_id.to_bytes(2, "little"))
+
+        four_timers(fold, rng.randrange(20))
+        restored.apply_entry(running.state.index, fold.time_ns, EntryKind.TIME, Paced().encode())
+
+        running.state.timers.check()
+        assert restored.fired == running.fired
+        assert restored.state_digest() == running.state_digest()
