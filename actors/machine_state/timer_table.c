@@ -44,11 +44,6 @@ static int move_to_queue(struct timer_table *self, struct timer *timer, uint8_t 
     return 1;
 }
 
-static inline uint32_t count_queued(const struct timer_table *self)
-{
-    return self->queues[APP_TIMERS].count + self->queues[OWN_TIMERS].count + self->queues[HELD_TIMERS].count;
-}
-
 struct timer *first_timer(const struct timer_table *self)
 {
     const struct timer_queue *app = &self->queues[APP_TIMERS], *own = &self->queues[OWN_TIMERS];

@@ -106,6 +106,11 @@ int add_timer(struct timer_table *self, struct timer *timer);
 /* A new `Timer`. */
 PyObject *timer_object(const struct timer_table *self, const struct timer *timer);
 
+static inline uint32_t count_queued(const struct timer_table *self)
+{
+    return self->queues[APP_TIMERS].count + self->queues[OWN_TIMERS].count + self->queues[HELD_TIMERS].count;
+}
+
 /* The timer that fires next, or NULL. */
 struct timer *first_timer(const struct timer_table *self);
 
