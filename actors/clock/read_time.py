@@ -10,10 +10,9 @@ Nothing is hidden while an entry is applied, so none of this is replicated. Each
 `ReadTime`, so no machine affects another.
 """
 
-from collections.abc import Callable, Generator
-from contextlib import contextmanager
+from collections.abc import Callable
 from functools import cache
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from attrs import define, field
 
@@ -34,26 +33,30 @@ class ReadTime:
     """Why no entry can be written, if that is known. Strangers may see it."""
     is_hidden_from_guards_only: bool = field(default=False, init=False)
     """If so, each guard must run in `judge`, and so no query can run in C."""
+    _context: object = field(default=None, init=False, repr=False)
+    """The context from which the time is hidden."""
     _is_hidden: bool = field(default=False, init=False)
     _refusals: int = field(default=0, init=False)
     """How often the time was withheld. An app's bare `except` may catch TimeHidden, but not this."""
 
-    @contextmanager
-    def hidden(
-        self, context: object, obstacle: str = "", *, only_from_guards: bool = False
-    ) -> Generator[None]:
-        """Hide the time from the reads in this block."""
-        original = type(context)
-        context.__class__ = _hiding_time(original)
+    def hidden(self, context: object, obstacle: str, only_from_guards: bool) -> Self:
+        """Hide the time until the end of the `with` block. This is no `contextmanager`, since a
+        lone query would notice the cost of a generator."""
+        self._context = context
+        context.__class__ = _hiding_time(type(context))
         self._is_hidden = not only_from_guards
         self.is_hidden_from_guards_only = only_from_guards
         self.obstacle = obstacle
-        try:
-            yield
-        finally:
-            context.__class__ = original
-            self._is_hidden = self.is_hidden_from_guards_only = False
-            self.obstacle = ""
+        return self
+
+    def __enter__(self) -> None:
+        pass
+
+    def __exit__(self, kind: object, error: object, traceback: object) -> None:
+        context, self._context = self._context, None
+        context.__class__ = type(context).__bases__[0]
+        self._is_hidden = self.is_hidden_from_guards_only = False
+        self.obstacle = ""
 
     @property
     def cause(self) -> str:

@@ -504,7 +504,8 @@ class Machine:
         self, obstacle: str = "", *, only_from_guards: bool = False
     ) -> AbstractContextManager[None]:
         """Keep the time of the last entry from the reads in this block (clock/read_time.py)."""
-        return self.read_time.hidden(self.context, obstacle, only_from_guards=only_from_guards)
+        executor = self._executor
+        return executor.read_time.hidden(executor.context, obstacle, only_from_guards)
 
     @property
     def last_error(self) -> BaseException | None:

@@ -3,13 +3,13 @@
 import asyncio
 from itertools import combinations
 from statistics import median
-from uuid import UUID
 
 import pytest
 from simulated_cluster import MS, SECOND, Cluster, build_of
 
 from leftfold import Overloaded
 from leftfold.actors import cache
+from leftfold.actors.machine_state.pending_effects import Outcome
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.schema.routes import NO_KEY, encode_body
 from leftfold.actors.system_messages.system_requests import FinishEffect
@@ -148,11 +148,11 @@ def test_a_workers_command_follows_due_timers_too():
         move_apart(cluster, 30)
         cluster.ask(0, PLAIN.Lot.start(16_667))
         cluster.run(1)
-        before = reasons(cluster)[Reason.REQUESTS]
+        assert not reasons(cluster)[Reason.REQUESTS]
 
-        cluster.ask(NO_KEY, FinishEffect(str(UUID(int=1)), b""))
+        cluster.ask(NO_KEY, FinishEffect("gone", Outcome(0, 0, b"")))
 
-        assert reasons(cluster)[Reason.REQUESTS] == before + 1
+        assert reasons(cluster)[Reason.REQUESTS]
 
 
 def test_log_time_has_whole_microseconds():
