@@ -271,7 +271,7 @@ class TimeRules:
 
 
 def _check_order(state, fired, left):
-    """A timer goes before all later ones that fire after it was set."""
+    """A timer goes before all later ones that fire after it was set. Effects have no such order."""
     latest_ns = 0
     for place, timer in enumerate([*fired, *left]):
         if timer.message_id == EFFECT:
@@ -282,7 +282,7 @@ def _check_order(state, fired, left):
             rivals = fired[ordinal + 1 if index == state.index else 0 : place]
             for rival in rivals:
                 require(
-                    rival.deadline_ns <= timer.deadline_ns,
+                    rival.message_id == EFFECT or rival.deadline_ns <= timer.deadline_ns,
                     f"timers fire out of order in entry {state.index}: {rival} before {timer}",
                 )
         if place < len(fired):
