@@ -318,7 +318,8 @@ class HttpConnection(asyncio.Protocol):
             self.transport.write(head + b"\r\n" + body)
         else:  # Joining them would copy a file for each client.
             self.transport.writelines((head + b"\r\n", body))
-        self._count(request, response)
+        self._owes_response = False
+        self._server.metrics.answered(OUTCOMES.get(response.status, "failed"), request.read_ns)
         self._idle_since_s = self._server.loop.time()
         self._was_within_request = False
         self._traffic = None
@@ -326,10 +327,6 @@ class HttpConnection(asyncio.Protocol):
             self._linger()
         elif is_last:
             self.transport.close()
-
-    def _count(self, request: Request, response: Response) -> None:
-        self._owes_response = False
-        self._server.metrics.answered(OUTCOMES.get(response.status, "failed"), request.read_ns)
 
     def _linger(self) -> None:
         self._is_lingering = True
@@ -347,7 +344,8 @@ class HttpConnection(asyncio.Protocol):
             head += b"Transfer-Encoding: chunked\r\n"
         if not self.transport.is_closing():
             self.transport.write(head + b"Connection: close\r\n\r\n")
-            self._count(request, response)
+            self._owes_response = False
+            self._server.metrics.answered(OUTCOMES.get(response.status, "failed"), request.read_ns)
 
     async def stream(self, data: bytes) -> None:
         """Send a piece of the body, and wait until the client has room for more. Raises
