@@ -327,7 +327,6 @@ class Folded:
                 "only its actor can cancel an effect: send the command that calls "
                 "`context.cancel_effect`, and then call `advance()`"
             )
-        self._wait_for_timers()
         # One that holds NaN equals no other, but prints the same.
         keys = (
             p.key for p, other in self._effects() if other == effect or repr(other) == repr(effect)
@@ -541,8 +540,8 @@ class Folded:
 
         With `backlog=True`, the timers stay overdue and no job runs, as if thousands of other
         timers came first. Your next requests overtake them, until you call `fire_timers` or
-        `advance`. In an app with `wait_for_timers_s`, a request lets them fire first, but an
-        `upgrade` does not.
+        `advance`. In an app with `wait_for_timers_s`, commands, queries and jobs let them fire
+        first, and only `finish` and `upgrade` overtake them.
         """
         duration_ns = _duration_ns(by, seconds, ns)
         if duration_ns < 0:
@@ -578,7 +577,7 @@ class Folded:
         return deadline_ns is not None and deadline_ns <= self.time_ns
 
     def _wait_for_timers(self) -> None:
-        if self._has_backlog and getattr(self.app, "wait_for_timers_s", None):
+        if self._has_backlog and self.app.wait_for_timers_s is not None:
             self.fire_timers()
 
     def _apply_timers(self, count_max: int) -> None:
@@ -597,6 +596,7 @@ class Folded:
         """Run the jobs until they end or have to wait. `steps` limits the number of steps. A step
         visits one actor or calls a job's final method (`then=`). With `id`, only that job runs. If
         a step has failed, CommandFailed is raised afterwards."""
+        self._wait_for_timers()
         before = self.machine.failures.counts.total()
         left = inf if steps is None else steps
         while left > 0:

@@ -77,6 +77,12 @@ def take_run(state: State, timer: Timer, rules: Rules) -> None:
         timers.schedules[timer.id] = schedule
 
 
+def run_after(state: State, timer: Timer, rules: Rules) -> int | None:
+    """The time of the run that follows a schedule's pending one, if there is one."""
+    schedule = state.timers.schedules[timer.id]
+    return _next_run_ns(schedule, timer.deadline_ns, timer.deadline_ns, state.build, rules)
+
+
 def overdue_runs(state: State, timer: Timer, rules: Rules) -> Iterator[int]:
     """The times of a schedule's runs that are due, from its pending one on."""
     schedule = state.timers.schedules[timer.id]

@@ -21,8 +21,11 @@ walk.py        the new steps of a history
 beginnings.py  its first steps, which follow, vary or combine known ways
 logins.py      a caller who may send a command that has always been refused
 repetitions.py known ways, with a step or an item twice
+openings.py    the steps that have succeeded while timers were pending
+lateness.py    the ways to those, with an outage that makes the timers late
 generation.py  random histories
 shrinking.py   the shortest and simplest history that still fails
+remedies.py    what usually cures a failure that needs an outage
 source.py      values as Python source
 
 Everything here is deterministic. `simulate` itself, which starts processes and writes files, is in

@@ -15,7 +15,7 @@ from ..limits import SECOND_NS
 from ..schema.routes import Route
 from .guidance import Goal
 from .renaming import Renaming
-from .steps import Advance, Ask, Finish, History, RunJobs, Step, Upgrade, name_of
+from .steps import Advance, Ask, Finish, History, Pause, RunJobs, Step, Upgrade, name_of
 from .walk import Choices, Walk
 
 DETOURS = 2.5
@@ -84,7 +84,7 @@ def persist(walk: Walk, goal: Goal) -> Choices:
     run = walk.run
     way = goal.way
     if walk.rng.random() < 0.5:  # The attempt may have come too late, which no command can undo.
-        way = [step for step in way if not isinstance(step, Advance)]
+        way = [step for step in way if not isinstance(step, Pause)]
     yield from follow(walk, [*way, goal.attempt])
     attempt = run.history[-1]
     assert isinstance(attempt, Ask)
@@ -159,7 +159,7 @@ class _Follower:
     def moves(self, way: History, shared_count: int = 0) -> Iterator[_Move]:
         time_ns = self._run.scenario.time_ns
         for at, step in enumerate(way):
-            if isinstance(step, Advance):
+            if isinstance(step, Pause):
                 time_ns += round(step.seconds * SECOND_NS)
             yield _Move(self, step, time_ns, is_shared=at < shared_count)
 

@@ -7,6 +7,7 @@ copy as it is read, and writes the same entries there. The fixture itself never 
 from collections import deque
 from collections.abc import Iterator
 from contextlib import suppress
+from itertools import takewhile
 
 from attrs import evolve
 
@@ -15,7 +16,7 @@ from ..limits import SECOND_NS, Limits
 from ..machine.requests.system import DECODERS
 from ..post import Post
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType
-from ..protocol.time_bodies import read_batch
+from ..protocol.time_bodies import Paced, decode, read_batch
 from ..schema.routes import NO_KEY, decode_key, encode_body
 from ..system_messages.system_requests import (
     SYSTEM,
@@ -28,7 +29,19 @@ from ..testing import SESSION, CommandFailed, Folded, LoggedEntry, slots_of
 from . import steps
 from .run import Trial, pending_effects
 from .scenario import Scenario
-from .steps import Advance, Ask, Call, Finish, ReturnPost, RunJobs, Setup, Step, Upgrade
+from .steps import (
+    Advance,
+    Ask,
+    Call,
+    Finish,
+    FireTimers,
+    Outage,
+    ReturnPost,
+    RunJobs,
+    Setup,
+    Step,
+    Upgrade,
+)
 
 LOGGED_CALLS = ("connect", "ask_system")
 """Any other `Call` leaves a state that the log does not explain."""
@@ -105,7 +118,9 @@ class _Reader:
             if self._noted and self._noted[0].position <= position:
                 yield self._take(self._noted_step())
             elif log[position].kind == EntryKind.TIME and not read_batch(log[position].body):
-                yield self._advance()
+                yield (
+                    self._take(firing) if (firing := self._firing_at(position)) else self._advance()
+                )
             else:
                 yield self._take(self._step_at(position))
                 if len(self._copy.log) == position:
@@ -125,6 +140,18 @@ class _Reader:
             return ReturnPost(self._copy.posts.index(post), reason)
         return Call(call.method, call.arguments, call.keywords)
 
+    def _firing_at(self, position: int) -> FireTimers | None:
+        """The step for an entry of timers that is no part of an `advance`, if it is one."""
+        log = self._fixture.log
+        if 1 in (decode(log[position].body).pace or {}).values():
+            return FireTimers(1)
+        time_ns = self._copy.time_ns
+        entries = list(takewhile(lambda entry: entry.kind == EntryKind.TIME, log[position:]))
+        is_timeless = all(
+            entry.time_ns == time_ns and isinstance(decode(entry.body), Paced) for entry in entries
+        )
+        return FireTimers() if is_timeless or self._copy.has_backlog else None
+
     def _advance(self) -> Advance:
         """One call of `advance` ends with an entry at which no timer is due."""
         copy = self._copy
@@ -143,6 +170,8 @@ class _Reader:
         entry = self._fixture.log[position]
         if entry.kind == EntryKind.COMMANDS:
             return self._command_at(position)
+        if entry.kind == EntryKind.TERM_START:
+            return Outage((entry.time_ns - self._copy.time_ns) / SECOND_NS, backlog=True)
         if entry.kind == EntryKind.UPGRADE and self._copy.apps != self._fixture.apps:
             return Upgrade()
         if entry.kind == EntryKind.TIME:

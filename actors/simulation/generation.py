@@ -6,8 +6,8 @@ that fails, reaches something new or has extreme values is repeated with them.
 """
 
 import sys
-from collections import deque
-from collections.abc import Iterable, Mapping, Sequence
+from collections import Counter, deque
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from contextlib import nullcontext, suppress
 from functools import partial
 from itertools import chain, islice
@@ -19,8 +19,10 @@ from ..fields.text_keys import Key
 from . import beginnings, edges, steps
 from .app_code import Code, Lines
 from .arguments import Arguments
-from .guidance import USUAL_LENGTH, Candidate, Guide
+from .guidance import ENTRIES_PER_STEP, USUAL_LENGTH, Candidate, Guide
+from .lateness import LateWalk
 from .logins import Logins
+from .openings import Openings
 from .pauses import Pauses
 from .renaming import Renaming
 from .repetitions import Beginning, repeated_items, repeated_steps
@@ -49,6 +51,11 @@ TRIES_PER_STEP = 2
 ENDING_STEPS_MAX = 20
 REPETITION_STEPS_MAX = 2_000
 """The budget of all repetitions, which is enough for a fixture of about thirty commands."""
+LATE_SHARE = 0.3
+"""The budget of the late histories, next to that of the random ones. Their steps are quicker."""
+LATE_START_STEPS = 4
+TIMERS_PER_STEP = 10
+"""What the start of a late history costs, and how many of its timers take as long as a step."""
 
 
 class Generator:
@@ -76,6 +83,10 @@ class Generator:
         """The repetitions still to run, each with whether it begins with the previous version."""
         self._repetition_steps = 0
         """The steps of those that have been planned."""
+        self._openings = Openings()
+        self._late_steps = 0
+        """What the late histories have spent."""
+        self._late_choices = Counter[Hashable]()
         self._known_steps = 0
         """So many steps of the current history follow a way on which the invariants have held."""
 
@@ -111,6 +122,8 @@ class Generator:
             self.guide.record(run, is_kept=not has_edges)
             if not has_edges:
                 self._logins.note(run)
+            if not has_edges and (not upgrades or len(run.scenario.apps) > 1):
+                self._openings.note(run)
             if isinstance(step, Ask) and run.scenario.refusal is None:
                 arguments.remember(step)
         is_long_fixture = number == 0 and len(self._fixture) > USUAL_LENGTH
@@ -131,20 +144,45 @@ class Generator:
             return [], None
         beginning, upgrades = self._repetitions.popleft()
         rng = Random(f"{self._seed} repetition {len(self._repetitions)}")
+        walk = self._unguided_walk(upgrades, rng)
+        ending = islice(walk.ending(), ENDING_STEPS_MAX)
+        return self._take_all(chain(beginning(walk), ending), walk, upgrades)
+
+    def late_histories(self) -> Iterator[tuple[list[Step], Exception | None]]:
+        """Run as many late histories (lateness.py) as the random ones so far have earned."""
+        while self._openings and self._late_steps < LATE_SHARE * self.guide.steps_spent:
+            rng = Random(f"{self._seed} late {self._late_steps}")
+            way = self._openings.choose(rng)
+            upgrades = Upgrade() in way
+            walk = self._unguided_walk(upgrades, rng)
+            outcome = self._take_all(LateWalk(walk, self._late_choices).steps(way), walk, upgrades)
+            scenario = walk.run.scenario
+            self._late_steps += LATE_START_STEPS + scenario.timers_fired // TIMERS_PER_STEP
+            self._late_steps += max(len(walk.run.history), len(scenario.log) // ENTRIES_PER_STEP)
+            yield outcome
+
+    def _unguided_walk(self, upgrades: bool, rng: Random) -> Walk:
         run, guide = self._new_run(upgrades), Guide(self.setup.app, self._code)
         arguments = Arguments(run, guide, self.values, self._code, rng, has_edges=False)
-        walk = Walk(run, guide, self.values, arguments, Pauses(run, rng), rng)
-        for choice in chain(beginning(walk), islice(walk.ending(), ENDING_STEPS_MAX)):
+        return Walk(run, guide, self.values, arguments, Pauses(run, rng), rng)
+
+    def _take_all(
+        self, choices: Choices, walk: Walk, upgrades: bool
+    ) -> tuple[list[Step], Exception | None]:
+        """Run a history from which the guide learns nothing."""
+        run = walk.run
+        for choice in choices:
             step = choice.step if isinstance(choice, Candidate) else choice
             try:
-                run.take(step, is_traced=False)
+                # Some lines run only during a backlog, and should not be reported as untested.
+                run.take(step, is_traced=run.scenario.has_backlog)
             except PauseTooBusy:
                 break
             except Exception as error:  # noqa: BLE001 - every kind is a finding
                 history, _, raised = self._replayed(run.history, upgrades, error)
                 return history, raised
             if isinstance(step, Ask):
-                arguments.remember(step)
+                walk.arguments.remember(step)
         return run.history, None
 
     def _plan_repetitions(self, way: History, variants: Iterable[Beginning]) -> None:

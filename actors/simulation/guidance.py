@@ -111,7 +111,7 @@ class Guide:
         """By command, argument and type: the first values with which it has succeeded."""
         self._app = app
         self._code = code
-        self._steps = 0
+        self.steps_spent = 0
         self._obstacles: dict[Hashable, Obstacle] = {}
         self._goals: dict[type, Goal] = {}
         self._fewest_lines: dict[type, int] = {}
@@ -317,7 +317,7 @@ class Guide:
 
     def spend(self, run: Run) -> None:
         """Charge a history to the budget. A pause in which many timers fire counts as several steps."""
-        self._steps += max(len(run.history), len(run.scenario.log) // ENTRIES_PER_STEP)
+        self.steps_spent += max(len(run.history), len(run.scenario.log) // ENTRIES_PER_STEP)
 
     def is_spent(self, steps_max: int) -> bool:
         """Whether the default budget is used up. An App with few landmarks is explored sooner."""
@@ -326,7 +326,7 @@ class Guide:
         if not all(tally.successes for tally in self.outcomes.values()):
             ceiling *= OVERTIME_FACTOR
         steps = min(max(STEPS_PER_LANDMARK * landmarks, BUDGET_STEPS_MIN), ceiling)
-        return self._steps >= steps * max(1, steps_max / USUAL_LENGTH)
+        return self.steps_spent >= steps * max(1, steps_max / USUAL_LENGTH)
 
     def never_succeeded(self) -> dict[str, str]:
         """The commands and queries that have never succeeded, and what happened instead."""

@@ -15,7 +15,7 @@ from attrs import define, evolve
 from .app_code import Line
 from .prospects import Prospects
 from .run import Run
-from .steps import Advance, Call, Step, Upgrade, name_of
+from .steps import Address, Advance, Call, FireTimers, Pause, Step, Upgrade, name_of
 from .survey import Kind
 
 SORTS = {"success": 2, "line": 2, "path": 2, "fact": 1, "kind": 1, "order": 1}
@@ -129,10 +129,10 @@ class Landmarks:
         return room * rarity * depth**DEPTH * directness * prospect
 
 
-def way_to(run: Run) -> list[Step]:
+def way_to(run: Run, also: Iterable[Address] = ()) -> list[Step]:
     """The run's last change, and the earlier ones that have written what it read, directly or not.
-    Pauses stay too, since any handler may read the time."""
-    needed = set(run.read)
+    Pauses stay too, since any handler may read the time. The way `also` sets up these actors."""
+    needed = {*run.read, *also}
     way: list[Step] = []
     for change in reversed(run.changes):
         step = change.step
@@ -141,6 +141,6 @@ def way_to(run: Run) -> list[Step]:
             needed.update(change.read)
         if isinstance(step, Advance) and way and isinstance(later := way[-1], Advance):
             way[-1] = evolve(step, seconds=step.seconds + later.seconds, ids=step.ids + later.ids)
-        elif is_needed or isinstance(step, Advance | Upgrade | Call):
+        elif is_needed or isinstance(step, Pause | FireTimers | Upgrade | Call):
             way.append(step)
     return way[::-1]

@@ -44,9 +44,13 @@ class Pauses:
         wait_ms = max(0, -((self._run.scenario.time_ns - timer.deadline_ns) // 1_000_000))
         return wait_ms / 1_000 if wait_ms % 1_000 else wait_ms // 1_000
 
+    def durations_s(self) -> list[float]:
+        """The durations in the App's code."""
+        return _durations_s(self._run.surveyor.code)
+
     def any_pause(self) -> Advance:
         """A usual duration, or a second more."""
-        durations_s = [*PAUSES_S, *_durations_s(self._run.surveyor.code)]
+        durations_s = [*PAUSES_S, *self.durations_s()]
         seconds = abs(self._rng.choice(durations_s))
         return self.at_most(seconds + self._rng.choice((0, 1)))
 

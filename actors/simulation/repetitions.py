@@ -11,7 +11,7 @@ from attrs import evolve
 
 from .beginnings import follow
 from .renaming import Renaming
-from .steps import Advance, Ask, Finish, History, RunJobs, Step
+from .steps import Ask, Finish, FireTimers, History, Pause, RunJobs, Step
 from .values import Values
 from .walk import Choices, Walk
 
@@ -53,7 +53,7 @@ def _one_after_the_other(walk: Walk, way: History, first: int) -> Choices:
     twins = _Twins(walk)
     yield from twins.begin(original)
     for step in later:
-        if isinstance(step, Advance | RunJobs) or twins.is_affected(step):
+        if isinstance(step, Pause | FireTimers | RunJobs) or twins.is_affected(step):
             yield from twins.repeat(step)
 
 

@@ -27,7 +27,7 @@ from .app_code import Lines
 from .caching import CachedLookup, cached_lookups
 from .scenario import Scenario
 from .source import fields_of, is_record
-from .steps import Address, Advance, Ask, Finish, RunJobs, Setup, Step, Upgrade
+from .steps import Address, Ask, Finish, Pause, RunJobs, Setup, Step, Upgrade
 from .survey import ABSENT, ID_TYPES, Description, Surveyor
 
 ID_BYTES_MAX = 128
@@ -172,7 +172,7 @@ class Run:
         self.history.append(step)
         self.lines.path.clear()
         self.touched = []
-        self.read = self._named_by(step) if isinstance(step, Ask) else []
+        self.read = self.named_by(step) if isinstance(step, Ask) else []
         self.written = []
         events_count = len(scenario.events)
         jobs_count = self._jobs_count()
@@ -198,7 +198,7 @@ class Run:
 
         if isinstance(step, Upgrade):
             self.actors.clear()
-        outdated = self._outdated() if isinstance(step, Upgrade | Advance) else []
+        outdated = self._outdated() if isinstance(step, Upgrade | Pause) else []
         produced = [("reply", id) for id in islice(ids_in(reply), STEP_IDS_MAX)]
         for event in scenario.events[events_count:]:
             produced += (("event", id) for id in ids_in(event.message))
@@ -213,7 +213,7 @@ class Run:
 
     def _add_change(self, step: Step, jobs_count: int) -> None:
         self.read += self.touched
-        if isinstance(step, RunJobs | Advance):
+        if isinstance(step, RunJobs | Pause):
             self.read.append(JOBS)
         if isinstance(step, RunJobs) or self._jobs_count() > jobs_count:
             self.written.append(JOBS)
@@ -222,7 +222,7 @@ class Run:
     def _jobs_count(self) -> int:
         return sum(1 for _ in self.scenario.machine.state.jobs)
 
-    def _named_by(self, step: Ask) -> list[Address]:
+    def named_by(self, step: Ask) -> list[Address]:
         """The actors that a command may ask about. The machine does not report those of `exists`."""
         route = self.setup.route_of(step)
         code = self.surveyor.code.of_route(route)

@@ -161,6 +161,7 @@ class Scenario(Folded):
         return cls in self.app.imports and self.app.route_for(cls).method.internal
 
     def _import(self, key: Key, command: object) -> None:
+        self._wait_for_timers()
         self._note("attempt", key, command)
         route = self.app.route_for(type(command))
         id, body = self.app.encode(command)
@@ -206,6 +207,7 @@ class Scenario(Folded):
 
     def return_post(self, post: Post, reason: str = "rejected") -> None:
         """Bounce one of `posts` back to its sender, as if it had failed in the other cluster."""
+        self._wait_for_timers()
         self._note("return_post", post, reason)
         self.posts.remove(post)
         self._returned += 1

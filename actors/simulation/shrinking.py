@@ -6,7 +6,7 @@ from itertools import combinations
 from attrs import define, evolve
 
 from .generation import Generator
-from .steps import Advance, Ask, Finish, History, ReturnPost, Step
+from .steps import Advance, Ask, Finish, FireTimers, History, Outage, Pause, ReturnPost, Step
 from .values import PAUSES_S
 
 PAIRS_STEPS_MAX = 12
@@ -26,6 +26,7 @@ def shrink(history: History, fails: Callable[[History], bool], generator: Genera
         before = shrinker.history
         shrinker.remove_runs()
         shrinker.join_pauses()
+        shrinker.postpone_outages()
         if shrinker.history is before:  # Length matters most, and makes the other passes slow.
             shrinker.simplify()
         if shrinker.history is before:
@@ -66,9 +67,21 @@ class _Shrinker:
 
     def join_pauses(self) -> None:
         for at in reversed(range(len(self.history))):
-            pauses = [step for step in self.history[at : at + 2] if isinstance(step, Advance)]
+            pauses = [step for step in self.history[at : at + 2] if isinstance(step, Pause)]
             if len(pauses) == 2:
-                self._replace(at, 2, Advance(sum(pause.seconds for pause in pauses)))
+                seconds = sum(pause.seconds for pause in pauses)
+                for joined in dict.fromkeys(evolve(pause, seconds=seconds) for pause in pauses):
+                    if self._replace(at, 2, joined):
+                        break
+
+    def postpone_outages(self) -> None:
+        """A command that fails as well before an outage should not seem to overtake its timers."""
+        for at in range(len(self.history) - 1):
+            match self.history[at : at + 2]:
+                case [Outage() as outage, Ask() as ask]:
+                    self._replace(at, 2, ask, outage)
+                case _:
+                    pass
 
     def simplify(self) -> None:
         at = 0
@@ -84,8 +97,15 @@ class _Shrinker:
 
 
 def _simpler(step: Step, generator: Generator) -> Iterator[Step]:
+    if isinstance(step, Outage):  # A failure that needs no lateness should not seem to.
+        yield Advance(step.seconds)
+        if step.backlog:
+            yield Outage(step.seconds)
+        yield from (evolve(step, seconds=seconds) for seconds in _rounder(step.seconds))
     if isinstance(step, Advance):
         yield from (Advance(seconds) for seconds in PAUSES_S if seconds < step.seconds)
+    if isinstance(step, FireTimers) and step.count is not None:
+        yield FireTimers()
     if isinstance(step, Finish | ReturnPost) and step.number:
         yield evolve(step, number=0)
     if isinstance(step, Ask) and step.caller != generator.callers[0]:
@@ -94,3 +114,19 @@ def _simpler(step: Step, generator: Generator) -> Iterator[Step]:
         yield from (
             evolve(step, message=message) for message in generator.values.simpler(step.message)
         )
+
+
+def _rounder(seconds: float) -> list[float]:
+    """The durations that are easier to read, the easiest first: in a larger unit, or shorter."""
+    units_s = [*filter(None, PAUSES_S)]
+
+    def effort(length_s: float) -> tuple[int, float]:
+        return sum(length_s % unit_s != 0 for unit_s in units_s), length_s
+
+    lengths_s = {
+        unit_s * count
+        for unit_s in units_s
+        for count in (1, 2, 3, seconds // unit_s, seconds // unit_s + 1)
+    }
+    rounder = (each for each in lengths_s if 0 < each <= 2 * seconds)
+    return sorted((each for each in rounder if effort(each) < effort(seconds)), key=effort)

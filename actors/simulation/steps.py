@@ -31,7 +31,8 @@ CALLERS = ("", "a", "b")
 DEFAULT_SEED = 1
 DEFAULT_REASON = "rejected"
 PAUSE_ENTRIES_MAX = 2_000
-"""This allows a daily job for more than a year, and takes about a second."""
+"""This allows a daily job for more than a year, and takes about a second. It also limits the late
+timers of an outage, of which one entry may fire many."""
 
 Address = tuple[str, Key]
 """The name of an actor's class, which all versions of the App share, and its key."""
@@ -87,6 +88,21 @@ class Advance(_Step):
 
 
 @frozen
+class Outage(_Step):
+    """Time passes, and only then do timers fire. With a `backlog`, they wait for a later step."""
+
+    seconds: float
+    backlog: bool = False
+
+
+@frozen
+class FireTimers(_Step):
+    """This many of the overdue timers fire, or all of them."""
+
+    count: int | None = None
+
+
+@frozen
 class Finish(_Step):
     """A pending effect of this class gets its result. They are numbered from the oldest."""
 
@@ -133,7 +149,8 @@ class Call(_Step):
     keywords: dict[str, Any] = field(factory=dict[str, Any])
 
 
-Step = Ask | Advance | Finish | ReturnPost | RunJobs | Restart | Upgrade | Call
+Pause = Advance | Outage
+Step = Ask | Pause | FireTimers | Finish | ReturnPost | RunJobs | Restart | Upgrade | Call
 History = Sequence[Step]
 
 
@@ -145,13 +162,31 @@ class BoundedScenario(Scenario):
     """A Scenario whose pauses have a limit. A history that has lost the step which stops a timer
     might otherwise fire it every second for a year."""
 
+    timers_fired = 0
     _entries_max: float = inf
+    _late_timers_left: float = inf
 
-    def pause(self, seconds: float, entries_max: int) -> None:
-        """Advance the time. Raises PauseTooBusy if that takes more than `entries_max` entries."""
+    @property
+    def has_backlog(self) -> bool:
+        """Whether an outage has left timers overdue."""
+        return self._has_backlog
+
+    @property
+    def waits_for_timers(self) -> bool:
+        """Whether a request would first let a backlog fire."""
+        return self.app.wait_for_timers_s is not None
+
+    def pause(self, step: Pause, entries_max: int) -> None:
+        """Let time pass. Raises PauseTooBusy if that takes more than `entries_max` entries. So does
+        any step that fires more than that many of an outage's late timers."""
         self._entries_max = len(self.log) + entries_max
+        duration = timedelta(seconds=step.seconds)
         try:
-            self.advance(timedelta(seconds=seconds))
+            if isinstance(step, Outage):
+                self._late_timers_left = entries_max
+                self.outage(duration, backlog=step.backlog)
+            else:
+                self.advance(duration)
         finally:
             self._entries_max = inf
 
@@ -159,6 +194,13 @@ class BoundedScenario(Scenario):
         if len(self.log) >= self._entries_max:
             raise PauseTooBusy
         return super()._apply(kind, body)
+
+    def _apply_timers(self, count_max: int) -> None:
+        if self._has_backlog and self._late_timers_left <= 0:
+            raise PauseTooBusy
+        super()._apply_timers(count_max)
+        self._late_timers_left -= len(self.machine.fired)
+        self.timers_fired += len(self.machine.fired)
 
 
 S = TypeVar("S", bound=BoundedScenario)
@@ -190,8 +232,10 @@ def run(step: Step, scenario: BoundedScenario, setup: Setup) -> Any:
             for app in scenario.apps:
                 if app.id_of(step.message.__class__):
                     return scenario.attempt(step.key, step.message, caller=step.caller)
-        case Advance(seconds):
-            scenario.pause(seconds, PAUSE_ENTRIES_MAX + setup.fixture_entries_count)
+        case Advance() | Outage():
+            scenario.pause(step, PAUSE_ENTRIES_MAX + setup.fixture_entries_count)
+        case FireTimers(count):
+            scenario.fire_timers(count)
         case Finish():
             if (at := _effect_at(step, scenario)) is not None:
                 scenario.finish(scenario.effects[at], step.message)
@@ -217,7 +261,7 @@ def run(step: Step, scenario: BoundedScenario, setup: Setup) -> Any:
 def replay(
     history: History,
     setup: Setup,
-    before: Callable[[Step, Scenario], None] | None = None,
+    before: Callable[[Step, BoundedScenario], None] | None = None,
     *,
     is_limited: bool = True,
 ) -> tuple[Scenario, Exception | None]:
@@ -263,6 +307,11 @@ def write_test(
                 call = f"attempt({to}{source.of(message)}{caller_argument})"
             case Advance(seconds):
                 call = f"advance({source.of(timedelta(seconds=seconds)) if seconds else ''})"
+            case Outage(seconds, backlog):
+                backlog_argument = ", backlog=True" if backlog else ""
+                call = f"outage({source.of(timedelta(seconds=seconds))}{backlog_argument})"
+            case FireTimers(count):
+                call = f"fire_timers({'' if count is None else count})"
             case Finish():
                 effect = f"scenario.effects[{_effect_at(step, scenario)}]"
                 call = f"finish({effect}, {source.of(step.message)})"

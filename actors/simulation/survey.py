@@ -58,6 +58,8 @@ class Description:
     facts: tuple[str, ...] = ()
     content: Hashable = None
     """Equal for actors with the same fields, timers and effects."""
+    pending: Sequence[str] = ()
+    """The names of its timers and effects."""
 
     @property
     def is_dated(self) -> bool:
@@ -92,7 +94,7 @@ class Surveyor:
             known = self._describe(actor, pending, now)
             self._known[(content, now) if known.is_dated else content] = known
         shared = known.outline, known.details, known.values, known.roles, known.sizes
-        return Description(*shared, {}, {}, known.kind, known.facts, content)
+        return Description(*shared, {}, {}, known.kind, known.facts, content, pending)
 
     def _describe(self, actor: object, pending: Sequence[str], now: datetime) -> Description:
         self._now, described = now, Description({}, {}, {}, {}, {}, {}, {})

@@ -114,7 +114,7 @@ class Walk:
                 yield self.pauses.any_pause()
             elif roll < SHORT_PAUSE_BELOW:
                 yield self.pauses.short_pause()
-            elif roll < JOB_BELOW and self._ready_jobs():
+            elif roll < JOB_BELOW and self.ready_jobs():
                 yield self.run_jobs(rng.choice(JOB_STEPS))
             elif roll > RETURNED_POST_ABOVE and posts:
                 yield ReturnPost(rng.randrange(len(posts)))
@@ -196,7 +196,7 @@ class Walk:
 
     def run_jobs(self, steps: int) -> RunJobs:
         """Some steps of a random job, since each job has its own pace on replicas."""
-        ready = self._ready_jobs()
+        ready = self.ready_jobs()
         if len(ready) <= 1:
             return RunJobs(steps)
         ids = [job.id for job in self.run.scenario.jobs]
@@ -207,7 +207,7 @@ class Walk:
         result does its harm only when it arrives."""
         considered: set[Hashable] = set()
         while True:
-            if self._ready_jobs():
+            if self.ready_jobs():
                 yield self.run_jobs(JOB_STEPS[-1])
                 continue
             if self.rng.random() < ANSWER_FIRST_SHARE and (results := self._results(CANDIDATES)):
@@ -336,7 +336,8 @@ class Walk:
             candidates.append(self.guide.candidate(name_of(step), step, run, owner))
         return candidates
 
-    def _ready_jobs(self) -> list[int]:
+    def ready_jobs(self) -> list[int]:
+        """The ids of the jobs that can take a step."""
         machine = self.run.scenario.machine
         waits = Waits(machine.state, machine.active_limits.timers_max)
         return [job.id for job in waits.ready_jobs()]

@@ -4,11 +4,16 @@ from datetime import timedelta
 
 import pytest
 
-from leftfold import Actor, App, Folded, command, query, timer
+from leftfold import Actor, App, Effect, Folded, command, effect, query, timer
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import BrokenInvariant, CommandFailed, Scenario
 
 HOUR = timedelta(hours=1)
+
+
+@effect
+class Polish(Effect[None]):
+    pass
 
 
 class Bell(Actor[str]):
@@ -27,6 +32,10 @@ class Bell(Actor[str]):
     @command
     def start_visits(self) -> None:
         self.context.for_each(Bell.visit())
+
+    @command
+    def order_polish(self) -> None:
+        self.context.start(Polish())
 
     @command(internal=True)
     def visit(self) -> None:
@@ -158,3 +167,51 @@ def test_other_invariants_hold_throughout_a_backlog():
     scenario.outage(3 * HOUR, backlog=True)
     with pytest.raises(BrokenInvariant):
         scenario.fire_timers(2)
+
+
+@pytest.mark.parametrize("request_", ["command", "query"])
+def test_a_request_lets_the_backlog_fire_if_the_app_waits(request_):
+    fold = at_midnight(wait_for_timers_s=60)
+    bell = fold.at(Bell, "a")
+    bell.repeat()
+    bell.start_visits()
+    fold.outage(3 * HOUR, backlog=True)
+    assert fold.actor(Bell, "a").rung == []
+
+    if request_ == "command":
+        bell.set("later", 1)
+    else:
+        bell.rings()
+    assert (len(fold.actor(Bell, "a").rung), fold.actor(Bell, "a").visits) == (3, 0)
+
+
+def test_a_release_overtakes_the_backlog_even_if_the_app_waits():
+    fold = at_midnight(wait_for_timers_s=60)
+    fold.at(Bell, "a").repeat()
+    fold.outage(3 * HOUR, backlog=True)
+    fold.upgrade(App(actors=[Bell], wait_for_timers_s=30))
+    assert fold.actor(Bell, "a").rung == []
+    assert fold.at(Bell, "a").rings() == 3
+    fold.outage(HOUR)
+    fold.roll_back()
+    fold.outage(HOUR)
+    assert fold.at(Bell, "a").rings() == 5
+    fold.check_replay()
+
+
+def test_a_result_overtakes_the_backlog_even_if_the_app_waits():
+    fold = at_midnight(wait_for_timers_s=60)
+    fold.at(Bell, "a").repeat()
+    fold.at(Bell, "a").order_polish()
+    fold.outage(3 * HOUR, backlog=True)
+    fold.finish(Polish(), None)
+    assert (fold.effects, fold.actor(Bell, "a").rung) == ([], [])
+
+
+def test_jobs_wait_for_the_backlog_if_the_app_waits():
+    fold = at_midnight(wait_for_timers_s=60)
+    fold.at(Bell, "a").repeat()
+    fold.at(Bell, "a").start_visits()
+    fold.outage(3 * HOUR, backlog=True)
+    fold.run_jobs()
+    assert (len(fold.actor(Bell, "a").rung), fold.actor(Bell, "a").visits) == (3, 1)

@@ -9,6 +9,7 @@ import time
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext
+from itertools import chain
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +22,7 @@ from ...actors.limits import Limits
 from ...actors.simulation import steps
 from ...actors.simulation.app_code import Code
 from ...actors.simulation.fixtures import starting_from
+from ...actors.simulation.remedies import remedies_for
 from ...actors.simulation.scenario import Scenario
 from ...actors.simulation.source import FunctionText
 from ...actors.simulation.steps import CALLERS, Ask, History, Setup
@@ -208,9 +210,9 @@ def simulate(
             commands += sum(isinstance(step, Ask) for step in history)
             if error is not None:
                 raise fail(history, error)
-            repetition, error = generator.repetition()
-            if error is not None:
-                raise fail(repetition, error)
+            for variation, error in chain([generator.repetition()], generator.late_histories()):
+                if error is not None:
+                    raise fail(variation, error)
             if histories is None and generator.guide.is_spent(steps_max):
                 count = number + 1
             if replayers:
@@ -294,7 +296,8 @@ def _report(
         # pytest shows an interrupt's message, but drops what the test has printed.
         raise KeyboardInterrupt(describe(_test_for(finding, setup), " before Ctrl-C")) from None
     text = describe(test, "" if is_smallest else " before the time ran out")
-    failure = SimulationFailed(f"{text}\n{saved}", finding.history, test, directory)
+    remedies = "".join(f"{remedy}\n\n" for remedy in remedies_for(finding.history, setup))
+    failure = SimulationFailed(f"{text}\n{remedies}{saved}", finding.history, test, directory)
     failure.__cause__ = finding.error
     return failure
 

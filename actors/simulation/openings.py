@@ -1,0 +1,72 @@
+"""The places at which an outage may matter, as the random histories come across them.
+
+An opening is a step that has succeeded while timers were pending: a request that may have a deadline,
+or a pause in which they fired. Late histories (lateness.py) repeat it after an outage.
+"""
+
+from collections.abc import Hashable
+from random import Random
+
+from attrs import Factory, define
+
+from .landmarks import way_to
+from .run import Run
+from .steps import Address, Ask, Step, name_of
+
+WAYS_MAX = 6
+
+
+@define(eq=False)
+class _Opening:
+    ways: list[list[Step]] = Factory(list[list[Step]])
+    """Each ends with the step. They differ in their values, such as how close they are to a limit."""
+    sightings: int = 0
+    tries: int = 0
+
+
+class Openings:
+    """The openings of one simulation."""
+
+    def __init__(self) -> None:
+        self._by_step: dict[Hashable, dict[Hashable, _Opening]] = {}
+        """By the name of the step and of its actors' timers, and then by the lines that it ran."""
+
+    def __bool__(self) -> bool:
+        return bool(self._by_step)
+
+    def note(self, run: Run) -> None:
+        """Keep the way to the run's last step, if that is an opening."""
+        state = run.scenario.machine.state
+        if run.is_refused() or not (state.timers.by_id or state.jobs.running or run.touched):
+            return
+        step = run.history[-1]
+        before = (run.former[at] if at in run.touched else run.described(*at) for at in run.read)
+        names = {name for actor in before for name in actor.pending}
+        schedulers = _schedulers(run)
+        if not (names or schedulers or state.jobs.running):
+            return
+        by_path = self._by_step.setdefault((name_of(step), frozenset(names)), {})
+        place = frozenset(run.lines.path), bool(schedulers), bool(state.jobs.running)
+        opening = by_path.setdefault(place, _Opening())
+        opening.sightings += 1
+        if opening.sightings.bit_count() == 1:  # Finding a way takes too long to do it each time.
+            way = way_to(run, also=schedulers)
+            if isinstance(step, Ask) and not (run.changes and run.changes[-1].step is step):
+                way.append(step)  # A query is no change.
+            opening.ways = [*opening.ways[-(WAYS_MAX - 1) :], way]
+
+    def choose(self, rng: Random) -> list[Step]:
+        """The way to an opening that has seldom been chosen."""
+        groups = [list(by_path.values()) for by_path in self._by_step.values()]
+        weights = [1 / (1 + sum(each.tries for each in group)) ** 3 for group in groups]
+        (group,) = rng.choices(groups, weights)
+        (opening,) = rng.choices(group, [1 / (1 + each.tries) ** 3 for each in group])
+        opening.tries += 1
+        return min(rng.choices(opening.ways, k=2), key=len)
+
+
+def _schedulers(run: Run) -> list[Address]:
+    """An actor for each method that is on a schedule, which may start jobs for any other actor."""
+    timers = run.scenario.machine.state.timers
+    owners = {timers.by_id[id].message_id: timers.by_id[id].owner for id in timers.schedules}
+    return [run.address_of(*owner) for owner in owners.values()]
