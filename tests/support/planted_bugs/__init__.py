@@ -6,6 +6,7 @@ source, each with a short history that shows it.
 - billing: subscriptions, coupons, invoices and declined cards
 - warehouse: reservations, shipping and returns
 - tickets: a box office
+- parking: bays, meters and nightly fees, whose bugs show only when timers are late; held out
 
 The others need four or more steps of set-up, and also have a happy path to start from:
 
@@ -23,7 +24,7 @@ from pathlib import Path
 from leftfold.testing import Scenario
 
 DEEP_APPS = ("market", "clinic", "rental")
-APPS = ("billing", "warehouse", "tickets", *DEEP_APPS)
+APPS = ("billing", "warehouse", "tickets", "parking", *DEEP_APPS)
 
 
 class Call:
@@ -53,10 +54,18 @@ class RunJobs:
 
 
 @dataclass(frozen=True)
+class Outage:
+    """A step in which time passes, and no timer fires. The next timedelta fires the backlog."""
+
+    duration: timedelta
+
+
+@dataclass(frozen=True)
 class Bug:
     old: str
     new: str
-    history: list[Call | Finish | RunJobs | timedelta]  # a timedelta lets that much time pass
+    history: list[Call | Finish | RunJobs | Outage | timedelta]
+    """A timedelta lets that much time pass."""
 
 
 def bugs(app):
@@ -109,5 +118,7 @@ def play(scenario, module, step):
         )
     elif isinstance(step, RunJobs):
         scenario.run_jobs(step.steps)
+    elif isinstance(step, Outage):
+        scenario.outage(step.duration, backlog=True)
     else:
         scenario.advance(step)

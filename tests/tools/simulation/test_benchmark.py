@@ -36,6 +36,7 @@ MAY_BE_MISSED = {
         "declined_card_replaces_the_debt",
     },
     "rental": set(),
+    "parking": set(),
 }
 MAY_BE_MISSED_FROM_A_FIXTURE = {
     "market": set(),
@@ -47,7 +48,15 @@ MAY_BE_MISSED_FROM_A_FIXTURE = {
     "rental": set(),
 }
 """The bugs that release 0.4.0 misses with seed 0, on Python 3.11. No other one may be lost."""
-FOUND_MIN = {"billing": 8, "warehouse": 8, "tickets": 8, "market": 8, "clinic": 6, "rental": 10}
+FOUND_MIN = {
+    "billing": 8,
+    "warehouse": 8,
+    "tickets": 8,
+    "market": 8,
+    "clinic": 6,
+    "rental": 10,
+    "parking": 9,
+}
 FOUND_FROM_A_FIXTURE_MIN = {"market": 8, "clinic": 8, "rental": 10}
 """Of ten bugs, as the median over the seeds."""
 
