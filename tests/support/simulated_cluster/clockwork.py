@@ -15,7 +15,7 @@ from leftfold import AnswerForgotten, DiskFull, SessionExpired
 from . import workload
 from .builds import build_of
 from .checks import require
-from .loop import MS, SECOND, US
+from .loop import MS, SECOND
 
 SOURCE = """
 from datetime import timedelta
@@ -38,7 +38,7 @@ class Errand(Actor[int]):
 
     @command
     def deposit(self, periods: int, every: timedelta) -> None:
-        self.ticking = self.context.schedule(Errand.tick(0), every=every)
+        self.ticking = self.context.schedule(Errand.tick(), every=every)
         self.context.set_timer(Errand.end(), at=self.context.now + periods * every)
 
     @command
@@ -65,7 +65,7 @@ class Errand(Actor[int]):
     @command
     def burst(self, size: int, cost_ns: int, after_ns: int) -> None:
         for _ in range(size):
-            self.context.set_timer(Errand.tick(cost_ns), after_ns=after_ns)
+            self.context.set_timer(Errand.toil(cost_ns) if cost_ns else Errand.tick(), after_ns=after_ns)
         self.context.set_timer(Errand.end(), after_ns=after_ns)
 
     @command
@@ -88,7 +88,11 @@ class Errand(Actor[int]):
         self.result = min(Saver.at(key).nights.pop(self.key) for key in range(savers))
 
     @timer
-    def tick(self, cost_ns: int) -> None:
+    def tick(self) -> None:
+        self.count += 1
+
+    @timer
+    def toil(self, cost_ns: int) -> None:  # Paces are by method, so slow timers have their own.
         spend(cost_ns)
         self.count += 1
 
@@ -172,7 +176,7 @@ class Clockwork:
         await self._bid_at_deadline(client, key, 0, 0)
 
     async def _burst(self, client, key):
-        size, cost_ns = self.rng.choice((10, 150)), self.rng.choice((10 * US, 4 * MS))
+        size, cost_ns = self.rng.choice((10, 150)), self.rng.choice((0, 4 * MS))
         await self._bid_at_deadline(client, key, size, cost_ns)
 
     async def _bid_at_deadline(self, client, key, size, cost_ns):
