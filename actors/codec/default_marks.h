@@ -1,7 +1,8 @@
 /* The mark on a command's argument that holds its sender's default. A build that lacks such an argument ignores it.
  *
  * The mark is a name whose length is written in 16 bits, although 8 would do. That is valid msgpack, so every decoder reads
- * the same message as without the mark, including those of earlier releases.
+ * the same message as without the mark, including those of earlier releases. Only a renamed field differs: before the rule
+ * `unknown_defaults_ignored`, its former name is not found with a mark (former_names.py).
  */
 #pragma once
 #include "msgpack_reader.h"

@@ -18,11 +18,14 @@ from attrs import Factory, define, frozen
 from msgspec import inspect
 
 from ..errors import DefinitionError
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import table_hint
 from .unions import TAG, expanded
 
 HINTS_MAX = 4_096
 """Renamers are cached by type, and a simulation defines thousands of those."""
+MARKED_NAME_HEAD = b"\xda"
+"""As in default_marks.h."""
 
 
 @frozen(init=False)
@@ -111,8 +114,17 @@ class Renamer:
     def __init__(self, hint: Any) -> None:
         self.encoded_names: set[bytes] = set()
         """The former names as msgpack. Bytes that hold none of them need no renaming."""
+        self._marked_names: set[bytes] = set()
+        """The same, as a sender that knows of no rename may mark them (default_marks.h)."""
         self._records: dict[type, _Record] = {}
         self._root = self._place_for(inspect.type_info(hint))
+
+    def may_find_names_in(self, body: bytes) -> bool:
+        """Whether this msgpack may need renaming."""
+        if any(name in body for name in self.encoded_names):
+            return True
+        reads_marks = RUNNING_ENTRY.rules.unknown_defaults_ignored
+        return reads_marks and any(name in body for name in self._marked_names)
 
     def renamed(self, value: object, naming: Naming) -> Any:
         """A copy of the value with other names. What does not fit is left for a decoder to refuse."""
@@ -153,7 +165,13 @@ class Renamer:
                 names = (field.name, *former.get(field.name, ()))
                 record.fields |= dict.fromkeys(names, (names, self._place_for(field.type)))
                 self.encoded_names.update(map(msgspec.msgpack.encode, names[1:]))
+                self._marked_names.update(map(_with_mark, names[1:]))
         return self._records[cls]
+
+
+def _with_mark(name: str) -> bytes:
+    encoded = name.encode()
+    return MARKED_NAME_HEAD + len(encoded).to_bytes(2) + encoded
 
 
 def renamer_for(hint: Any) -> Renamer | None:

@@ -149,7 +149,7 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
 
     def decode_under_any_name(body: bytes) -> T:
         body = bytes(body)  # A memoryview cannot be searched.
-        if any(name in body for name in renamer.encoded_names):
+        if renamer.may_find_names_in(body):
             body = _encode(renamer.renamed(decode_any(body), current_name))
         return decode(body)
 

@@ -60,7 +60,8 @@ PyObject *read_field(const struct message_codec *codec, const struct codec_field
     return read_nested(codec, field, reader, field->lists);
 }
 
-/* As `read_name`, for an argument that holds its default (default_marks.h). */
+/* As `read_name`, for an argument that holds its default (default_marks.h). A former name is left to Python, since the
+ * rules decide whether it is found with a mark. */
 static const struct codec_field *read_marked_name(const struct message_codec *codec, struct reader *reader, size_t expected)
 {
     uint64_t length;
@@ -68,7 +69,7 @@ static const struct codec_field *read_marked_name(const struct message_codec *co
     for (size_t at = expected; name && at < expected + codec->count; at++) {
         const struct codec_field *field = &codec->fields[at < codec->count ? at : at - codec->count];
         if (field->name_bytes == 1 + length && are_equal(name, field->name + 1, (size_t)length))
-            return field;
+            return field->is_renamed ? NULL : field;
     }
     return NULL;
 }
@@ -250,6 +251,7 @@ static int add_field(struct message_codec *codec, PyObject *pair, PyObject *form
     field->name[0] = (uint8_t)(0xa0 | length);
     memcpy(field->name + 1, written, length);
     field->name_bytes = 1 + length;
+    field->is_renamed = other_name != NULL;
     Py_XINCREF(field->default_value);
     codec->has_forms |= field->lists != 0;
     size_t at = codec->count++;

@@ -33,6 +33,7 @@ struct typed_field {
 struct codec_field {
     uint8_t name[33]; /* as in the map: a msgpack str of at most 31 bytes, with its head, and a zero */
     uint8_t form;
+    uint8_t is_renamed; /* then `name` is its oldest one */
     size_t name_bytes;
     size_t offset; /* of the value in the object */
     unsigned int holds;

@@ -463,7 +463,7 @@ class Rules:
     more (machine/requests/lease_grace.py). Before, only a lease with a heartbeat timeout did."""
     unknown_defaults_ignored = Rule(15)
     """A command's unknown argument is ignored if its sender has marked it as holding the default
-    (codec/default_marks.h). Before, the command was refused."""
+    (codec/default_marks.h). Before, the command was refused, and a marked former name was ignored."""
     timers_ordered = Rule(15)
     """A TIME entry also fires the runs and the timers that fall due within it, in the order of their
     due times (machine/due_timers.py), and its body may be `TimersOnly`. A timer that a timer sets for

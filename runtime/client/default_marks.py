@@ -33,10 +33,14 @@ def with_defaults_marked(cls: type, body: bytes) -> bytes:
 
 @lru_cache(maxsize=4096)
 def default_entries(cls: type) -> tuple[bytes, ...]:
-    """The name and the default of each field that has one, as they appear in a message."""
+    """The name and the default of each field that has one, as they appear in a message. Renamed
+    fields are left out."""
     if vars(cls).get("__is_query__") or message_id(cls) == SYSTEM:
         return ()  # These ignore any unknown field.
-    entries = (_default_entry(cls, field) for field in attrs.fields(cls))
+    # Before cluster version 15, a build would overlook a marked former name, and use its own default.
+    renamed = former_names_of(cls)
+    fields = (field for field in attrs.fields(cls) if field.name not in renamed)
+    entries = (_default_entry(cls, field) for field in fields)
     return tuple(filter(None, entries))
 
 
@@ -44,7 +48,7 @@ def _default_entry(cls: type, field: "attrs.Attribute[Any]") -> bytes | None:
     default = _constant_default(field)
     if default is attrs.NOTHING:
         return None
-    # A whole message is encoded, since the field's type decides on tags and former names.
+    # A whole message is encoded, since the field's type decides on tags and nested names.
     sample = cast(Any, object).__new__(cls)
     for each in attrs.fields(cls):
         object.__setattr__(sample, each.name, default if each.name == field.name else None)
@@ -52,7 +56,7 @@ def _default_entry(cls: type, field: "attrs.Attribute[Any]") -> bytes | None:
         entries = _decode_entries(encode(sample))
     except (TypeError, ValueError, msgspec.MsgspecError):
         return None  # No message holds this default, but calls that pass a value work.
-    name = former_names_of(cls).get(field.name, [field.name])[-1]
+    name = field.name
     return encode(name) + bytes(entries[name]) if name in entries else None
 
 

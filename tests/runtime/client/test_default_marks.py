@@ -15,6 +15,8 @@ from leftfold import Command, Was, message
 from leftfold.actors._native import mark_defaults, marked_names
 from leftfold.actors.codec.integers import decoder, encode
 from leftfold.actors.codec.message_codec import codec_for
+from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
+from leftfold.actors.protocol.rules import UNKNOWN_DEFAULTS_IGNORED, Rules
 from leftfold.runtime.client.default_marks import default_entries
 
 
@@ -80,7 +82,7 @@ def test_only_what_was_not_passed_is_marked(cls: type, required: object) -> None
         body = marked(command)
 
         unpassed = others.keys() - passed
-        assert marked_names(body) == {name.replace("rank", "place") for name in unpassed}
+        assert marked_names(body) == unpassed - {"rank"}  # It was renamed.
         assert msgspec.msgpack.decode(body) == msgspec.msgpack.decode(encode(command))
         assert decoder(cls)(body) == command
         assert marked_names(encode(command)) == set()
@@ -90,6 +92,20 @@ def test_c_decodes_a_marked_command() -> None:
     command = Plain("Pat", rank=2)
 
     assert codec_for(Plain).decode(marked(command)) == command
+
+
+@pytest.mark.parametrize(
+    ("version", "rank"), [(UNKNOWN_DEFAULTS_IGNORED - 1, None), (UNKNOWN_DEFAULTS_IGNORED, 5)]
+)
+def test_an_older_senders_default_is_found_under_a_former_name(
+    version: int, rank: int | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Under older rules, the result must be that of a 0.9 replica, which overlooks the argument."""
+    monkeypatch.setattr(RUNNING_ENTRY, "rules", Rules(version))
+    body = mark_defaults(encode({"player": "Pat", "place": 5}), (b"\xa5place\x05",))
+
+    assert codec_for(Plain).decode(body) is None, "C does not know the rules"
+    assert decoder(Plain)(body) == Plain("Pat", rank=rank)
 
 
 def test_a_factory_of_the_app_is_not_called() -> None:
