@@ -38,7 +38,7 @@ PAUSE_S = (0.004, 0.2)
 
 PAUSE_GROWTH = 1.5
 COLD_S = (1.0, 8.0)
-"""How long an address that timed out is avoided: the first time, and at most."""
+"""How long an address that timed out is avoided: the first time or while all fail, and at most."""
 
 ADDRESSES_MAX = 64
 
@@ -202,12 +202,19 @@ class Addresses:
             self.reasons[address] = reason
         self._failed.add(address)
         if timed_out:
-            wait_s = self._cold[address].next_s if address in self._cold else COLD_S[0]
-            self._cold[address] = _Cold(now_s + wait_s, min(2 * wait_s, COLD_S[1]))
+            self._avoid(address, now_s)
         self._trim()
         self._advance(address)
         if self._is_last_round and address in self.known:
             self.known.remove(address)
+
+    def _avoid(self, address: Address, now_s: float) -> None:
+        """While no address works, a timeout says nothing against this one: it may be the leader's
+        as soon as the cluster is back."""
+        is_outage = self._failed.issuperset(self.known)
+        cold = self._cold.get(address)
+        wait_s = COLD_S[0] if cold is None or is_outage else cold.next_s
+        self._cold[address] = _Cold(now_s + wait_s, min(2 * wait_s, COLD_S[1]))
 
     def redirected(self, hint: str) -> None:
         """The current address is not the leader; the hint may say who is."""

@@ -562,6 +562,30 @@ def test_an_address_that_timed_out_is_avoided_for_a_while_despite_hints() -> Non
     assert addresses.next(COLD_S[0] + 0.1)[0] == ("a", 1)
 
 
+@pytest.mark.parametrize("leader", "abc")
+def test_the_leader_is_avoided_only_briefly_after_all_replicas_were_silent(leader: str) -> None:
+    addresses = Addresses([("a", 1), ("b", 1), ("c", 1)])
+    for now_s in range(15):
+        addresses.next(now_s)
+        addresses.failed("silent", now_s + 1, timed_out=True)
+    now_s = 15 + COLD_S[0]
+
+    if addresses.next(now_s)[0] != (leader, 1):
+        addresses.redirected(f"{leader}:1")
+        assert addresses.next(now_s)[0] == (leader, 1)
+
+
+def test_an_address_that_alone_times_out_is_avoided_for_ever_longer() -> None:
+    addresses = Addresses([("a", 1), ("b", 1)])
+    for now_s in 0, 10, 20:
+        assert addresses.next(now_s)[0] == ("a", 1)
+        addresses.failed("silent", now_s, timed_out=True)
+        assert addresses.next(now_s)[0] == ("b", 1)
+        addresses.redirected("a:1")
+
+    assert addresses.next(20 + 3 * COLD_S[0])[0] == ("b", 1)
+
+
 def test_an_address_from_a_hint_is_kept_only_after_it_has_answered() -> None:
     addresses = Addresses([("a", 1)])
     addresses.next(0.0)
