@@ -97,6 +97,8 @@ class FailureReports:
     _queries_due_ns: dict[str, int] = field(factory=dict[str, int], init=False)
     _has_expired: bool = field(default=False, init=False)
     _parked: int = field(default=0, init=False)
+    _postponed: int = field(default=0, init=False)
+    """The machine parks these too, but they have not failed."""
     _dropped: int = field(default=0, init=False)
     _dropped_timers: int = field(default=0, init=False)
     _due_ns: int = field(default=0, init=False)
@@ -115,7 +117,7 @@ class FailureReports:
             or self._drops.unreported
             or self._has_expired
             or BREAKPOINTS.skipped
-            or len(timers.parked) != self._parked
+            or len(timers.parked) != self._parked + self._postponed
             or len(timers.dropped) != self._dropped
             or len(timers.dropped_timers) != self._dropped_timers
         )
@@ -218,7 +220,9 @@ class FailureReports:
     def _send(self, machine: "Machine", now_ns: int) -> None:
         self.collect(machine)
         self._report_queries(machine.failures.queries, now_ns)
-        parked, dropped = len(machine.state.timers.parked), len(machine.state.timers.dropped)
+        self._postponed = _count_postponed(machine)
+        parked = len(machine.state.timers.parked) - self._postponed
+        dropped = len(machine.state.timers.dropped)
         timers = len(machine.state.timers.dropped_timers)
         # After a start or a restore, there are no failures to explain these.
         if parked > self._parked and not self._failures.unreported:
@@ -230,6 +234,8 @@ class FailureReports:
         self._parked, self._dropped, self._dropped_timers = parked, dropped, timers
         self._has_expired = False
         summary = self._failures.summary() | {"parked": parked}
+        if self._postponed:
+            summary["postponed"] = self._postponed
         if self._failed_queries:
             summary["queries"] = {**self._failed_queries}
         if dropped or timers or self._drops.counts:
@@ -239,6 +245,13 @@ class FailureReports:
             self.report({"handler_failed": failure})
         for drop in self._drops.take_due(now_ns):
             self.report({"warning": _drop_text(drop)})
+
+
+def _count_postponed(machine: "Machine") -> int:
+    # Tools import this file too, and need no machine.
+    from ...actors.machine.jobs.timer_jobs import count_postponed
+
+    return count_postponed(machine.state.timers)
 
 
 def _drop_text(drop: Fields) -> str:
@@ -276,6 +289,11 @@ def parked_line(count: int) -> str:
     return f"{what} parked after a failure: see `leftfold parked`"
 
 
+def _postponed_line(count: int) -> str:
+    what = "1 timer is" if count == 1 else f"{count:,} timers are"
+    return f"{what} postponed until there is room for more jobs: see `leftfold jobs`"
+
+
 def dropped_line(count: int, kind: str = "result") -> str:
     """How many results and returned posts, or timers, were dropped and can still be retried."""
     what = f"1 dropped {kind}" if count == 1 else f"{count:,} dropped {kind}s"
@@ -291,6 +309,8 @@ def failure_lines(report: Fields | None) -> Iterator[str]:
         yield f"{_query_line(handler, count)}: see the replica's output"
     if report["parked"]:
         yield parked_line(report["parked"])
+    if postponed := report.get("postponed"):
+        yield _postponed_line(postponed)
     if dropped := report.get("dropped"):
         yield from _tally_lines(dropped, "was rejected and dropped", "were rejected and dropped")
         if dropped["kept"]:

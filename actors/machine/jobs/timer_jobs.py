@@ -65,6 +65,11 @@ def postpone(state: State, timer: Timer) -> str:
     return reason
 
 
+def count_postponed(timers: Timers) -> int:
+    """Return how many of the parked timers only wait for room."""
+    return sum(parked.failure in (NO_ROOM, QUEUE_FULL) for parked in timers.parked.values())
+
+
 def wake_after(state: State, ended: StoredJob) -> None:
     """Wake the timers for which the end of this job has made room. They wait for much more room than
     one job needs, or each would be rolled back again and again."""

@@ -14,6 +14,7 @@ from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.time_bodies import encode_batch
 from leftfold.actors.system_messages.job_requests import CancelJob, ListJobs, ResumeJob
 from leftfold.actors.system_messages.system_requests import ListParked, RetryParked
+from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
 from leftfold.testing import CommandFailed
 
 pytestmark = pytest.mark.filterwarnings("ignore:W502")
@@ -260,6 +261,24 @@ def test_a_schedule_that_is_far_behind_waits_and_holds_up_nobody(bank, visits, s
 
     assert_in_order(fold, visits + 1)
     assert not fold.machine.state.timers.parked
+
+
+@pytest.mark.usefixtures("little_room")
+def test_a_postponed_timer_is_not_reported_as_a_failure():
+    fold, sent = opened("plain"), []
+    reports = FailureReports(sent.append)
+    miss(fold, 19)
+
+    reports.poll(fold.machine)
+
+    [report] = sent
+    assert report["failures"]["parked"] == 0, "this is the metric that raises an alert"
+    assert [*failure_lines(report["failures"])] == [
+        "1 timer is postponed until there is room for more jobs: see `leftfold jobs`"
+    ]
+    assert not reports.is_pending(fold.machine)
+    run_newest_first(fold)
+    assert reports.is_pending(fold.machine)
     assert not fold.machine.state.jobs.debts
 
 
