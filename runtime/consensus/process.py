@@ -176,7 +176,7 @@ class Consensus:
         else:
             has_requests = rings.inputs.ready() & INGRESS
         if has_requests and self._takes_clients:
-            done += self._take_ingress(now_ns)
+            done += self._take_ingress()
         done += self._propose_time(now_ns)
         if job_batch:
             done += time_entries.propose_job_batch(job_batch, now_ns)
@@ -372,15 +372,20 @@ class Consensus:
         ring.release(done)
         return 1
 
-    def _take_ingress(self, now_ns: int) -> int:
+    def _take_ingress(self) -> int:
         """Propose the commands as one entry, and pass on queries and operators' requests."""
+        # The clock is read last, so that no request gets a time from before it has arrived.
+        arrived_bytes = len(self.ingress.ring.peek())
+        now_ns = self.clock.monotonic_ns()
+        if self.timers_first.outlook.has_timers:
+            self.timers_first.poll(now_ns)
         is_stalled = self.skips.is_stalled or self.watchdog.lag_handover.lag.is_stalled
         count_max = None
         if self.memory.is_paced and self.lifecycle.leader:
             self.proposer.measure_memory(now_ns)
             if self.memory.is_paced:
                 count_max = max(0, self.memory.commands_max - self.proposer.proposals.commands)
-        split = self.ingress.take(now_ns, is_stalled=is_stalled, count_max=count_max)
+        split = self.ingress.take(now_ns, arrived_bytes, is_stalled=is_stalled, count_max=count_max)
         if split is None:
             self.rings.no_room = True
             return 0

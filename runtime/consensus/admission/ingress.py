@@ -130,9 +130,15 @@ class Ingress:
             self.group.until_ns = 0
 
     def take(
-        self, now_ns: int, *, is_stalled: bool = False, count_max: int | None = None
+        self,
+        now_ns: int,
+        arrived_bytes: int,
+        *,
+        is_stalled: bool = False,
+        count_max: int | None = None,
     ) -> IngressSplit | None:
-        """Take what there is room for; returns None if there is no room at all.
+        """Take what there is room for, of the ring's first `arrived_bytes`; returns None if there is
+        no room at all.
 
         Commands that this replica must refuse are refused here, and are not in the result. So are
         those without room while logic `is_stalled`: an operator's request may wait behind them.
@@ -178,7 +184,13 @@ class Ingress:
         fill = partial(admission.split, now_ns=now_ns, refuses_all=takes_no_command)
         has_room, was_queueing = self.admin_replies.room, admission.is_queueing
         split = self.splitter.take(
-            self.ring, entry_room, query_room, count_max, fill=fill, controls=has_room
+            self.ring,
+            entry_room,
+            query_room,
+            count_max,
+            fill=fill,
+            controls=has_room,
+            run_bytes=arrived_bytes,
         )
         if was_queueing and not admission.is_queueing:
             self.ring.want(0)

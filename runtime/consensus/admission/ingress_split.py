@@ -76,11 +76,13 @@ class IngressSplitter:
         *,
         fill: "Callable[[CData], None]",
         controls: bool = True,
+        run_bytes: int | None = None,
     ) -> IngressSplit:
         """Take what fits from the ring, and release it. With `controls=False`, an operator's
-        request stays in the ring, with everything after it. `fill` makes the C call."""
+        request stays in the ring, with everything after it. `fill` makes the C call. `run_bytes` is
+        the result of an earlier `peek`, beyond which nothing is taken."""
         call = self._call
-        call.run_bytes = len(ingress.peek())
+        call.run_bytes = len(ingress.peek()) if run_bytes is None else run_bytes
         call.run = ffi.cast("uint8_t *", ingress.address) if call.run_bytes else ffi.NULL
         call.body_bytes_max = body_bytes_max
         call.queries_bytes_max = queries_bytes_max

@@ -228,6 +228,7 @@ static int inspect_ingress(struct leader_loop *l, struct iteration_input *f)
     const uint8_t *run = peek(l, l->inputs[5], &bytes);
     if (!run)
         return LEADER_OTHER;
+    f->now_ns = l->calls->monotonic_ns(); /* so that no request gets a time from before it has arrived */
     if (!has_buffer_room(l, (uint64_t)smaller((int64_t)bytes, room)))
         return LEADER_FULL;
     struct wire_split s = {

@@ -448,6 +448,28 @@ def announce_old_time(process):
     assert given_to_logic(process) == [slots.READ_TIME]
 
 
+def test_a_command_gets_no_time_from_before_it_has_arrived(processes):
+    """The process may lose its core just after it has read the clock."""
+    stalled = []
+
+    def read_and_stall(clock):
+        now_ns = clock.now_ns
+        if stalled:
+            clock.now_ns += 1_000_000
+            stalled.pop().put("ingress", command(random.Random(1), 1, 0))
+        return now_ns
+
+    with mock.patch.object(ScriptedClock, "monotonic_ns", read_and_stall):
+        for process in processes(size=1):
+            log = process.shell.raft.log
+            last = log.last
+
+            run_steps(process, stalled.append)
+
+            assert log.last == last + 1
+            assert log.last_time_ns == process.shell.proposer.log_clock.time.at(process.time.now_ns)
+
+
 def test_logic_is_told_once_that_the_time_is_old_and_before_the_queries(processes):
     python, native = processes(size=3)
     for process in (python, native):
