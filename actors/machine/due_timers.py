@@ -71,8 +71,11 @@ class DueTimers:
     def fire(self, pace: Pace | None, rooms: int = 1) -> None:
         """Fire the due timers, until the entry is full at this pace or has `count_max`. `rooms`
         multiplies both limits."""
+        state = self.state
+        first_ns = state.timers.by_id.next_deadline_ns()
+        if first_ns is None or first_ns > state.time_ns:
+            return
         if self.rules.timers_ordered:
-            state = self.state
             turn = Turn(
                 state.time_ns, state.timers.next_id, rooms * self.count_max, *sizes_at(pace)
             )
@@ -103,7 +106,8 @@ class DueTimers:
         table.note_overrun(-1 if timer is None else turn.time_ns)
         if room <= 0 or len(fired) >= turn.count_max:
             self._fire_effects_out_of_turn(turn)
-        self._release(new_effects)
+        if new_effects:
+            self._release(new_effects)
 
     def _fire_effects_out_of_turn(self, turn: Turn) -> None:
         """Only effects count toward the limit: replicas may differ in which other timers they see."""

@@ -97,7 +97,7 @@ def _wills_deadline_ns(state: State) -> int | None:
 
 def _run_wills(entry: TimeEntry) -> None:
     wait_ns = entry.body.wait_ns
-    if wait_ns is None and entry.rules.wills_wait_for_queue:
+    if not entry.state.wills.by_owner or (wait_ns is None and entry.rules.wills_wait_for_queue):
         return
     requests = WebRequests(entry.app, entry.state, entry.executor)
     requests.run_wills(len(entry.timers.fired), wait_ns or 0)

@@ -8,7 +8,8 @@ To add a kind, write one class with `@kind` here, and name a new rule as its `RU
 `wait_ns` say what the consumers of time do at such an entry (machine/time_consumers.py).
 """
 
-from abc import ABC, abstractmethod
+from abc import abstractmethod
+from functools import lru_cache
 from struct import Struct
 from typing import ClassVar, Self, TypeVar
 
@@ -29,8 +30,8 @@ _NEWEST_RULES = Rules(NEWEST)
 _COUNT = Struct("<HH")
 
 
-class TimeBody(ABC):
-    """What a TIME entry does, besides moving log time."""
+class TimeBody:
+    """What a TIME entry does, besides moving log time. It is no ABC, since those are slow to match."""
 
     __slots__ = ()
 
@@ -70,7 +71,13 @@ def kind(cls: Kind) -> Kind:
 
 
 def decode(body: bytes, rules: Rules = _NEWEST_RULES) -> TimeBody:
-    """What a body means under these rules. Accepts any bytes."""
+    """What a body means under these rules. Accepts any bytes. Callers must not change the result."""
+    return _decode(body, rules.version)
+
+
+@lru_cache(maxsize=8)  # A leader writes the same few bodies again and again.
+def _decode(body: bytes, version: int) -> TimeBody:
+    rules = Rules(version)
     for cls in KINDS:
         is_known = cls.RULE is None or getattr(rules, cls.RULE)
         if is_known and (decoded := cls.read(body, rules)) is not None:
