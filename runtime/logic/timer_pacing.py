@@ -37,8 +37,30 @@ COUNT_MAX = 1 << 15
 HANDLERS_MAX = 32
 """Only the handlers that have fired most recently are listed, which keeps the entries small."""
 UNKNOWN_COST_NS = TURN_MIN_NS / UNLISTED_COUNT
+RATE_WINDOW_NS = 250_000_000
 CACHE, FIX = "leftfold.actors.cache", "leftfold.actors.fix"
 """The packages whose timers hold up no request, since they are not the app's own."""
+
+
+@define(eq=False)
+class _DueRate:
+    """How fast timers have fallen due of late. It goes by their due times, so an entry that catches up
+    counts like the many that it replaces."""
+
+    _last_due_ns: int = 0
+    _span_ns: float = RATE_WINDOW_NS
+    _entries: float = 0
+    """How many of the widest entries the timers of that span would fill."""
+
+    def fill_ns(self, last_due_ns: int, entries: float) -> int:
+        """Add the timers that have just fired. Returns the time in which one entry's worth falls due."""
+        if last_due_ns > self._last_due_ns:
+            self._span_ns += last_due_ns - self._last_due_ns
+            self._last_due_ns = last_due_ns
+        kept = min(1, RATE_WINDOW_NS / self._span_ns)
+        self._span_ns *= kept
+        self._entries = kept * self._entries + entries
+        return round(self._span_ns / self._entries)
 
 
 @define(eq=False)
@@ -52,6 +74,7 @@ class TimerPacer:
     _costs_ns: dict[int, float] = field(factory=dict[int, float], init=False)
     """The estimates by message id, with the handler that has fired most recently last."""
     _paces: Paces = field(default=Paces({}, {}), init=False)
+    _due_rate: _DueRate = field(factory=_DueRate, init=False)
     _waiting_since_ns: int | None = field(default=None, init=False)
     """When the last entry ended, if it left timers that were due."""
 
@@ -84,7 +107,8 @@ class TimerPacer:
 
     def applied(self, machine: Machine, began_ns: int, ended_ns: int) -> bytes:
         """Learn from the timers that have just fired. Returns the slot for consensus, if any."""
-        self._learn(Counter(timer.message_id for timer in machine.fired), ended_ns - began_ns)
+        fired = Counter(timer.message_id for timer in machine.fired)
+        self._learn(fired, ended_ns - began_ns)
 
         waited_ns = 0 if self._waiting_since_ns is None else began_ns - self._waiting_since_ns
         next_ns = machine.state.timers.next_deadline_ns
@@ -94,6 +118,8 @@ class TimerPacer:
         turn_ns = min(max(waited_ns, TURN_MIN_NS), TURN_MAX_NS)
         count_max = min(max(GROWTH_MAX * len(machine.fired), SMALL_COUNT), COUNT_MAX)
         widest = self._pace_for(TURN_MAX_NS, min(machine.limits.timers_per_entry, COUNT_MAX))
+        entries = sum(count / widest.get(id, UNLISTED_COUNT) for id, count in fired.items())
+        self.shared.set_fill_time(self._due_rate.fill_ns(machine.fired[-1].deadline_ns, entries))
         paces = Paces(self._pace_for(turn_ns, count_max), widest)
         if paces == self._paces:
             return b""

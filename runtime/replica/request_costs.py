@@ -37,6 +37,10 @@ class RequestCosts:
         """Logic has applied an entry, after which the timers look like this (timer_outlook.h)."""
         lib.request_costs_set_outlook(self.table, due_ns, backlog_ns)
 
+    def set_fill_time(self, fill_ns: int) -> None:
+        """Logic has fired timers, which fall due at this rate (timer_outlook.h)."""
+        self.table.timers.fill_ns = fill_ns
+
     def set_timer_options(self, *, has_timers: bool, wait_ns: int, exempt_ids: list[int]) -> None:
         """Logic has a new build: set the other fields of timer_outlook.h."""
         timers = self.table.timers

@@ -16,6 +16,7 @@
 struct timer_outlook {
     int64_t due_ns;      /* the log time of the first timer; INT64_MAX if there is none */
     int64_t backlog_ns;  /* from this log time on, a timer is due that one entry will not reach */
+    int64_t fill_ns;     /* how much log time it has recently taken for one entry's worth of timers to fall due */
     /* These depend only on the active build. */
     uint64_t has_timers; /* whether it has timer methods; if not, nothing else here counts */
     int64_t wait_ns;     /* its `wait_for_timers_s`, or 0 */

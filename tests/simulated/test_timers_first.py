@@ -207,6 +207,24 @@ def test_with_the_option_only_the_apps_requests_wait_for_a_backlog(fast_path):
         assert cluster.complete(query)
 
 
+@pytest.mark.parametrize("pause_s", [0.04, 0.2, 0.6])
+def test_with_the_option_no_command_overtakes_the_runs_of_a_short_stall(pause_s):
+    with Cluster(WAITING, size=1) as cluster:
+        client = cluster.open_client()
+        for _ in range(20):
+            cluster.complete(client.ask(0, WAITING.Lot.start(1_000)))
+        cluster.run(0.3)
+        cluster.ask(1, WAITING.Lot.open(int(0.9 * pause_s * SECOND)))
+        leader = cluster.leader()
+
+        leader.pause()
+        overtakes = cluster.spawn(client.ask(1, WAITING.Lot.overtakes()))
+        cluster.run(pause_s)
+        leader.resume()
+
+        assert not cluster.complete(overtakes)
+
+
 def test_a_request_that_gives_up_the_wait_is_known_not_to_have_run():
     with Cluster(WAITING) as cluster:
         client = cluster.open_client(deadline_s=1)

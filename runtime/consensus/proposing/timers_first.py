@@ -31,8 +31,9 @@ if TYPE_CHECKING:
 
 START_NS = 250 * NS_PER_MS
 """How long a new leader lets requests wait for a backlog, in any app."""
-LATE_NS = 250 * NS_PER_MS
-"""A timer that is this late may stand for any number of missed runs, which no forecast counts."""
+LATE_NS_MIN, LATE_NS_MAX = 10 * NS_PER_MS, 250 * NS_PER_MS
+"""A late timer may stand for many missed runs, which no forecast counts. So it is taken for a backlog
+once an entry's worth of timers would have fallen due at their recent rate, within these bounds."""
 
 
 @define
@@ -101,7 +102,8 @@ class TimersFirst:
         is_full = time_ns >= self.outlook.backlog_ns
         if self.backlog is not None and not is_full and self._has_caught_up(self.backlog):
             self._usual_lateness_ns = max(0, late_ns)
-        is_late = late_ns > LATE_NS + 2 * self._usual_lateness_ns
+        fill_ns = min(max(self.outlook.fill_ns or LATE_NS_MAX, LATE_NS_MIN), LATE_NS_MAX)
+        is_late = late_ns > fill_ns + 2 * self._usual_lateness_ns
         if (is_full or is_late) and self.is_ordered:
             self.backlog = self.backlog or _Backlog(now_ns, self.proposer.raft.log.last + 1)
             return
