@@ -59,6 +59,8 @@ class LogReader:
         self._set_by = {}
         """The entry that has set each timer, by the timer's id and deadline."""
         self._has_backlog = False
+        self._backlog_ended_ns = 0
+        """When the leader has applied the entry that ended the last backlog."""
         self._undecided = []
         """The batches that have overtaken timers since the last entry for timers, with the length
         of the journal. The next such entry shows whether those timers were a backlog."""
@@ -82,6 +84,8 @@ class LogReader:
         for timer in machine.state.timers.by_id.values():
             self._set_by.setdefault((timer.id, timer.deadline_ns), entry.index)
         if entry.kind == EntryKind.TIME and machine.fired:
+            if self._has_backlog:
+                self._backlog_ended_ns = self._applied_ns[entry.index]
             self._has_backlog = bool(self._overdue(entry.time_ns))
             for batch, lines_before in self._undecided:
                 if self._overdue(batch.time_ns):
@@ -122,7 +126,8 @@ class LogReader:
         lines_before = len(journal_of(self._machine, self._build))
         holding = [timer for timer in overdue if timer.message_id != EFFECT]
         is_held = batch.has_commands and not all(map(self._was_due_before_it_was_applied, holding))
-        if not is_held or (self._has_backlog and not self._waits):
+        has_backlog = self._has_backlog or time_ns <= self._backlog_ended_ns
+        if not is_held or (has_backlog and not self._waits):
             batch.lines_before = lines_before
         elif not self._waits:
             self._undecided.append((batch, lines_before))
