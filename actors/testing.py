@@ -33,6 +33,7 @@ from ..runtime.client.positions import position_in
 from .access import check_caller
 from .access.private_events import decode_audience, is_from_class, sender_in
 from .app import App
+from .app_warnings import AppWarning as AppWarning  # noqa: PLC0414 (a released name)
 from .app_warnings import Listener, ReleaseWarning, warn
 from .clock.instants import datetime_of, instant_ns
 from .codec.subclasses import may_hold_subclasses

@@ -3,9 +3,10 @@
 from itertools import combinations
 
 import pytest
-from simulated_cluster import MS, US, Cluster, Violation
+from simulated_cluster import MS, Cluster, Violation
 from simulated_cluster.clockwork import FRAME, with_clockwork
 from simulated_cluster.hardware import HOSTS, Hardware
+from simulated_cluster.loop import US
 from simulated_cluster.planted import schedule_runs_once_per_entry
 from simulated_cluster.promises import Backlog, Promises
 

@@ -85,7 +85,7 @@ class LogReader:
             self._set_by.setdefault((timer.id, timer.deadline_ns), entry.index)
         if entry.kind == EntryKind.TIME and machine.fired:
             if self._has_backlog:
-                self._backlog_ended_ns = self._applied_ns[entry.index]
+                self._backlog_ended_ns = self._applied_ns[entry.index] + REPORT_NS
             self._has_backlog = bool(self._overdue(entry.time_ns))
             for batch, lines_before in self._undecided:
                 if self._overdue(batch.time_ns):
