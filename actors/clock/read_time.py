@@ -33,6 +33,8 @@ class ReadTime:
     """Why no entry can be written, if that is known. Strangers may see it."""
     is_hidden_from_guards_only: bool = field(default=False, init=False)
     """If so, each guard must run in `judge`, and so no query can run in C."""
+    must_judge: bool = field(default=False, init=False)
+    """Whether a guard that is about to run has yet to go through `judge`."""
     _context: object = field(default=None, init=False, repr=False)
     """The context from which the time is hidden."""
     _is_hidden: bool = field(default=False, init=False)
@@ -45,7 +47,7 @@ class ReadTime:
         self._context = context
         context.__class__ = _hiding_time(type(context))
         self._is_hidden = not only_from_guards
-        self.is_hidden_from_guards_only = only_from_guards
+        self.is_hidden_from_guards_only = self.must_judge = only_from_guards
         self.obstacle = obstacle
         return self
 
@@ -55,7 +57,7 @@ class ReadTime:
     def __exit__(self, kind: object, error: object, traceback: object) -> None:
         context, self._context = self._context, None
         context.__class__ = type(context).__bases__[0]
-        self._is_hidden = self.is_hidden_from_guards_only = False
+        self._is_hidden = self.is_hidden_from_guards_only = self.must_judge = False
         self.obstacle = ""
 
     @property
@@ -83,20 +85,15 @@ class ReadTime:
             raise TimeHidden
         return result
 
-    @property
-    def must_judge(self) -> bool:
-        """Whether a guard that is about to run has yet to go through `judge`."""
-        return self.is_hidden_from_guards_only and not self._is_hidden
-
     def judge(self, guard: Callable[..., bool], *arguments: object) -> bool:
         """Run a guard that alone may not know the time. It refuses if it asks for it."""
-        self._is_hidden = True
+        self._is_hidden, self.must_judge = True, False
         try:
             return self.run(guard, *arguments)
         except TimeHidden:
             return False
         finally:
-            self._is_hidden = False
+            self._is_hidden, self.must_judge = False, True
 
 
 def read_time_of(context: Any) -> ReadTime:

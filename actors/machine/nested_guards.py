@@ -63,8 +63,9 @@ def _lists(guard: Guard, actor: ActorType, instances: Instances, key: bytes, cal
 def not_allowed_to_call(route: Route, read_time: ReadTime) -> str:
     """The reason of a refusal, for a client as for a handler."""
     reason = f"this caller is not allowed to call {route.method.name} here"
-    may_read_time = route.guard is not None and route.guard.is_function
-    return f"{reason}: {read_time.cause}" if read_time.obstacle and may_read_time else reason
+    if read_time.obstacle and route.guard is not None and route.guard.is_function:
+        return f"{reason}: {read_time.cause}"  # Only a function can read the time.
+    return reason
 
 
 def warn_of_skipped_guard(route: Route) -> None:

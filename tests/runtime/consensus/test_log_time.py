@@ -62,9 +62,10 @@ def test_log_time_does_not_go_back_with_a_monotonic_reading_from_before_the_term
 
 
 @pytest.mark.parametrize("halvings", [0, 1])
-def test_reached_at_is_the_first_monotonic_reading_with_that_log_time(halvings: int) -> None:
+def test_reached_at_is_within_a_microsecond_of_when_log_time_gets_there(halvings: int) -> None:
     log_time = LogTime(1000, 50, halvings)
-    due_ns = log_time.reached_at(1007)
+    due_ns = log_time.reached_at(7000)
 
-    assert log_time.at(due_ns) == 1007
-    assert log_time.at(due_ns - 1) < 1007
+    assert log_time.at(due_ns) == 7000
+    assert log_time.at(due_ns - (1000 << halvings)) == 6000
+    assert log_time.at(log_time.reached_at(7001)) == 8000

@@ -278,7 +278,11 @@ def withdrawn_open_will_runs():
 
 @planted(steps.change_shift_on_full_disk)
 def guard_gets_an_old_time_on_a_full_disk():
-    return mock.patch.object(ReadTime, "must_judge", False)
+    def hidden(original, read_time, *arguments):
+        original(read_time, *arguments).must_judge = False
+        return read_time
+
+    return wrapped(ReadTime, "hidden", hidden)
 
 
 @planted()

@@ -104,7 +104,7 @@ def test_every_kind_of_record_is_in_these_tests() -> None:
     state.timers.parked[timer.id] = Parked(timer.id, timer.deadline_ns, "a bug")
     state.timers.schedules[timer.id] = Schedule(timer.id, 10**9, "", "UTC", True)
     state.timers.throttles.not_before_ns[timer.message_id] = 10**18
-    state.timers.throttles.pause(timer.message_id, "", 10**9, 10**18)
+    state.timers.throttles.pause(timer.message_id, "", 10**9, 10**18, machine.active_rules)
     state.creations.add([(timer.owner, (3, 0))])
     state.first_events.note(timer.owner, (3, 0, 1))
     state.timers.dropped[1] = Dropped(attrs.evolve(timer, id=1), "rejected")
