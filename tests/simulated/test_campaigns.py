@@ -26,7 +26,7 @@ FINDINGS = {
     "sessions_left_out_of_snapshots": "I7|[Ss]ession",
     "slower_disk_never_ready": "is not ready after",
     "log_time_keeps_nanoseconds": "between two microseconds",
-    "entry_fixes_its_timers_first": "out of order|stops after|overtakes a timer",
+    "entry_fixes_its_timers_first": "out of order|stops after|overtakes a timer|with a count of",
     "jobs_of_a_schedule_interleave": "before that of an earlier run",
     "new_leader_takes_requests_first": "overtakes a timer",
     "no_entry_ahead_of_requests": "overtakes a timer",
