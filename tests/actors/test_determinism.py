@@ -81,6 +81,7 @@ ALLOWED = {  # Random is seeded from the position.
         (f"simulation/{name}.py", "random")
         for name in ("arguments", "generation", "guidance", "landmarks", "pauses", "values", "walk")
     ),
+    *((f"simulation/{name}.py", "random") for name in ("lateness", "openings")),
     # They find times and durations in the state and in the app's code, and wait for them.
     *((f"simulation/{name}.py", "datetime") for name in ("app_code", "run", "steps", "survey")),
     # A timer's delay is a timedelta.

@@ -65,6 +65,7 @@ ELSEWHERE = {
     ),
     r"tests: .*(PYTHONPATH|generated_apps)": "generated/test_generated_apps.py::test_",
     r"tests: .*simulated_cluster": "simulated/test_campaigns.py::test_a_seed_repeats",
+    r"tests: .*folded_comparison": "simulated/test_folded_comparison.py::test_fixed_seeds_agree",
     r"tests: .*access_model": "generated/test_access_model.py::test_seeded_histories",
     r"backup-restore: (age-keygen|leftfold \w+ .*\.tar\.age)": (
         "tools/backups/test_encryption.py::test_the_example_of_the_manual"
