@@ -335,6 +335,7 @@ class Folded:
         key = next(keys, None)
         if key is None:
             raise ValueError(f"{effect!r} is not pending; these are: {self.effects}")
+        self._wait_for_timers()
         before, quarantined = self.machine.failures.counts.total(), self.machine.state.quarantined
         quarantined_before = len(quarantined)
         if isinstance(result, GaveUp):
@@ -541,8 +542,8 @@ class Folded:
 
         With `backlog=True`, the timers stay overdue and no job runs, as if thousands of other
         timers came first. Your next requests overtake them, until you call `fire_timers` or
-        `advance`. In an app with `wait_for_timers_s`, commands, queries and jobs let them fire
-        first, and only `finish` and `upgrade` overtake them.
+        `advance`. In an app with `wait_for_timers_s`, commands, queries, results and jobs let them
+        fire first, and only `upgrade` overtakes them.
         """
         duration_ns = _duration_ns(by, seconds, ns)
         if duration_ns < 0:

@@ -74,8 +74,8 @@ class DueTimers:
         state = self.state
         first_ns = state.timers.by_id.next_deadline_ns()
         if first_ns is None or first_ns > state.time_ns:
-            return
-        if self.rules.timers_ordered:
+            self._note_overrun(is_overrun=False)
+        elif self.rules.timers_ordered:
             turn = Turn(
                 state.time_ns, state.timers.next_id, rooms * self.count_max, *sizes_at(pace)
             )
@@ -83,6 +83,25 @@ class DueTimers:
         else:
             self.fired += self._take(self.count_max) if pace is None else self._take_paced(pace)
             self._fire_all(self.fired)
+
+    def has_backlog(self) -> bool:
+        """Whether a timer is still due for which the last entry had no room."""
+        overrun_ns = self.state.overrun_ns
+        return bool(overrun_ns) and self._is_any_due(overrun_ns)
+
+    def _is_any_due(self, time_ns: int) -> bool:
+        """Replicas differ in which timers of quarantined actors they still see, so none counts."""
+        table = self.state.timers.by_id
+        while (timer := table.first()) and timer.deadline_ns <= time_ns:
+            if timer.owner not in self.state.quarantined:
+                return True
+            table.hold_due(time_ns, 1)  # It is woken with its actor.
+        return False
+
+    def _note_overrun(self, *, is_overrun: bool) -> None:
+        state = self.state
+        state.overrun_ns = state.time_ns if is_overrun else 0
+        state.timers.by_id.note_overrun(state.overrun_ns)
 
     def _fire_in_order(self, turn: Turn, room: int) -> None:
         table, fired = self.state.timers.by_id, self.fired
@@ -103,9 +122,10 @@ class DueTimers:
             room -= turn.sizes.get(timer.message_id, turn.unlisted_size)
             fired.append(timer)
             self._fire_one(count, timer)
-        table.note_overrun(-1 if timer is None else turn.time_ns)
-        if room <= 0 or len(fired) >= turn.count_max:
+        is_full = room <= 0 or len(fired) >= turn.count_max
+        if is_full:
             self._fire_effects_out_of_turn(turn)
+        self._note_overrun(is_overrun=is_full and self._is_any_due(turn.time_ns))
         if new_effects:
             self._release(new_effects)
 

@@ -75,10 +75,11 @@ def _timers_deadline_ns(state: State) -> int | None:
 
 
 def _fire_timers(entry: TimeEntry) -> None:
-    body = entry.body
-    rooms = body.rooms if isinstance(body, TimersOnly) else 1
-    if rooms:
-        entry.timers.fire(body.pace if entry.rules.timers_paced else None, rooms)
+    body, timers = entry.body, entry.timers
+    if not isinstance(body, TimersOnly):
+        timers.fire(body.pace if entry.rules.timers_paced else None)
+    elif body.rooms and not (body.skips_backlog and timers.has_backlog()):
+        timers.fire(body.pace, body.rooms)
 
 
 def _receipts_deadline_ns(state: State) -> int | None:

@@ -95,6 +95,8 @@ class State:
     jumps_ns: int = 0
     # When the latest election or stall ended, if that mattered to effects (requests/lease_grace.py).
     resumed_ns: int = field(default=0, repr=False, kw_only=True)
+    # The time of the last entry for timers, if it had no room for some (machine/due_timers.py).
+    overrun_ns: int = field(default=0, repr=False, kw_only=True)
     # CRC-32 chained over every output slot.
     digest: int = 0
     # The records of the active build and of the previous one (build_record.py); empty in logs

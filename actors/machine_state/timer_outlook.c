@@ -108,7 +108,7 @@ int find_timer_outlook(struct timer_table *self, int64_t *due_ns, int64_t *backl
     if (!queue->count)
         return 1;
     *due_ns = as_log_time(queued_at(queue, 0)->deadline_ns);
-    if (*due_ns <= forecast->overrun_ns) {
+    if (forecast->overrun_ns && *due_ns <= forecast->overrun_ns) {
         *backlog_ns = *due_ns;
         return 1;
     }

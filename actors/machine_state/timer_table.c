@@ -615,7 +615,6 @@ static PyObject *timers_new(PyTypeObject *type, PyObject *arguments, PyObject *n
         return NULL;
     self->queues[APP_TIMERS].is_heap = 1;
     self->queues[OWN_TIMERS].is_heap = 1;
-    self->forecast.overrun_ns = -1;
     self->timer_type = (PyTypeObject *)Py_NewRef(timer_type);
     self->no_cause = Py_NewRef(no_cause);
     for (int field = 0; self && field < TIMER_FIELDS; field++)
@@ -650,7 +649,7 @@ static PyMethodDef methods[] = {
     {"set_own_ids", timers_set_own_ids, METH_O, "(message ids, as native u16s): the timers that are leftfold's own, like effects."},
     {"set_entry_room", timers_set_entry_room, METH_VARARGS,
      "(room, most timers, sizes by message id, size of the others): what `outlook` takes one entry to fire."},
-    {"note_overrun", timers_note_overrun, METH_O, "(time_ns): an entry of this time had no room for all due timers. -1: it had."},
+    {"note_overrun", timers_note_overrun, METH_O, "(time_ns): an entry of this time had no room for all due timers. 0: it had."},
     {"outlook", timers_outlook, METH_NOARGS, "When the app's first timer is due, and from when on there is a backlog."},
     {"kinds", timers_kinds, METH_NOARGS, "Each (message id, actor type) that a timer has."},
     {"check", timers_check, METH_NOARGS, "Raise AssertionError unless the table's invariants hold."},

@@ -43,7 +43,7 @@ struct timer_forecast {
     uint64_t full_ns;      /* the deadline of the first timer that does not fit into that entry */
     uint32_t changes_left; /* before `full_ns` is outdated */
     uint64_t added_size;   /* of the timers that were added before `full_ns`, since it was found */
-    int64_t overrun_ns;    /* the time of the last entry for timers, if it had no room for some; else -1 */
+    int64_t overrun_ns;    /* the time of the last entry for timers, if it had no room for some; else 0 */
 };
 
 /* The method `check` verifies what is said here. */

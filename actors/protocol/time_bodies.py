@@ -143,32 +143,44 @@ class TimersOnly(TimeBody):
     """Fires due timers ahead of requests. It ends no session and no presence, since their renewals
     may be among those requests.
 
-        "ahead" | u8 rooms | u8 stops the session clock | any number of (u16 message id | u16 count)
+        "ahead" | u8 rooms | u8 flags | any number of (u16 message id | u16 count)
     """
 
     RULE = "timers_ordered"
-    _HEAD: ClassVar = Struct("<5sB?")
+    _HEAD: ClassVar = Struct("<5sBB")
+    _STOPS_SESSION_CLOCK: ClassVar = 1
+    _SKIPS_BACKLOG: ClassVar = 2
 
     counts: Pace = field(factory=Pace)
     rooms: int = 1
     """How many entries' worth of timers it may fire."""
     stops_session_clock: bool = False
     """Whether requests have waited for timers since the entry before. That time ages nothing."""
+    skips_backlog: bool = False
+    """Whether it fires nothing while a timer is due for which an earlier entry had no room. The
+    leader cannot tell, since that entry may not be applied yet."""
 
     @property
     def pace(self) -> Pace:
         return self.counts
 
     def encode(self) -> bytes:
-        return self._HEAD.pack(b"ahead", self.rooms, self.stops_session_clock) + _pack(self.counts)
+        flags = self._STOPS_SESSION_CLOCK if self.stops_session_clock else 0
+        flags |= self._SKIPS_BACKLOG if self.skips_backlog else 0
+        return self._HEAD.pack(b"ahead", self.rooms, flags) + _pack(self.counts)
 
     @classmethod
     def read(cls, body: bytes, rules: Rules) -> Self | None:
         counts = _records(body, b"ahead", _COUNT, cls._HEAD.size)
         if counts is None:
             return None
-        _, rooms, stops_session_clock = cls._HEAD.unpack_from(body)
-        return cls({id: count for id, count in counts}, rooms, stops_session_clock)
+        _, rooms, flags = cls._HEAD.unpack_from(body)
+        return cls(
+            {id: count for id, count in counts},
+            rooms,
+            stops_session_clock=bool(flags & cls._STOPS_SESSION_CLOCK),
+            skips_backlog=bool(flags & cls._SKIPS_BACKLOG),
+        )
 
 
 @kind

@@ -19,7 +19,7 @@ from ..limits import SECOND_NS
 from ..machine_state.timers import Timer
 from .guidance import Candidate
 from .renaming import Renaming
-from .steps import Advance, Ask, Finish, FireTimers, History, Outage, Step, Upgrade
+from .steps import Advance, Ask, FireTimers, History, Outage, Step, Upgrade
 from .values import PAUSES_S
 from .walk import Choices, Walk
 
@@ -101,8 +101,6 @@ class LateWalk:
         began = len(self._run.changes)
         if not self._run.scenario.waits_for_timers:
             yield from self._overtaking(rest, timer)
-        elif rest and isinstance(rest[0], Finish):  # A result passes any backlog.
-            yield from self._follow(rest, 1)
         overtakers = [change.step for change in self._run.changes[began:]]
         yield FireTimers()
         while self._walk.ready_jobs() and rng.random() < 0.6:

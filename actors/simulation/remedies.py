@@ -12,13 +12,9 @@ LATE_TIMERS = (
     "`at=context.due + step`. A schedule makes up every missed run, unless it has `catch_up=False`."
 )
 OVERTAKING = (
-    "A request ran before timers that were overdue, as it can during a backlog. Compare "
-    "`context.now` with the deadline in its handler, or make requests wait with "
+    "A request or an effect's result ran before timers that were overdue, as it can during a "
+    "backlog. Compare `context.now` with the deadline in its handler, or make it wait with "
     "`App(wait_for_timers_s=60)`."
-)
-EARLY_RESULT = (
-    "The result of an effect came before timers that were overdue. Results pass any backlog, so "
-    "compare `context.now` with the deadline in the `@on_result` method."
 )
 LASTING_JOBS = (
     "A job may still run when later timers fire. Pass its command whatever a visit needs, such "
@@ -40,10 +36,8 @@ def remedies_for(history: History, setup: Setup) -> list[str]:
     def observe(step: Step, scenario: BoundedScenario) -> None:
         if not scenario.has_backlog:
             return
-        if isinstance(step, Ask | ReturnPost) and not scenario.waits_for_timers:
+        if isinstance(step, Ask | Finish | ReturnPost) and not scenario.waits_for_timers:
             remedies[OVERTAKING] = None
-        elif isinstance(step, Finish):
-            remedies[EARLY_RESULT] = None
         elif isinstance(step, Upgrade):
             remedies[RELEASE] = None
 

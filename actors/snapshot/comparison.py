@@ -162,6 +162,8 @@ def _table(state: State, group: Group) -> Table:
     if not state.quarantined:
         for item in chain(sorted(throttles.not_before_ns.items()), throttles.all_pauses()):
             rest = crc32(encode_body(item), rest)
+        if state.overrun_ns:
+            rest = crc32(encode_body(state.overrun_ns), rest)
     if state.resumed_ns:
         rest = crc32(encode_body(state.resumed_ns), rest)
     values[REST] = crc32(jobs.positions(state.jobs), rest)

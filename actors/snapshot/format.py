@@ -191,6 +191,8 @@ class Header:
     history: HistoryId | msgspec.UnsetType = msgspec.UNSET
     # Likewise, before version 14.
     resumed_ns: int | msgspec.UnsetType = msgspec.UNSET
+    # Likewise, before version 15.
+    overrun_ns: int | msgspec.UnsetType = msgspec.UNSET
 
 
 @frozen

@@ -237,6 +237,7 @@ class Reader:
         state.digest = header.digest
         state.history = header.history or None
         state.resumed_ns = header.resumed_ns or 0
+        state.overrun_ns = header.overrun_ns or 0
         state.timers.next_id = header.next_timer_id
         state.timers.group_effects(self.app.messages)
         state.events.floor = header.events_floor

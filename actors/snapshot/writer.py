@@ -237,6 +237,7 @@ class Writer:
             app.schema_json(),
             state.history or UNSET,
             state.resumed_ns or UNSET,
+            state.overrun_ns or UNSET,
         )
 
     def _items(self, kind: Kind, items: Iterable[Any], decode: Any) -> Iterator[bytes]:

@@ -146,8 +146,8 @@ class ServiceClient:
         is_enlarged = client is not None and client.session.frame_bytes_max >= FRAME_BYTES_MAX
         return MESSAGE_BYTES_MAX if is_enlarged else OUTSIDE_BYTES_MAX
 
-    def for_another_loop(self) -> "ServiceClient":
-        """A client of the same cluster, with its own connection. It leaves reports to this one."""
+    def with_own_session(self) -> "ServiceClient":
+        """Another client of the same cluster, for any event loop. It leaves reports to this one."""
         other = ServiceClient(self.addresses, _ignore_report, self.patience_s, self.credentials)
         other._main = self
         return other

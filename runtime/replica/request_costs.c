@@ -83,8 +83,9 @@ uint32_t request_kind(const uint8_t *slot)
 
 int request_follows_timers(const struct timer_outlook *timers, const uint8_t *slot)
 {
-    if (request_kind(slot) < OWN_REQUEST_KINDS)
-        return 0;
+    uint32_t kind = request_kind(slot);
+    if (kind < OWN_REQUEST_KINDS)
+        return kind == FINISH_EFFECT_REQUEST;
     uint16_t message = wire_u16(slot + WIRE_TAG_AT);
     if (!message)
         return wire_u16(slot + WIRE_VERSION_AT) != WRAPPER_FIND_ACTOR;

@@ -31,6 +31,9 @@ enum wrapper_request {
     WRAPPER_QUERY_AS = 101
 };
 
+/* The system request that brings an effect's result to its actor. The same test compares it. */
+enum { FINISH_EFFECT_REQUEST = 3 };
+
 struct request_cost {
     uint64_t mean_ns;   /* 0 until it has been measured */
     uint64_t samples;   /* the requests measured; halved for each period since `period` */

@@ -9,6 +9,7 @@ cancellations.py    tells running attempts that their effects were cancelled
 slots.py            shares the concurrency between effect classes and groups
 lease_timer.py      cancels a coroutine when its lease expires, and notices a call that goes on
 held_leases.py      renews leases, and hands them back when the grace period is over
+results.py          sends results, and keeps their leases while they wait for timers
 threads.py          the pool of threads for `def` functions
 hung_calls.py       which calls have lost their slots, and when the worker must restart
 places.py           the function and the line where a call waits

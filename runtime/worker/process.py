@@ -67,6 +67,7 @@ from .hung_calls import (
 from .lease_timer import LeaseTimer
 from .leased_effects import read_effect
 from .places import place_of, stack_of_coroutine, stack_of_thread
+from .results import Results
 from .slots import Slot, Slots
 from .threads import Threads
 from .trials import TrialDied, Trials
@@ -111,6 +112,7 @@ class Worker:
     _hung: HungCalls = field(init=False)
     _threads: Threads = field(factory=Threads, init=False)
     _slots: Slots = field(init=False)
+    _results: Results = field(init=False)
     _ids: LogIds = field(init=False)
     _by_class: dict[type, Function] = field(init=False)
     _options: dict[int, EffectOptions] = field(factory=dict[int, EffectOptions], init=False)
@@ -130,6 +132,8 @@ class Worker:
         self._slots = Slots(
             self.concurrency, {}, self.concurrency_per_host, hung=self._hung.limited
         )
+        may_wait = self.app.wait_for_timers_s is not None
+        self._results = Results(self.cluster, self.concurrency, may_wait)
 
     @property
     def lease_s(self) -> float:
@@ -176,10 +180,14 @@ class Worker:
         attempts that have begun, unless it is cancelled again. With `source`, it leases nothing, and
         runs only what that passes to `run_leased`."""
         asyncio.get_running_loop().set_task_factory(_new_task)
+        async with self._results.sending():
+            await self._work(source or self._lease_effects)
+
+    async def _work(self, source: Callable[[], Coroutine[Any, Any, None]]) -> None:
         cancellations = Cancellations(self.cluster, self._attempts_in_functions)
         self._watching = asyncio.create_task(cancellations.watch())
         self._is_leasing = self._is_stopping = False
-        leasing = asyncio.create_task((source or self._lease_effects)())
+        leasing = asyncio.create_task(source())
         try:
             await asyncio.shield(leasing)
         except (asyncio.CancelledError, WorkerHangs):
@@ -236,6 +244,7 @@ class Worker:
             if self._failure is not None:
                 raise self._failure
             self._hung.check()
+            await self._results.wait_for_room()
             if (ready := await self._wait_for_effects()) is None:
                 continue
             if taken := self._take(ready):
@@ -392,29 +401,29 @@ class Worker:
                 attempt.follower.cancel()
 
     async def _run_and_report(self, attempt: LeasedAttempt) -> None:
-        pending, task, began_s = attempt.pending, attempt.task, time.monotonic()
+        pending, began_s = attempt.pending, time.monotonic()
         outcome = await self._run(attempt)
         if attempt.slot.group:
             has_failed = isinstance(outcome, BaseException)
             took_s = time.monotonic() - began_s
             self._slots.note_duration(attempt.slot, took_s, has_failed=has_failed)
-        # The next lease is answered after this report, so reports cannot pile up.
+        # Reports cannot pile up: the next lease is answered after this one, or waits for room.
         self._end_call(attempt)
         if isinstance(outcome, BaseException) and attempt.is_cancelled:
             reason = shortened(redact(describe_error(outcome)))
             self.cluster.report(
                 "info", f"{self._name(pending)} was cancelled, and has ended: {reason}"
             )
-            await self._report(FailEffect(pending.key, pending.attempts, reason), task)
+            await self._report(FailEffect(pending.key, pending.attempts, reason), attempt)
             return
         if isinstance(outcome, BaseException):
             remedy = NEW_CODE if isinstance(outcome, UnreadableVersion) else ""
-            await self._report(self._note_failure(pending, outcome, remedy), task)
+            await self._report(self._note_failure(pending, outcome, remedy), attempt)
             return
         try:
-            done = await self._report(FinishEffect(pending.key, outcome), task)
+            done = await self._report(FinishEffect(pending.key, outcome), attempt)
         except Rejected as rejected:  # The cluster may get the code that reads it.
-            await self._report(self._note_failure(pending, rejected, NEW_CODE), task)
+            await self._report(self._note_failure(pending, rejected, NEW_CODE), attempt)
             return
         self.finished += done.changed
         if not done.changed:
@@ -422,12 +431,15 @@ class Worker:
             warning = f"{self._name(pending)} had already ended when its {cls.__name__} arrived."
             self.cluster.report("warning", warning)
 
-    async def _report(self, request: FinishEffect | FailEffect, task: asyncio.Task[None]) -> Done:
+    async def _report(self, request: FinishEffect | FailEffect, attempt: LeasedAttempt) -> Done:
         """A function shares its task with the report, which it must not stop by cancelling that."""
+        task, options = attempt.task, self._options[attempt.pending.message_id]
         while True:
             while task.cancelling():
                 task.uncancel()
             try:
+                if isinstance(request, FinishEffect):
+                    return await self._results.send(request, attempt.lease, options)
                 return await self.cluster.ask(request)
             except asyncio.CancelledError:
                 if self._is_ending or not task.cancelling():

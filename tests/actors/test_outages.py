@@ -199,13 +199,14 @@ def test_a_release_overtakes_the_backlog_even_if_the_app_waits():
     fold.check_replay()
 
 
-def test_a_result_overtakes_the_backlog_even_if_the_app_waits():
-    fold = at_midnight(wait_for_timers_s=60)
+@pytest.mark.parametrize(("wait_s", "rings"), [(None, 0), (60, 3)])
+def test_a_result_overtakes_the_backlog_unless_the_app_waits(wait_s, rings):
+    fold = at_midnight(wait_for_timers_s=wait_s)
     fold.at(Bell, "a").repeat()
     fold.at(Bell, "a").order_polish()
     fold.outage(3 * HOUR, backlog=True)
     fold.finish(Polish(), None)
-    assert (fold.effects, fold.actor(Bell, "a").rung) == ([], [])
+    assert (fold.effects, len(fold.actor(Bell, "a").rung)) == ([], rings)
 
 
 def test_jobs_wait_for_the_backlog_if_the_app_waits():

@@ -182,7 +182,35 @@ def test_without_the_option_requests_take_turns_with_a_backlog():
 
         assert overtakes
         assert took_s < 0.1
-        assert not reasons(cluster)[Reason.REQUESTS]
+
+
+def test_without_the_option_many_batches_give_a_backlog_no_more_time():
+    with Cluster(PLAIN) as cluster:
+        move_apart(cluster, 30)
+        client = cluster.open_client()
+        begin_backlog(cluster, PLAIN, seconds=3, after_s=1)
+
+        async def wait_s(number):
+            await asyncio.sleep(number * 0.002)
+            began_s = cluster.now_s
+            await client.ask(1, PLAIN.Lot.count())
+            return cluster.now_s - began_s
+
+        tasks = [cluster.spawn(wait_s(number)) for number in range(200)]
+
+        assert max(map(cluster.complete, tasks)) < 0.25
+
+
+def test_no_command_overtakes_a_timer_while_the_end_of_a_backlog_is_in_flight():
+    with Cluster(PLAIN, election_ms=2000) as cluster:
+        move_apart(cluster, 200)
+        client = cluster.open_client()
+        # The first entry has room for four timers of a method that has never run.
+        cluster.spawn(client.ask(0, PLAIN.Lot.open(2 * SECOND, 6)))
+        cluster.spawn(client.ask(1, PLAIN.Lot.open(2250 * MS)))
+        cluster.run(2.3)
+
+        assert not cluster.complete(client.ask(1, PLAIN.Lot.overtakes()))
 
 
 @pytest.mark.parametrize("fast_path", [True, False])

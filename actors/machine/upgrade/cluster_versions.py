@@ -255,6 +255,10 @@ def _forget_end_of_outage(switch: Switch) -> None:
     switch.state.resumed_ns = 0
 
 
+def _forget_overrun(switch: Switch) -> None:
+    switch.state.overrun_ns = 0
+
+
 def _raise_version_of_previous_build(switch: Switch) -> None:
     # An older build keeps its own version, since later rules may refuse what its code does.
     previous = BuildRecord.read(switch.state.previous_build)
@@ -299,6 +303,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("pauses_resume_near_limit", When.ENDS, _forget_ramps),
         ("leases_renewed", When.ENDS, _forget_end_of_outage),
         ("jobs_follow_runs", When.ENDS, _let_jobs_interleave),
+        ("timers_ordered", When.ENDS, _forget_overrun),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

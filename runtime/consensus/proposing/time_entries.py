@@ -142,11 +142,12 @@ class TimeEntries:
     # Ahead of requests. The caller has checked for room.
 
     def propose_ahead(self, now_ns: int, *, must_fire_all: bool) -> None:
-        """Fire the due timers before the requests that follow."""
+        """Fire the due timers before the requests that follow. Unless it must fire all, the entry
+        leaves a backlog alone, which would otherwise get an entry's time for each batch."""
         if must_fire_all:
             body = TimersOnly(self.paces.widest, WIDEST_ROOMS)
         else:
-            body = TimersOnly(self.paces.usual)
+            body = TimersOnly(self.paces.usual, skips_backlog=True)
         self._append(Reason.REQUESTS, body.encode(), now_ns)
 
     def stop_session_clock(self, now_ns: int) -> bool:

@@ -107,7 +107,7 @@ class TimersFirst:
         if (is_full or is_late) and self.is_ordered:
             self.backlog = self.backlog or _Backlog(now_ns, self.proposer.raft.log.last + 1)
             return
-        if self.backlog is not None and self.backlog.has_outlasted_wait:
+        if self._has_run_out:
             self.report({"notice": "The timers have caught up, and requests follow them again."})
         self.backlog = None
 
@@ -128,6 +128,11 @@ class TimersFirst:
             self.report({"warning": _outlasted_warning(wait_ns)})
         return False
 
+    @property
+    def _has_run_out(self) -> bool:
+        """Whether the present backlog has outlasted the app's wait."""
+        return self.backlog is not None and self.backlog.has_outlasted_wait
+
     def _is_starting(self, now_ns: int) -> bool:
         return now_ns < (self._start_until_ns or 0)
 
@@ -140,16 +145,14 @@ class TimersFirst:
             return bool(split.count) and self.time_entries.stop_session_clock(now_ns)
         if not self.outlook.has_timers or not self.proposer.is_open():
             return False
-        time_ns = self.proposer.time_ns(now_ns)
-        # An entry before each batch would give a backlog all of logic's time.
-        if not self.outlook.due_ns <= time_ns < self.outlook.backlog_ns or not self.is_ordered:
+        if self.proposer.time_ns(now_ns) < self.outlook.due_ns or not self.is_ordered:
             return False
-        # All commands follow timers here, since an effect's result runs a handler too.
+        # The fast path does not tell commands apart either (`would_overtake_timer`).
         queries = split.queries
         if not (split.count or lib.any_request_follows_timers(self.outlook, queries, len(queries))):
             return False
-        must_fire_all = bool(self.outlook.wait_ns) or self._is_starting(now_ns)
-        self.time_entries.propose_ahead(now_ns, must_fire_all=must_fire_all)
+        would_wait = bool(self.outlook.wait_ns) or self._is_starting(now_ns)
+        self.time_entries.propose_ahead(now_ns, must_fire_all=would_wait and not self._has_run_out)
         return True
 
     # Reports
@@ -162,8 +165,7 @@ class TimersFirst:
         counters = self.counters.counters
         counters["timers_late_ms"].set(late_ns // NS_PER_MS)
         counters["waiting_for_timers"].set(self.admission.waits_for_timers)
-        has_run_out = self.backlog is not None and self.backlog.has_outlasted_wait
-        counters["timer_wait_expired"].set(has_run_out)
+        counters["timer_wait_expired"].set(self._has_run_out)
 
 
 def _outlasted_warning(wait_ns: int) -> str:

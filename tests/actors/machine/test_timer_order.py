@@ -7,7 +7,9 @@ import pytest
 
 from leftfold import Actor, App, DefinitionError, Folded, Rejected, command, timer
 from leftfold.actors.machine.due_timers import ENTRY_ROOM
+from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state.pending_effects import EFFECT, NEVER_NS
+from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.machine_state.timer_causes import cause_of
 from leftfold.actors.machine_state.timers import Timer, TimerTable
 from leftfold.actors.protocol.rules import NEWEST, TIMERS_ORDERED
@@ -46,7 +48,7 @@ class Diary(Actor[int]):
 
 
 app = App(actors=[Diary])
-USUAL, UNPACED = Paced(), Unpaced()
+USUAL, UNPACED, SKIPPING = Paced(), Unpaced(), TimersOnly(skips_backlog=True)
 
 
 def late_entry(fold, late_s, body=UNPACED):
@@ -118,6 +120,41 @@ def test_an_entry_stops_when_it_is_full_and_says_so():
     assert table.outlook() == (began_ns + 11 * SECOND_NS, NEVER_NS)
 
 
+def test_an_entry_that_skips_a_backlog_fires_as_soon_as_that_has_ended():
+    fold = Folded(app)
+    fold.at(Diary, 1).repeat(1)
+
+    late_entry(fold, 6, SKIPPING)
+    assert len(fold.actor(Diary, 1).seen) == 4
+
+    running = fold.machine
+    fold.machine = Machine.restore(app, running.limits, running.seed, running.snapshot())
+    late_entry(fold, 1, SKIPPING)
+    assert len(fold.actor(Diary, 1).seen) == 4
+
+    late_entry(fold, 1, USUAL)  # It is full too, but leaves nothing.
+    late_entry(fold, 1, SKIPPING)
+    assert len(fold.actor(Diary, 1).seen) == 9
+
+
+def test_a_quarantined_actors_timers_are_no_backlog():
+    fold = Folded(app)
+    for _ in range(5):
+        fold.at(Diary, 1).plan(1)
+    fold.at(Diary, 2).plan(2)
+    late_entry(fold, 1, USUAL)
+    (left,) = (
+        timer
+        for timer in fold.machine.state.timers.by_id.values()
+        if timer.deadline_ns <= fold.time_ns
+    )
+    fold.machine.state.quarantined[left.owner] = Quarantine(1, 0, "", "", "")
+
+    late_entry(fold, 1, SKIPPING)
+
+    assert fold.actor(Diary, 2).seen == [("once", 2)]
+
+
 @pytest.mark.parametrize("stops_clock", [False, True])
 def test_an_entry_ahead_of_requests_ends_no_session(stops_clock):
     fold = Folded(app)
@@ -145,7 +182,8 @@ def test_c_and_python_fire_the_same_timers(seed):
                 step_s = rng.choice((None, None, None, -1, 0, 2, 7))
                 diary.plan(rng.randrange(9), step_s, rng.random() < 0.1)
             pace = {id: rng.choice((1, 4, 64)) for id in ids if rng.random() < 0.8}
-            body = rng.choice((UNPACED, Paced(pace), TimersOnly(pace, rng.randrange(3))))
+            ahead = TimersOnly(pace, rng.randrange(3), skips_backlog=rng.random() < 0.5)
+            body = rng.choice((UNPACED, Paced(pace), ahead))
             late_entry(fold, rng.randrange(4), body)
             fold.machine.state.timers.check()
             yield fold.machine.fired, fold.machine.state.timers.by_id.outlook()

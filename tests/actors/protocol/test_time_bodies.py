@@ -26,7 +26,7 @@ TIMES = st.integers(0, 2**63 - 1) | WORDS
 PACES = st.dictionaries(NUMBERS, st.integers(1, 2**15), max_size=8)
 FIELDS = {
     Paced: (PACES, TIMES),
-    TimersOnly: (PACES, st.integers(0, 255), st.booleans()),
+    TimersOnly: (PACES, st.integers(0, 255), st.booleans(), st.booleans()),
     JobBatch: (st.lists(st.tuples(TIMES, NUMBERS), min_size=1, max_size=4),),
     Sweep: (TIMES, TIMES, st.lists(NUMBERS, max_size=5).map(tuple)),
 }
@@ -64,6 +64,7 @@ def test_entropy_may_begin_like_any_other_kind(word, rest):
         (Paced({2: 4, 1: 3}), b"timers\1\0\3\0\2\0\4\0", 12),
         (Paced({}, 5), b"wait\5\0\0\0\0\0\0\0timers", 13),
         (TimersOnly({1: 3}, 2, True), b"ahead\2\1\1\0\3\0", 15),
+        (TimersOnly(skips_backlog=True), b"ahead\1\2", 15),
     ],
 )
 def test_a_body_keeps_its_bytes_and_is_entropy_before_its_version(body, encoded, since):

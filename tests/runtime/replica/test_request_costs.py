@@ -8,7 +8,12 @@ from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.slot_layout import padded
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import operator_requests, web_requests
-from leftfold.actors.system_messages.system_requests import REQUESTS, SYSTEM, ImportMessage
+from leftfold.actors.system_messages.system_requests import (
+    REQUESTS,
+    SYSTEM,
+    FinishEffect,
+    ImportMessage,
+)
 from leftfold.runtime._native import lib
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.request_costs import RequestCosts
@@ -89,10 +94,11 @@ def test_a_truncated_wrapper_has_a_kind_too():
         assert lib.OWN_REQUEST_KINDS <= kind < lib.REQUEST_KINDS
 
 
-def test_the_wrappers_have_the_same_numbers_in_c():
+def test_system_requests_have_the_same_numbers_in_c():
     assert REQUESTS[lib.WRAPPER_IMPORT_MESSAGE] is ImportMessage
     assert REQUESTS[lib.WRAPPER_RUN_ONCE] is web_requests.RunOnce
     assert REQUESTS[lib.WRAPPER_TRACK_QUERY] is web_requests.TrackQuery
     assert REQUESTS[lib.WRAPPER_FIND_ACTOR] is web_requests.FindActor
     assert REQUESTS[lib.WRAPPER_ASK_AS] is operator_requests.AskAs
     assert REQUESTS[lib.WRAPPER_QUERY_AS] is operator_requests.QueryAs
+    assert REQUESTS[lib.FINISH_EFFECT_REQUEST] is FinishEffect

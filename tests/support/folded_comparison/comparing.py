@@ -30,10 +30,9 @@ def compare(seed):
         steps = LogReader(leader, source.waits, workload.applied_ns).read()
         batches = [step for step in steps if isinstance(step, Batch)]
         overtaking = [batch for batch in batches if batch.lines_before is not None]
-        overtakers = sum(batch.has_commands for batch in overtaking)
 
-        # In an app that waits, `Folded` lets no command overtake, not even where a cluster may.
-        app = build.impatient_app if overtakers else build.app
+        # In an app that waits, `Folded` lets no request overtake, not even where a cluster may.
+        app = build.impatient_app if overtaking else build.app
         fold = Folded(app, now=datetime_of(steps[0].time_ns), strict=False)
         for step in steps:
             _repeat(step, fold, build)
@@ -50,7 +49,6 @@ def compare(seed):
         given_up=sum(".wish_ended" in line for line in expected),
         visits=sum(" was visited " in line for line in expected),
         overtaking_batches=len(overtaking),
-        overtaking_batches_of_commands=overtakers,
     )
 
 

@@ -1,10 +1,10 @@
 """Reads from a cluster's log what a test would do to a `Folded`: its requests, and its outages.
 
 Which timers the cluster has fired, and when, is left out: `Folded` must work that out. The exception
-is a result that has overtaken a timer, or a command that has done so where the guarantees allow it.
+is a request that has overtaken a timer where the guarantees allow it.
 """
 
-from attrs import define, frozen
+from attrs import frozen
 
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.requests.system import DECODERS
@@ -29,16 +29,12 @@ class Result:
     label: str
 
 
-@define
+@frozen
 class Batch:
     time_ns: int
     requests: list[Command | Result]
     lines_before: int | None = None
     """If it has overtaken timers, and was allowed to: the length of the app's journal when it ran."""
-
-    @property
-    def has_commands(self):
-        return any(isinstance(request, Command) for request in self.requests)
 
 
 @frozen
@@ -59,11 +55,7 @@ class LogReader:
         self._set_by = {}
         """The entry that has set each timer, by the timer's id and deadline."""
         self._has_backlog = False
-        self._backlog_ended_ns = 0
-        """When the leader has applied the entry that ended the last backlog."""
-        self._undecided = []
-        """The batches that have overtaken timers since the last entry for timers, with the length
-        of the journal. The next such entry shows whether those timers were a backlog."""
+        """Whether the last entry that fired timers has left some due."""
 
     def read(self):
         return list(self._steps())
@@ -84,13 +76,7 @@ class LogReader:
         for timer in machine.state.timers.by_id.values():
             self._set_by.setdefault((timer.id, timer.deadline_ns), entry.index)
         if entry.kind == EntryKind.TIME and machine.fired:
-            if self._has_backlog:
-                self._backlog_ended_ns = self._applied_ns[entry.index] + REPORT_NS
             self._has_backlog = bool(self._overdue(entry.time_ns))
-            for batch, lines_before in self._undecided:
-                if self._overdue(batch.time_ns):
-                    batch.lines_before = lines_before
-            self._undecided.clear()
 
     def _requests_in(self, body):
         """A client may send a request again, and a worker may repeat an effect."""
@@ -118,20 +104,14 @@ class LogReader:
         return [timer for timer in timers if timer.deadline_ns <= time_ns]
 
     def _batch(self, time_ns, requests):
-        """Results pass whenever the leader sees a backlog, which its log does not show. And
-        nothing waits for the timers of effects."""
-        batch = Batch(time_ns, requests)
-        if not (overdue := self._overdue(time_ns)):
-            return batch
-        lines_before = len(journal_of(self._machine, self._build))
+        """Nothing waits for the timers of effects."""
+        overdue = self._overdue(time_ns)
         holding = [timer for timer in overdue if timer.message_id != EFFECT]
-        is_held = batch.has_commands and not all(map(self._was_due_before_it_was_applied, holding))
-        has_backlog = self._has_backlog or time_ns <= self._backlog_ended_ns
-        if not is_held or (has_backlog and not self._waits):
-            batch.lines_before = lines_before
-        elif not self._waits:
-            self._undecided.append((batch, lines_before))
-        return batch
+        is_held = not all(map(self._was_due_before_it_was_applied, holding))
+        may_overtake = not is_held or (self._has_backlog and not self._waits)
+        if overdue and may_overtake:
+            return Batch(time_ns, requests, len(journal_of(self._machine, self._build)))
+        return Batch(time_ns, requests)
 
     def _was_due_before_it_was_applied(self, timer):
         index = self._set_by[timer.id, timer.deadline_ns]

@@ -9,10 +9,18 @@ from leftfold.runtime.client import service_client
 from leftfold.runtime.client.transport.credentials import Credentials
 from leftfold.runtime.streams import exporter
 from leftfold.runtime.worker import process as worker
+from leftfold.runtime.worker import results
 
 
 class _Client(service_client.ServiceClient):
     is_killed = False
+    others = ()
+    """The process's further sessions."""
+
+    def with_own_session(self):
+        other = _Client("", lambda *_: None, credentials=self.credentials)
+        self.others = (*self.others, other)
+        return other
 
     async def _connect(self):
         if self.is_killed:
@@ -37,9 +45,12 @@ class Service:
     def kill(self):
         """Nothing more reaches the cluster, not even the end of its session."""
         self.cluster.note("a service is killed")
-        session, self._client._client, self._client.is_killed = self._client._client, None, True
+        clients = [self._client, *self._client.others]
+        sessions = [client._client for client in clients if client._client is not None]
+        for client in clients:
+            client._client, client.is_killed = None, True
         self.task.cancel()
-        if session is not None:
+        for session in sessions:
             session.keep = True
             self.cluster.complete(session.aclose())
         self.cluster.run_until(self.task.done, "it has ended")
@@ -56,7 +67,7 @@ def service(cluster, build, **client_options):
     clients = SimpleNamespace(connect=lambda *_, **__: cluster.client(**client_options))
     with contextlib.ExitStack() as patches:
         patches.enter_context(mock.patch.object(service_client, "Client", clients))
-        for module in (service_client, exporter, worker):
+        for module in (service_client, exporter, worker, results):
             patches.enter_context(mock.patch.object(module, "time", clock))
         running = Service(cluster, build)
         running.start()

@@ -37,11 +37,11 @@ START_NS = 125 * MS
 """Half of the time that a new leader gives a backlog, since log time may run at half speed."""
 RECENT_MAX = 500
 OWN_PACKAGES = ("leftfold.actors.cache", "leftfold.actors.fix")
-WRAPPERS = (
+WITH_HANDLERS = (
     *(lib.WRAPPER_IMPORT_MESSAGE, lib.WRAPPER_RUN_ONCE, lib.WRAPPER_TRACK_QUERY),
-    *(lib.WRAPPER_ASK_AS, lib.WRAPPER_QUERY_AS),
+    *(lib.WRAPPER_ASK_AS, lib.WRAPPER_QUERY_AS, lib.FINISH_EFFECT_REQUEST),
 )
-"""leftfold's requests that carry one of the app's."""
+"""leftfold's requests that run a handler of the app."""
 
 
 class Request(NamedTuple):
@@ -74,6 +74,8 @@ class TimeRules:
         self._ordered_from = None
         """The entry at which the cluster version began to order timers."""
         self._recent = deque(maxlen=RECENT_MAX)
+        self._has_left_some = False
+        """Whether the last entry that could fire timers has left any due."""
         self._first_runs = {}
         """By method: the first entry that ran it under this leader and this build."""
         self._dearest_ns = 0
@@ -151,9 +153,11 @@ class TimeRules:
         if isinstance(body, time_bodies.JobBatch):
             self._judge_job_batch(machine)
             return
-        if isinstance(body, time_bodies.TimersOnly) and not body.rooms:
-            return
         state, fired = machine.state, machine.fired
+        if isinstance(body, time_bodies.TimersOnly):
+            has_skipped = body.skips_backlog and self._has_left_some and not fired
+            if has_skipped or not body.rooms:
+                return
         left = _due_timers(state, state.time_ns)
         _check_order(state, fired, left)
         self._note_jobs(state, fired)
@@ -168,6 +172,7 @@ class TimeRules:
                 is_short or self._rooms_for(methods, state.time_ns) >= 1,
                 f"entry {state.index} stops after {len(fired)} timers, though {overdue[0]} is due",
             )
+        self._has_left_some = bool(left)
         if fired:
             self._recent.append(Firing(state.index, fired[0].deadline_ns, methods, bool(overdue)))
         for method in methods:
@@ -316,7 +321,7 @@ def _due_runs(machine, timer, time_ns):
 
 def _of_the_app(run, wanted_kind):
     for kind, tag, slot in slots.slots_of(memoryview(run)):
-        if kind == wanted_kind and (tag or COMMAND.unpack_from(slot)[7] in WRAPPERS):
+        if kind == wanted_kind and (tag or COMMAND.unpack_from(slot)[7] in WITH_HANDLERS):
             yield slot
 
 
