@@ -27,10 +27,11 @@ static int sleep_ms(const struct loop *loop)
     return wait_ms < SLEEP_MS_MAX ? (int)wait_ms : SLEEP_MS_MAX;
 }
 
-static void note_busy(struct loop *loop, uint64_t bytes)
+static void note_busy(struct loop *loop, uint64_t bytes, int is_answer)
 {
+    int may_spin = bytes <= loop->spin_bytes_max && (is_answer || !loop->spins_only_after_answers);
     if (bytes)
-        loop->busy_ns = bytes <= loop->spin_bytes_max ? loop->now_ns : 0;
+        loop->busy_ns = may_spin ? loop->now_ns : 0;
 }
 
 /* Whether to poll again instead of sleeping. */
@@ -69,11 +70,11 @@ static int64_t deliver_egress(struct gateway *gateway, struct loop *loop)
     uint64_t bytes = (uint32_t)peeked;
     if (bytes == UINT32_MAX)
         return LOOP_BROKEN;
-    note_busy(loop, bytes);
-    int64_t routed = gateway_deliver(gateway, calls->data(ring) + (peeked >> 32), bytes,
-                                     loop->now_ns);
+    const uint8_t *run = calls->data(ring) + (peeked >> 32);
+    int64_t routed = gateway_deliver(gateway, run, bytes, loop->now_ns);
     if (routed < 0 || (uint64_t)routed < bytes)
         return LOOP_MALFORMED;
+    note_busy(loop, bytes, bytes && wire_type(run) == WIRE_ANSWER);
     return calls->release(ring, bytes) < 0 ? LOOP_BROKEN : 0;
 }
 
@@ -127,7 +128,7 @@ static int64_t receive_from_links(struct gateway *gateway, struct loop *loop)
             bytes = forwarder_receive(forwarder, loop->layouts, loop->calls, loop->receive,
                                       loop->now_ns);
         if (bytes > RAFT_HEARTBEAT_BYTES) /* an idle replica sends heartbeats only */
-            note_busy(loop, bytes);
+            note_busy(loop, bytes, 0);
         if (forwarder->needs_python)
             reasons = LOOP_LINK;
     }
@@ -151,7 +152,7 @@ static int64_t receive(struct gateway *gateway, struct loop *loop)
     int64_t bytes = gateway_receive(gateway, (uint8_t *)address, calls->claimed(loop->ingress),
                                     loop->now_ns);
     loop->futile_turns += gateway->report.blocked && !bytes;
-    note_busy(loop, (uint64_t)bytes);
+    note_busy(loop, (uint64_t)bytes, 0);
     return calls->commit(loop->ingress, (uint64_t)bytes) < 0 ? LOOP_BROKEN : 0;
 }
 

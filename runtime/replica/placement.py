@@ -19,11 +19,11 @@ apart by the size of the batches.
 A replica that listens only on loopback has its clients on the same cores, and a command costs its
 client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the
 rest to the clients. Otherwise gateway and clients would take turns on one core while the other one
-idles: 50 clients get 1.4 to 1.6 times as many answers this way. No process spins then: that would
-double the gateway's CPU time for a lone command, and not answer it sooner. Its processes also stay
-together with large batches, if most of their time goes to sockets.
-And while its logic keeps a core busy, the other three leave that core, or they would take a tenth
-of its time.
+idles: 50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then, briefly, and
+only after it has answered a query. For a lone command, spinning would double its CPU time and gain
+nothing. The processes also stay together with large batches, if most of their time goes to sockets.
+And while logic keeps a core busy, the other three leave that core, or they would take a tenth of its
+time.
 
 Logic gets that core much earlier if everything else, clients included, fits on the others. Clients
 that send at their own pace keep batches small until a backlog has formed, so by batch size alone the
@@ -78,6 +78,8 @@ SPIN_NS = {SHARED: 500_000, SPREAD: 500_000, DEDICATED: 1_000_000}
 """The longest time to spin. Most disks need less than this for a sync."""
 BRIEF_SPIN_NS = 20_000
 """The limit where spinning takes CPU time that is needed for work."""
+LOCAL_SPIN_NS = 50_000
+"""A client on the same machine sends its next query within this time."""
 SPIN_BATCH_BYTES_MAX = 16 * 1024
 """A process does not spin after a batch that was larger than this, since the other processes then
 need the core."""
@@ -158,9 +160,9 @@ def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool =
     if profile == SPREAD:
         brief_ns = 0 if process == GATEWAY else BRIEF_SPIN_NS
         return brief_ns if shares_machine or has_quota else SPIN_NS[SPREAD]
-    if shares_machine or local or process not in (GATEWAY, CONSENSUS):
+    if shares_machine or process not in ((GATEWAY,) if local else (GATEWAY, CONSENSUS)):
         return 0
-    return BRIEF_SPIN_NS if has_quota else SPIN_NS[SHARED]
+    return BRIEF_SPIN_NS if has_quota else LOCAL_SPIN_NS if local else SPIN_NS[SHARED]
 
 
 def cpu_time_ns(pid: int) -> int:

@@ -35,7 +35,7 @@ from ..replica.clock import Clock
 from ..replica.config import NS_PER_S, GatewayLimits, ReplicaConfig
 from ..replica.identity import Identity, load_identity
 from ..replica.installed import installation
-from ..replica.placement import is_local, spin_ns
+from ..replica.placement import SHARED, is_local, spin_ns
 from ..replica.reporting import reporting
 from ..replica.running_command import PID, RunningCommand
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
@@ -213,6 +213,7 @@ def _run_gateway(context: ProcessContext) -> int:
         counters,
         GatewayLimits.of(config.limits),
         spin_ns(config.placement, GATEWAY, config.peer_address, local=is_local(config)),
+        spins_only_after_answers=config.placement == SHARED and is_local(config),
         peers=peers,
         tls=certificates and certificates.clients,
         certificates=certificates,

@@ -81,10 +81,11 @@ def test_on_shared_cores_only_gateway_and_consensus_spin() -> None:
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "::1", "localhost", "0.0.0.0", "", "bank-1"])
-def test_with_local_clients_no_process_spins(host: str) -> None:
+def test_with_local_clients_only_the_gateway_spins(host: str) -> None:
     local = is_local(ReplicaConfig(directory=".", app="bank:app", host=host))
     assert local == (host in ("127.0.0.1", "::1", "localhost"))
-    assert any(spin_ns(SHARED, process, local=local) for process in PROCESSES) != local
+    assert spin_ns(SHARED, GATEWAY, local=local)
+    assert bool(spin_ns(SHARED, CONSENSUS, local=local)) != local
 
 
 @pytest.fixture
