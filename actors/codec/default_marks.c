@@ -5,46 +5,7 @@
 
 enum { MARK_BYTES_MAX = MARKED_HEAD_BYTES - 1 }; /* how much longer a mark makes a name */
 
-/* What follows the head of a value that is no array or map. */
-static int skip_scalar(struct reader *reader, uint8_t head)
-{
-    uint64_t number;
-    if (head == 0xc0 || head == 0xc2 || head == 0xc3)
-        return 1;
-    if (head == 0xca || head == 0xcb)
-        return next(reader, head == 0xca ? 4 : 8) != NULL;
-    /* An extension has a byte for its type, besides its data. */
-    if (head >= 0xd4 && head <= 0xd8)
-        return next(reader, 1 + ((size_t)1 << (head - 0xd4))) != NULL;
-    if (head >= 0xc7 && head <= 0xc9)
-        return next_run(reader, head - 0xc7u, &number) && next(reader, 1);
-    return next_int(reader, head, &number) || next_str(reader, head, &number) || next_bytes(reader, head, &number);
-}
-
-static int skip_value(struct reader *reader)
-{
-    for (uint64_t left = 1; left; left--) {
-        const uint8_t *head = next(reader, 1);
-        uint64_t count;
-        if (!head)
-            return 0;
-        if (next_array(reader, *head, &count))
-            left += count;
-        else if (next_map(reader, *head, &count))
-            left += 2 * count;
-        else if (!skip_scalar(reader, *head))
-            return 0;
-    }
-    return 1;
-}
-
 static int skip_entry(struct reader *reader) { return skip_value(reader) && skip_value(reader); }
-
-static int begin_map(struct reader *reader, uint64_t *count)
-{
-    const uint8_t *head = next(reader, 1);
-    return head && next_map(reader, *head, count);
-}
 
 static PyObject *not_a_message(void) { return PyErr_Format(PyExc_ValueError, "the body is not a msgpack map"); }
 

@@ -95,6 +95,45 @@ static inline int next_count(struct reader *reader, uint8_t head, uint8_t short_
 static inline int next_array(struct reader *reader, uint8_t head, uint64_t *count) { return next_count(reader, head, 0x90, 0xdc, count); }
 static inline int next_map(struct reader *reader, uint8_t head, uint64_t *count) { return next_count(reader, head, 0x80, 0xde, count); }
 
+/* What follows the head of a value that is no array or map. */
+static inline int skip_scalar(struct reader *reader, uint8_t head)
+{
+    uint64_t number;
+    if (head == 0xc0 || head == 0xc2 || head == 0xc3)
+        return 1;
+    if (head == 0xca || head == 0xcb)
+        return next(reader, head == 0xca ? 4 : 8) != NULL;
+    /* An extension has a byte for its type, besides its data. */
+    if (head >= 0xd4 && head <= 0xd8)
+        return next(reader, 1 + ((size_t)1 << (head - 0xd4))) != NULL;
+    if (head >= 0xc7 && head <= 0xc9)
+        return next_run(reader, head - 0xc7u, &number) && next(reader, 1);
+    return next_int(reader, head, &number) || next_str(reader, head, &number) || next_bytes(reader, head, &number);
+}
+
+static inline int skip_value(struct reader *reader)
+{
+    for (uint64_t left = 1; left; left--) {
+        const uint8_t *head = next(reader, 1);
+        uint64_t count;
+        if (!head)
+            return 0;
+        if (next_array(reader, *head, &count))
+            left += count;
+        else if (next_map(reader, *head, &count))
+            left += 2 * count;
+        else if (!skip_scalar(reader, *head))
+            return 0;
+    }
+    return 1;
+}
+
+static inline int begin_map(struct reader *reader, uint64_t *count)
+{
+    const uint8_t *head = next(reader, 1);
+    return head && next_map(reader, *head, count);
+}
+
 static inline PyObject *read_str(struct reader *reader, uint8_t head)
 {
     uint64_t length;

@@ -31,10 +31,10 @@ ENTRY_ROOM = 1 << 16
 """The room in a paced entry, in units so small that every timer takes at least one."""
 GROUP_MAX = 16
 """Quick timers are taken this many at a time, for speed. Slow ones among them overfill the entry."""
-EFFECTS_OUT_OF_TURN_MAX = 128
-"""A full entry also looks at this many due effects."""
-ONLY_OWN = True
-"""For `hold_due`: only the timers of effects, of the cache and of FIX sessions."""
+OUT_OF_TURN_MAX = 128
+"""A full entry also ends this many leases and backoffs."""
+ATTEMPTS = True
+"""For `hold_due`: only the timers that end a lease or a backoff."""
 
 
 class Turn(NamedTuple):
@@ -124,28 +124,21 @@ class DueTimers:
             self._fire_one(count, timer)
         is_full = room <= 0 or len(fired) >= turn.count_max
         if is_full:
-            self._fire_effects_out_of_turn(turn)
+            self._end_leases_and_backoffs(turn)
         self._note_overrun(is_overrun=is_full and self._is_any_due(turn.time_ns))
         if new_effects:
             self._release(new_effects)
 
-    def _fire_effects_out_of_turn(self, turn: Turn) -> None:
-        """Only effects count toward the limit: replicas may differ in which other timers they see."""
-        table, effects = self.state.timers.by_id, Effects(self.app, self.state, self.executor)
-        passed_over: list[Timer] = []
-        effects_left = EFFECTS_OUT_OF_TURN_MAX
-        while effects_left and (held := table.hold_due(turn.time_ns, 1, ONLY_OWN)):
+    def _end_leases_and_backoffs(self, turn: Turn) -> None:
+        """Fire those timers of effects out of turn."""
+        table = self.state.timers.by_id
+        count_max = len(self.fired) + OUT_OF_TURN_MAX
+        while len(self.fired) < count_max and (held := table.hold_due(turn.time_ns, 1, ATTEMPTS)):
             (timer,) = held
             if timer.owner in self.state.quarantined:
                 continue  # It is woken with its actor.
-            is_effect = timer.message_id == EFFECT
-            effects_left -= is_effect
-            if is_effect and not effects.may_deliver(timer):
-                self.fired.append(timer)
-                self._fire_one(len(self.fired) - 1, timer)
-            else:
-                passed_over.append(timer)
-        self._release(passed_over)
+            self.fired.append(timer)
+            self._fire_one(len(self.fired) - 1, timer)
 
     def _release(self, held: list[Timer]) -> None:
         """Make these timers due again, unless they have been removed."""

@@ -8,6 +8,7 @@ timer_causes.py      what identifies a timer in the keys of its effects
 timer_table.c        finds timers by id, actor and deadline
 timer_queue.c        keeps them in the order of their deadlines
 timer_outlook.c      foresees a backlog of them
+effect_timers.c      tells which timers of effects end a lease or a backoff
 timer_records.c      reads them from a snapshot
 pending_effects.py   effects that have no result yet
 effect_groups.py     names the effects that take turns, or pause together

@@ -64,13 +64,14 @@ static int renew_forecast(struct timer_table *self)
 {
     struct timer_forecast *forecast = &self->forecast;
     size_t counted_max = forecast->count_max < self->by_id.count ? forecast->count_max : self->by_id.count;
-    struct frontier frontier = {PyMem_Malloc((TIMER_CHILDREN * counted_max + 2) * sizeof(struct candidate)), 0};
+    size_t candidates_max = TIMER_CHILDREN * counted_max + TIMER_QUEUES;
+    struct frontier frontier = {PyMem_Malloc(candidates_max * sizeof(struct candidate)), 0};
     if (!frontier.candidates) {
         PyErr_NoMemory();
         return 0;
     }
-    add_candidate(&frontier, &self->queues[APP_TIMERS], 0);
-    add_candidate(&frontier, &self->queues[OWN_TIMERS], 0);
+    for (int heap = 0; heap < HELD_TIMERS; heap++)
+        add_candidate(&frontier, &self->queues[heap], 0);
     uint64_t used = 0;
     uint32_t counted = 0;
     for (; frontier.count && used < forecast->room && counted < counted_max; counted++) {

@@ -11,13 +11,15 @@ static const char *timer_fault(struct timer_table *self, const struct timer *tim
 
 static struct timer_queue *queue_of(struct timer_table *self, const struct timer *timer) { return &self->queues[timer->queue]; }
 
-/* The heap in which the timers of this message wait. */
-static uint8_t heap_for(const struct timer_table *self, uint16_t message_id)
+/* The heap in which this timer waits. */
+static uint8_t heap_for(const struct timer_table *self, const struct timer *timer)
 {
+    if (timer->message_id == EFFECT)
+        return ends_lease_or_backoff(timer) ? ATTEMPT_TIMERS : OWN_TIMERS;
     for (Py_ssize_t at = 0; at < self->own_ids_count; at++)
-        if (self->own_ids[at] == message_id)
+        if (self->own_ids[at] == timer->message_id)
             return OWN_TIMERS;
-    return message_id == EFFECT ? OWN_TIMERS : APP_TIMERS;
+    return APP_TIMERS;
 }
 
 static void join_queue(struct timer_table *self, struct timer *timer, uint8_t queue)
@@ -42,14 +44,6 @@ static int move_to_queue(struct timer_table *self, struct timer *timer, uint8_t 
     leave_queue(self, timer);
     join_queue(self, timer, queue);
     return 1;
-}
-
-struct timer *first_timer(const struct timer_table *self)
-{
-    const struct timer_queue *app = &self->queues[APP_TIMERS], *own = &self->queues[OWN_TIMERS];
-    if (app->count && (!own->count || fires_before(queued_at(app, 0), queued_at(own, 0))))
-        return queued_at(app, 0)->timer;
-    return first_queued(own);
 }
 
 /* Ids */
@@ -302,7 +296,7 @@ static int is_of_same_actor(const struct timer *left, const struct timer *right)
 /* Put a timer into everything but `by_id`. After a failure, it is in nothing. */
 static int index_timer(struct timer_table *self, struct timer *timer, struct timer *next_in_ring)
 {
-    uint8_t heap = heap_for(self, timer->message_id);
+    uint8_t heap = heap_for(self, timer);
     if (!reserve_timer_place(&self->queues[heap]) || !count_kind(self, timer))
         return 0;
     if (!link_timer(self, timer, next_in_ring)) {
@@ -362,7 +356,7 @@ static const char *timer_fault(struct timer_table *self, const struct timer *tim
         return "a timer is not found by its id";
     if (timer->place >= queue->count || queued_at(queue, timer->place)->timer != timer)
         return "a timer is not at its place in its queue";
-    if (timer->queue != HELD_TIMERS && timer->queue != heap_for(self, timer->message_id))
+    if (timer->queue != HELD_TIMERS && timer->queue != heap_for(self, timer))
         return "a timer is in the wrong heap";
     if (timer->next->previous != timer || !is_of_same_actor(timer, timer->next))
         return "an actor's ring is broken";
@@ -484,12 +478,12 @@ static PyObject *timers_hold_due(PyObject *object, PyObject *arguments)
     struct timer_table *self = table_of(object);
     unsigned long long now_ns;
     Py_ssize_t count;
-    int only_own = 0;
-    if (!PyArg_ParseTuple(arguments, "Kn|p", &now_ns, &count, &only_own))
+    int only_attempts = 0;
+    if (!PyArg_ParseTuple(arguments, "Kn|p", &now_ns, &count, &only_attempts))
         return NULL;
     PyObject *new_due = PyList_New(0);
     while (new_due && Py_SIZE(new_due) < count) {
-        struct timer *timer = only_own ? first_queued(&self->queues[OWN_TIMERS]) : first_timer(self);
+        struct timer *timer = only_attempts ? first_queued(&self->queues[ATTEMPT_TIMERS]) : first_timer(self);
         if (!timer || timer->deadline_ns > now_ns)
             break;
         append_new(&new_due, move_to_queue(self, timer, HELD_TIMERS) ? timer_object(self, timer) : NULL);
@@ -504,7 +498,7 @@ static PyObject *timers_wake(PyObject *object, PyObject *unused)
     const struct timer_queue *held = &self->queues[HELD_TIMERS];
     while (held->count) {
         struct timer *timer = queued_at(held, held->count - 1)->timer;
-        if (!move_to_queue(self, timer, heap_for(self, timer->message_id)))
+        if (!move_to_queue(self, timer, heap_for(self, timer)))
             return NULL;
     }
     Py_RETURN_NONE;
@@ -537,7 +531,7 @@ static PyObject *timers_set_own_ids(PyObject *object, PyObject *packed)
         struct timer *timer = timer_in(&self->by_id.records[at]);
         if (!timer || timer->queue == HELD_TIMERS)
             continue;
-        uint8_t heap = heap_for(self, timer->message_id);
+        uint8_t heap = heap_for(self, timer);
         if (heap != timer->queue && !move_to_queue(self, timer, heap))
             return NULL;
     }
@@ -613,8 +607,8 @@ static PyObject *timers_new(PyTypeObject *type, PyObject *arguments, PyObject *n
     struct timer_table *self = PyArg_ParseTuple(arguments, "O!O", &PyType_Type, &timer_type, &no_cause) ? new_instance(type) : NULL;
     if (!self)
         return NULL;
-    self->queues[APP_TIMERS].is_heap = 1;
-    self->queues[OWN_TIMERS].is_heap = 1;
+    for (int heap = 0; heap < HELD_TIMERS; heap++)
+        self->queues[heap].is_heap = 1;
     self->timer_type = (PyTypeObject *)Py_NewRef(timer_type);
     self->no_cause = Py_NewRef(no_cause);
     for (int field = 0; self && field < TIMER_FIELDS; field++)
@@ -642,7 +636,7 @@ static PyMethodDef methods[] = {
     {"take", timers_take, METH_O, "(id): remove and return a timer; None if there is none."},
     {"page", timers_page, METH_VARARGS, "(position, count): the next timers in the order of insertion, and the position after them."},
     {"of_actor", timers_of_actor, METH_VARARGS, "(actor type, key): its timers, oldest first."},
-    {"hold_due", timers_hold_due, METH_VARARGS, "(now_ns, count, only_own=False): the first that are due. They are not due again until `wake`."},
+    {"hold_due", timers_hold_due, METH_VARARGS, "(now_ns, count, only_attempts=False): the first that are due. They are not due again until `wake`."},
     {"wake", timers_wake, METH_NOARGS, "Make the held timers due again."},
     {"next_deadline_ns", timers_next_deadline, METH_NOARGS, "The first deadline of those that are not held, or None."},
     {"first", timers_first, METH_NOARGS, "The timer that has that deadline, or None."},

@@ -30,9 +30,14 @@ struct timer {
 
 enum { TIMER_ID, TIMER_DEADLINE, TIMER_ACTOR_TYPE, TIMER_KEY, TIMER_MESSAGE_ID, TIMER_BODY, TIMER_CAUSE, TIMER_FIELDS };
 
-/* The first two are heaps by (deadline, id). OWN_TIMERS has those of effects and of leftfold's own actors, which hold up no
- * request. HELD_TIMERS has no order: its timers were returned as due, and have been neither removed nor woken since. */
-enum { APP_TIMERS, OWN_TIMERS, HELD_TIMERS, TIMER_QUEUES };
+/* All queues before HELD_TIMERS are heaps by (deadline, id). Only APP_TIMERS hold up requests. */
+enum {
+    APP_TIMERS,
+    ATTEMPT_TIMERS, /* those that end an effect's lease or backoff, and so run no method */
+    OWN_TIMERS,     /* the other timers of effects, and those of leftfold's own actors */
+    HELD_TIMERS,    /* those that were returned as due, and have been neither removed nor woken since */
+    TIMER_QUEUES
+};
 enum { TIMER_SIZES_MAX = 32 };
 
 /* What timer_outlook.c knows. It is not state. */
@@ -58,7 +63,7 @@ struct timer_table {
     /* Each timer is in its `queue`, at its `place`. */
     struct timer_queue queues[TIMER_QUEUES];
     struct timer_forecast forecast;
-    uint16_t *own_ids; /* the message ids, besides EFFECT, whose timers are in OWN_TIMERS */
+    uint16_t *own_ids; /* the message ids of leftfold's own actors' timers */
     Py_ssize_t own_ids_count;
     PyTypeObject *timer_type;
     PyObject *no_cause; /* the `cause` of a `Timer` that has none */
@@ -108,11 +113,26 @@ PyObject *timer_object(const struct timer_table *self, const struct timer *timer
 
 static inline uint32_t count_queued(const struct timer_table *self)
 {
-    return self->queues[APP_TIMERS].count + self->queues[OWN_TIMERS].count + self->queues[HELD_TIMERS].count;
+    uint32_t count = 0;
+    for (int queue = 0; queue < TIMER_QUEUES; queue++)
+        count += self->queues[queue].count;
+    return count;
 }
 
 /* The timer that fires next, or NULL. */
-struct timer *first_timer(const struct timer_table *self);
+static inline struct timer *first_timer(const struct timer_table *self)
+{
+    const struct timer_queue *first = &self->queues[0];
+    for (int heap = 1; heap < HELD_TIMERS; heap++) {
+        const struct timer_queue *other = &self->queues[heap];
+        if (other->count && (!first->count || fires_before(queued_at(other, 0), queued_at(first, 0))))
+            first = other;
+    }
+    return first_queued(first);
+}
+
+/* effect_timers.c. Whether an effect's timer belongs in ATTEMPT_TIMERS. Accepts any body. */
+int ends_lease_or_backoff(const struct timer *timer);
 
 /* timer_outlook.c */
 void note_queue_change(struct timer_table *self, const struct timer *timer, int is_added);

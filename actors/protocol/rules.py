@@ -467,7 +467,8 @@ class Rules:
     timers_ordered = Rule(15)
     """A TIME entry also fires the runs and the timers that fall due within it, in the order of their
     due times (machine/due_timers.py), and its body may be `TimersOnly`. A timer that a timer sets for
-    its own due time or earlier is due now. Before, an entry fixed its list of timers first."""
+    its own due time or earlier is due now, and an effect is given up in its turn, even if
+    its backoff has ended late. Before, an entry fixed its list of timers first."""
 
 
 def __getattr__(name: str) -> int:

@@ -268,7 +268,7 @@ class Effects:
             self._back_off(timer, effect, self._error_of_silence(effect))
         elif effect.phase is Phase.FINISHED:
             self._deliver(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
-        elif effect.give_up_ns <= self.state.time_ns:
+        elif self._is_end_of_retries(timer, effect):
             message, _ = self.app.decode_effect(timer.actor_type, effect)
             cls = Cancelled if effect.give_up_ns == CANCELLED_NS else GaveUp
             result = cls(effect.key, effect.attempts, effect.last_error)
@@ -278,12 +278,10 @@ class Effects:
         else:
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
 
-    def may_deliver(self, timer: Timer) -> bool:
-        """Whether firing this timer now may run a method. Otherwise it ends a lease or a backoff."""
-        effect = decode_effect(timer.body)
-        if effect.phase is RUNNING:
-            return False
-        return effect.phase is FINISHED or effect.give_up_ns <= self.state.time_ns
+    def _is_end_of_retries(self, timer: Timer, effect: PendingEffect) -> bool:
+        """A late end of a backoff gives up nothing, since timers may be due before the retries end."""
+        is_ordered = self.executor.rules.timers_ordered
+        return effect.give_up_ns <= (timer.deadline_ns if is_ordered else self.state.time_ns)
 
     def _put_off(self, timer: Timer, effect: PendingEffect) -> int | None:
         """Return the new deadline of a timer that is due, if a worker must get more time."""

@@ -6,11 +6,12 @@ from datetime import timedelta
 import pytest
 
 from leftfold import Actor, App, Effect, Folded, GaveUp, Retry, command, effect, on_result, timer
+from leftfold.actors.machine.due_timers import OUT_OF_TURN_MAX
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state.pending_effects import Phase
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.time_bodies import Paced
-from leftfold.actors.system_messages.system_requests import FailEffect, LeaseEffect
+from leftfold.actors.system_messages.system_requests import FailEffect, GiveUpEffect, LeaseEffect
 
 SECOND_NS = 10**9
 pytestmark = pytest.mark.filterwarnings("ignore:W502")
@@ -68,8 +69,11 @@ def behind_a_backlog():
     return fold, key
 
 
-def test_a_retry_does_not_wait_for_a_schedule_to_catch_up():
+@pytest.mark.parametrize("ended", [0, 2 * OUT_OF_TURN_MAX])
+def test_a_retry_waits_neither_for_a_schedule_nor_for_effects_that_have_ended(ended):
     fold, key = behind_a_backlog()
+    for _ in range(ended):
+        fold.ask_system(GiveUpEffect(fold.at(Shop, 2).buy()))
     fold.ask_system(FailEffect(key, 1, "refused"))
 
     four_timers(fold, 5)
@@ -87,10 +91,14 @@ def test_neither_does_the_end_of_a_dead_workers_lease():
     assert fold.actor(Shop, 1).ticks == 8
 
 
-def test_an_effect_is_given_up_after_the_runs_that_were_due_before():
+@pytest.mark.parametrize("backoff_s", [None, 2, 30])
+def test_an_effect_is_given_up_after_the_runs_that_were_due_before(backoff_s):
     fold = Folded(app)
-    fold.at(Shop, 1).buy()
+    key = fold.at(Shop, 1).buy()
     fold.at(Shop, 1).open()
+    if backoff_s:
+        fold.ask_system(LeaseEffect(key))
+        fold.ask_system(FailEffect(key, 1, "refused", backoff_s * SECOND_NS))
 
     four_timers(fold, 100)
     while fold.actor(Shop, 1).ticks_at_end is None:
