@@ -84,6 +84,7 @@ from .protocol.slot_layout import (
     pack_command,
     padded,
     parse_event,
+    slots_of,
 )
 from .protocol.time_bodies import Paced, encode_batch
 from .rejections import decode_rejection
@@ -335,7 +336,6 @@ class Folded:
         key = next(keys, None)
         if key is None:
             raise ValueError(f"{effect!r} is not pending; these are: {self.effects}")
-        self._wait_for_timers()
         before, quarantined = self.machine.failures.counts.total(), self.machine.state.quarantined
         quarantined_before = len(quarantined)
         if isinstance(result, GaveUp):
@@ -344,6 +344,9 @@ class Folded:
         else:
             bytes_max = outside_bytes_max(self.machine.active_rules)
             outcome = self.app.encode_result(effect, result, bytes_max)
+            if self._waits_for_timers and self.machine.active_rules.timers_ordered:
+                self.ask_system(requests.AwaitResults([key]))
+                self.fire_timers()
             self.ask_system(requests.FinishEffect(key, outcome))
         self._raise_if_failed_since(before)
         if len(quarantined) > quarantined_before:  # Under older rules.
@@ -578,8 +581,12 @@ class Folded:
         deadline_ns = self.machine.state.timers.next_deadline_ns
         return deadline_ns is not None and deadline_ns <= self.time_ns
 
+    @property
+    def _waits_for_timers(self) -> bool:
+        return self._has_backlog and self.app.wait_for_timers_s is not None
+
     def _wait_for_timers(self) -> None:
-        if self._has_backlog and self.app.wait_for_timers_s is not None:
+        if self._waits_for_timers:
             self.fire_timers()
 
     def _apply_timers(self, count_max: int) -> None:
@@ -829,15 +836,3 @@ def _body(slot: bytes, start: int) -> bytes:
 def _session(caller: str) -> bytes:
     """The session of a caller; SESSION is the anonymous one."""
     return blake2b(caller.encode(), digest_size=16).digest() if caller else SESSION
-
-
-def slots_of(run: bytes) -> list[bytes]:
-    """The slots of a run, each with its padding."""
-    slots: list[bytes] = []
-    offset = 0
-    while offset < len(run):
-        length, _, _ = HEADER.unpack_from(run, offset)
-        end = offset + ((length + 7) & ~7)
-        slots.append(run[offset:end])
-        offset = end
-    return slots

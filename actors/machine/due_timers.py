@@ -33,7 +33,7 @@ GROUP_MAX = 16
 """Quick timers are taken this many at a time, for speed. Slow ones among them overfill the entry."""
 OUT_OF_TURN_MAX = 128
 """A full entry also ends this many leases and backoffs."""
-ATTEMPTS = True
+ONLY_ATTEMPTS = True
 """For `hold_due`: only the timers that end a lease or a backoff."""
 
 
@@ -133,7 +133,10 @@ class DueTimers:
         """Fire those timers of effects out of turn."""
         table = self.state.timers.by_id
         count_max = len(self.fired) + OUT_OF_TURN_MAX
-        while len(self.fired) < count_max and (held := table.hold_due(turn.time_ns, 1, ATTEMPTS)):
+        while len(self.fired) < count_max:
+            held = table.hold_due(turn.time_ns, 1, ONLY_ATTEMPTS)
+            if not held:
+                return
             (timer,) = held
             if timer.owner in self.state.quarantined:
                 continue  # It is woken with its actor.

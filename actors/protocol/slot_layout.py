@@ -236,6 +236,18 @@ def reply_slot(
     return head + body + PADDINGS[length & 7]
 
 
+def slots_of(run: bytes) -> list[bytes]:
+    """The slots of a run, each with its padding."""
+    slots: list[bytes] = []
+    offset = 0
+    while offset < len(run):
+        length, _, _ = HEADER.unpack_from(run, offset)
+        end = offset + ((length + 7) & ~7)
+        slots.append(run[offset:end])
+        offset = end
+    return slots
+
+
 def events_of(run: bytes) -> Iterator[RawEvent]:
     """The events in a run of slots."""
     at = 0

@@ -170,6 +170,13 @@ class RenewLeases(Command[Done]):
     attempts: Annotated[list[tuple[str, int]], Meta(max_length=RENEWALS_MAX)]
 
 
+@system_message(158, since=15, role="worker")
+class AwaitResults(Command[Done]):
+    """The results of these effects are on their way, but may have to wait for timers."""
+
+    keys: Annotated[list[str], Meta(max_length=RENEWALS_MAX)]
+
+
 @system_message(5)
 class RetryEffect(Command[Done]):
     """End an effect's backoff or lease now, and the pauses that cover it."""

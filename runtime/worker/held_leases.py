@@ -57,7 +57,12 @@ class HeldLeases:
         """Renew the leases that need it, until the task is cancelled."""
         while True:
             await asyncio.sleep(RENEW_S)
-            await renew_leases(cluster, (lease for lease in self.current() if lease.is_renewed))
+            effects = [lease.effect for lease in self.current() if lease.is_renewed]
+            attempts = [(effect.key, effect.attempts) for effect in effects]
+            # An older cluster version has granted whole leases. Any other cause also ends the worker.
+            with suppress(OperatorError):
+                for start in range(0, len(attempts), RENEWALS_MAX):
+                    await cluster.ask(RenewLeases(attempts[start : start + RENEWALS_MAX]))
 
     async def hand_back(self, cluster: ServiceClient) -> None:
         """End all attempts. The process must exit within CONFIRM_S of this call."""
@@ -84,15 +89,6 @@ class HeldLeases:
             thread = _start_thread("hand-back", _with_own_client(main, connect_and_hand_back))
             is_connected.wait(CONNECT_S)
             thread.join(CONFIRM_S)
-
-
-async def renew_leases(cluster: ServiceClient, leases: Iterable[HeldLease]) -> None:
-    """Renew these leases once."""
-    attempts = sorted((lease.effect.key, lease.effect.attempts) for lease in leases)
-    # An older cluster version has granted whole leases. Any other cause also ends the worker.
-    with suppress(OperatorError):
-        for start in range(0, len(attempts), RENEWALS_MAX):
-            await cluster.ask(RenewLeases(attempts[start : start + RENEWALS_MAX]))
 
 
 async def _with_own_client(

@@ -366,7 +366,7 @@ class Worker:
         """After a crash, the lease runs out as usual: the function's own children may still be at work."""
         lease_s = self._options[pending.message_id].lease_s
         try:
-            has_finished = await self.trials.run(pending, lease_s)
+            has_finished = await self.trials.run(pending, lease_s, self.app.wait_for_timers_s or 0)
         except TrialDied as death:
             if not self._is_stopping:
                 warning = (
@@ -433,13 +433,13 @@ class Worker:
 
     async def _report(self, request: FinishEffect | FailEffect, attempt: LeasedAttempt) -> Done:
         """A function shares its task with the report, which it must not stop by cancelling that."""
-        task, options = attempt.task, self._options[attempt.pending.message_id]
+        task = attempt.task
         while True:
             while task.cancelling():
                 task.uncancel()
             try:
                 if isinstance(request, FinishEffect):
-                    return await self._results.send(request, attempt.lease, options)
+                    return await self._results.send(request, attempt.lease.end_s)
                 return await self.cluster.ask(request)
             except asyncio.CancelledError:
                 if self._is_ending or not task.cancelling():

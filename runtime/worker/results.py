@@ -3,25 +3,31 @@
 A result runs a handler. So in an app with `wait_for_timers_s`, it waits for a backlog of timers like any
 command, and so does whatever follows it in its session. There, results have a session of their own.
 
-Guarantees: while results wait, their leases are renewed, and the worker goes on with other effects. So
-the wait makes no effect run again, and none misses its retry period, unless WAITING_MAX results wait.
-While the cluster takes results, however slowly, they do not pile up.
+Guarantees: the effects of results that wait stay leased, and the worker goes on with others. So the wait
+makes no effect run again, and none misses its retry period, unless WAITING_MAX results wait. While the
+cluster takes results, however slowly, they do not pile up.
 """
 
 import asyncio
 import time
 from collections.abc import AsyncGenerator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 from attrs import define, field
 
-from ...actors.effect import EffectOptions
-from ...actors.system_messages.system_requests import Done, FinishEffect
+from ...actors.system_messages.system_requests import (
+    RENEWALS_MAX,
+    AwaitResults,
+    Done,
+    FinishEffect,
+)
 from ..client.service_client import ServiceClient
-from .held_leases import HeldLease, renew_leases
+from ..errors import OperatorError
+from .held_leases import RENEW_S
 
 TICK_S = 0.25
-"""Results count as waiting for timers if none was answered for a whole tick."""
+"""Results count as waiting for timers once none was answered for a whole tick."""
+WARNING_TICKS = 40
 WAITING_MAX = 4_000
 
 
@@ -29,11 +35,9 @@ WAITING_MAX = 4_000
 class _Unanswered:
     """A result that has been sent."""
 
-    lease: HeldLease
+    key: str
     renewal_s: float
-    """When half of its lease has passed, by the monotonic clock."""
-    interval_s: float
-    """Half of what a renewal grants."""
+    """When its lease needs to be renewed, by the monotonic clock."""
 
 
 @define(eq=False)
@@ -46,8 +50,8 @@ class Results:
     """Whether the app has `wait_for_timers_s`."""
     _own_session: ServiceClient | None = field(default=None, init=False)
     _unanswered: set[_Unanswered] = field(factory=set[_Unanswered], init=False)
-    _answers: int = field(default=0, init=False)
-    _is_waiting: bool = field(default=False, init=False)
+    _silent_ticks: int = field(default=0, init=False)
+    """How many ticks in a row have found unanswered results, since the last answer."""
     _changed: asyncio.Event = field(factory=asyncio.Event, init=False)
 
     @asynccontextmanager
@@ -63,38 +67,52 @@ class Results:
             finally:
                 watching.cancel()
 
-    async def send(self, request: FinishEffect, lease: HeldLease, options: EffectOptions) -> Done:
+    async def send(self, request: FinishEffect, lease_end_s: float) -> Done:
         """Return the cluster's reply. Raises like `ServiceClient.ask`."""
         if self._own_session is None:
             return await self.cluster.ask(request)
-        renewed_s = options.heartbeat_timeout_s or options.lease_s
-        result = _Unanswered(lease, lease.end_s - options.lease_s / 2, renewed_s / 2)
+        result = _Unanswered(request.key, lease_end_s - RENEW_S)
         self._unanswered.add(result)
         try:
+            if result.renewal_s <= time.monotonic():  # The next tick might be too late.
+                await self._renew([result])
             return await self._own_session.ask(request)
         finally:
             self._unanswered.remove(result)
-            self._answers += 1
-            self._is_waiting = False
+            self._silent_ticks = 0
             self._changed.set()
 
     async def wait_for_room(self) -> None:
         """Call this before leasing more effects."""
-        while len(self._unanswered) > (WAITING_MAX if self._is_waiting else self.concurrency):
+        while len(self._unanswered) > (WAITING_MAX if self._silent_ticks > 1 else self.concurrency):
             self._changed.clear()
             await self._changed.wait()
 
     async def _watch(self) -> None:
         while True:
-            answers, were_sent = self._answers, bool(self._unanswered)
             await asyncio.sleep(TICK_S)
-            self._is_waiting = were_sent and self._answers == answers
+            if not self._unanswered:
+                continue
+            self._silent_ticks += 1
             self._changed.set()
-            await self._renew_leases()
+            if self._silent_ticks == WARNING_TICKS:
+                self.cluster.report("warning", _waiting_warning(len(self._unanswered)))
+            now_s = time.monotonic()
+            await self._renew([each for each in self._unanswered if each.renewal_s <= now_s])
 
-    async def _renew_leases(self) -> None:
-        now_s = time.monotonic()
-        due = [result for result in self._unanswered if result.renewal_s <= now_s]
-        for result in due:
-            result.renewal_s = now_s + result.interval_s
-        await renew_leases(self.cluster, (result.lease for result in due))
+    async def _renew(self, results: list[_Unanswered]) -> None:
+        renewal_s = time.monotonic() + RENEW_S
+        for result in results:
+            result.renewal_s = renewal_s
+        keys = sorted(result.key for result in results)
+        # Under an older cluster version, no result waits. Any other cause also ends the worker.
+        with suppress(OperatorError):
+            for start in range(0, len(keys), RENEWALS_MAX):
+                await self.cluster.ask(AwaitResults(keys[start : start + RENEWALS_MAX]))
+
+
+def _waiting_warning(count: int) -> str:
+    return (
+        f"The cluster has taken no result for {WARNING_TICKS * TICK_S:g} s, and {count:,} are "
+        "waiting. `leftfold status` says whether they wait for late timers."
+    )

@@ -68,11 +68,11 @@ class Trials:
             self._keeper = asyncio.create_task(self._keep_process(self.start))
         return self._is_ready or bool(self.obstacle)
 
-    async def run(self, effect: PendingEffect, lease_s: float) -> bool:
+    async def run(self, effect: PendingEffect, lease_s: float, wait_s: float) -> bool:
         """Have the second process make an attempt, and return whether that has delivered a result.
-        Raises TrialDied."""
+        That result may wait for timers for `wait_s`. Raises TrialDied."""
         # It gives up a call that hangs by itself, unless that call holds the GIL.
-        limit_s = (HUNG_LEASES + 2) * max(lease_s, LEASE_MIN_S)
+        limit_s = (HUNG_LEASES + 2) * max(lease_s, LEASE_MIN_S) + wait_s
         try:
             async with asyncio.timeout(limit_s):
                 with suppress(ConnectionError):  # It has just ended.

@@ -2,11 +2,14 @@
 
 import asyncio
 from collections import Counter
+from contextlib import suppress
 
 import pytest
-from simulated_cluster import MS, Cluster, build_of
+from simulated_cluster import MS, SECOND, Cluster, build_of
 from simulated_cluster.services import service
 
+from leftfold import Folded
+from leftfold.actors.machine.requests.lease_grace import GRACE_NS
 from leftfold.runtime.worker import results
 from leftfold.runtime.worker.process import Worker
 
@@ -51,10 +54,12 @@ app = App(actors=[Account], wait_for_timers_s=WAIT)
 PLAIN, WAITING = (build_of(SOURCE.replace("WAIT", wait)) for wait in ("None", "60"))
 
 
-def worker(cluster, build, calls, failures=0):
+def worker(cluster, build, calls, failures=0, call_s=0.2):
     async def charge(effect, key):
         calls[key] += 1
-        await asyncio.sleep(0.2)
+        with suppress(asyncio.CancelledError):  # As in a thread, a late result counts.
+            await asyncio.sleep(call_s)
+        await asyncio.sleep(0.05)
         if calls[key] <= failures:
             raise ConnectionError
         return 1
@@ -81,6 +86,28 @@ def test_a_backlog_that_outlasts_leases_and_retry_periods_costs_no_effect(build,
 
         assert outcomes(cluster, build) == {outcome: 12}
         assert list(calls.values()) == [1 + failures] * 12
+
+
+@pytest.mark.parametrize("call_s", [1.7, 1.85, 1.94, 2.5])
+def test_a_result_at_or_after_the_end_of_its_lease_counts_too(call_s):
+    calls = Counter()
+    with Cluster(WAITING, size=1) as cluster, worker(cluster, WAITING, calls, call_s=call_s):
+        cluster.run(GRACE_NS / SECOND)
+        cluster.ask(0, WAITING.Account.charge(4, timers=1400))
+
+        assert outcomes(cluster, WAITING) == {"done": 4}
+        assert list(calls.values()) == [1] * 4
+        assert sum("has taken no result for 10 s" in line for line in cluster.timeline) == 1
+
+
+def test_folded_keeps_a_result_whose_retry_period_ends_in_the_outage():
+    fold = Folded(WAITING.app)
+    fold.at(WAITING.Account, 0).charge(1)
+    fold.outage(seconds=10, backlog=True)
+
+    fold.finish(WAITING.Charge(0), 1)
+
+    assert fold.at(WAITING.Account, 0).ends() == ["done"]
 
 
 def test_results_keep_their_leases_when_the_leader_changes_during_the_wait():

@@ -203,12 +203,17 @@ def test_without_the_option_many_batches_give_a_backlog_no_more_time():
 
 def test_no_command_overtakes_a_timer_while_the_end_of_a_backlog_is_in_flight():
     with Cluster(PLAIN, election_ms=2000) as cluster:
-        move_apart(cluster, 200)
         client = cluster.open_client()
-        # The first entry has room for four timers of a method that has never run.
-        cluster.spawn(client.ask(0, PLAIN.Lot.open(2 * SECOND, 6)))
-        cluster.spawn(client.ask(1, PLAIN.Lot.open(2250 * MS)))
-        cluster.run(2.3)
+        # The first entry has room for four timers of a method that has never run. The second is
+        # written 200 ms later, and applied after 400 ms.
+        cluster.complete(client.ask(0, PLAIN.Lot.open(3 * SECOND, 6)))
+        cluster.complete(client.ask(1, PLAIN.Lot.open(3250 * MS)))
+        ends_s = cluster.now_s + 3
+        move_apart(cluster, 200)
+        cluster.run(1.5)
+        # After a pause, a client's first command takes another round trip.
+        cluster.complete(client.ask(1, PLAIN.Lot.overtakes()))
+        cluster.run(ends_s + 0.3 - cluster.now_s)
 
         assert not cluster.complete(client.ask(1, PLAIN.Lot.overtakes()))
 

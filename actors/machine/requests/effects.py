@@ -136,6 +136,20 @@ class Effects:
                 changed = True
         return Done(changed)
 
+    def await_results(self, request: requests.AwaitResults) -> Done:
+        """Keep these effects leased for a grace period, even if their leases have ended."""
+        changed = False
+        for key in request.keys:
+            pending = self._find(key)
+            if pending is None or pending[0].id in self.state.timers.parked:
+                continue
+            timer, effect = pending
+            end_ns = self.state.time_ns + GRACE_NS
+            if effect.phase is not RUNNING or timer.deadline_ns < end_ns:
+                self._keep(timer, evolve(effect, phase=RUNNING), end_ns)
+                changed = True
+        return Done(changed)
+
     def finish(self, request: requests.FinishEffect) -> Done:
         """Give the actor the result."""
         self.state.timers.forget_given_up(request.key)  # Its work is done after all.

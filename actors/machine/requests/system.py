@@ -237,6 +237,7 @@ COMMANDS: Methods = {
     requests.FinishEffect: (Effects, Effects.finish),
     requests.FailEffect: (Effects, Effects.fail),
     requests.RenewLeases: (Effects, Effects.renew),
+    requests.AwaitResults: (Effects, Effects.await_results),
     requests.RetryEffect: (Effects, Effects.retry),
     requests.GiveUpEffect: (Effects, Effects.give_up),
     effect_requests.RetryEffects: (Effects, Effects.retry_many),

@@ -143,7 +143,10 @@ class TimeEntries:
 
     def propose_ahead(self, now_ns: int, *, must_fire_all: bool) -> None:
         """Fire the due timers before the requests that follow. Unless it must fire all, the entry
-        leaves a backlog alone, which would otherwise get an entry's time for each batch."""
+        leaves a backlog alone, which would otherwise get an entry's time for each batch.
+
+        A rollback of the cluster version may be in flight. The body then counts as entropy, which
+        is harmless, whereas waiting for each release would let requests overtake."""
         if must_fire_all:
             body = TimersOnly(self.paces.widest, WIDEST_ROOMS)
         else:

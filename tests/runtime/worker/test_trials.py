@@ -135,7 +135,7 @@ def test_a_second_process_that_stops_answering_is_killed(monkeypatch):
         trials = Trials(start)
         await until(trials.prepare)
         with pytest.raises(TrialDied, match="no answer within"):
-            await trials.run("an effect", 0.01)
+            await trials.run("an effect", 0.01, 0)
         await until(lambda: trials.prepare() and len(processes) == 2)
         trials.stop()
 

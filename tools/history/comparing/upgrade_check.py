@@ -72,6 +72,7 @@ ROUTINE = frozenset(
         *(web_requests.KeepPresent, web_requests.SetWill, requests.Denied, requests.Fence),
         *(requests.LeaseEffect, requests.FailEffect, requests.KeepHold, requests.ReleaseHold),
         *(requests.NameCluster, requests.StoredDeadLetters, requests.RenewLeases),
+        requests.AwaitResults,
     )
 )
 """The numbers of leftfold's own requests that run none of the app's commands. They are replayed, but
