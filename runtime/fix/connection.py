@@ -20,7 +20,7 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.fix.records import FixHangUp, FixOutgoing
-from ..client import Client, ClientError, MemoryFull, Overloaded, RequestFailed
+from ..client import Client, ClientError, MemoryFull, Overloaded, RequestFailed, Unknown
 from ..client.transport.wakeup import Wakeup
 from ..replica.host_address import address_text
 from ..serving.token_bucket import Bucket
@@ -282,7 +282,7 @@ class Connection(asyncio.BufferedProtocol):
                     self._control_flow()
                 was_logged_on = conversation.is_logged_on
                 try:
-                    outcomes = await self._ask(client, batch)
+                    outcomes = await ask_patiently(client, conversation.member, batch)
                     self._times.end(conversation.settle(outcomes, time.monotonic()))
                 except MemoryFull:
                     self._times.end_refused(conversation.in_flight)
@@ -305,34 +305,45 @@ class Connection(asyncio.BufferedProtocol):
     async def _prompt(self, client: Client, type: str) -> None:
         command = self.acceptor.translator.session.fix_prompt(self.id, type)
         try:
-            (outcome,) = await self._ask(client, [command])
+            (outcome,) = await ask_patiently(client, self.conversation.member, [command])
         except ClientError as error:
             return self.drop(f"The cluster did not take a heartbeat: {error}")
         if not self.conversation.is_over:
             self.conversation.settle_own(outcome)
         self._work.notify()
 
-    async def _ask(self, client: Client, batch: list[Any]) -> list[object]:
-        """The replies, and the errors that are answers. It outwaits an overload, and raises any
-        other ClientError."""
-        outcomes: list[object] = []
-        while rest := batch[len(outcomes) :]:
-            for outcome in await self._ask_once(client, rest):
-                if isinstance(outcome, Overloaded):  # None of the later commands has run either.
-                    break
-                if isinstance(outcome, ClientError) and not isinstance(outcome, RequestFailed):
-                    raise outcome
-                outcomes.append(outcome)
-        return outcomes
 
-    async def _ask_once(self, client: Client, batch: list[Any]) -> list[object]:
-        member = self.conversation.member
-        if len(batch) > 1:
-            return [*await client.ask_many([(member, each) for each in batch])]
-        try:
-            return [await client.ask(member, batch[0])]
-        except (Rejected, ClientError) as error:
-            return [error]
+async def ask_patiently(client: Client, member: str, batch: list[Any]) -> list[object]:
+    """The replies, and the errors that are answers. It outwaits an overload or a wait for timers, and
+    raises any other ClientError."""
+    outcomes: list[object] = []
+    while rest := batch[len(outcomes) :]:
+        for outcome in await _ask_once(client, member, rest):
+            # A command that an earlier leader may have taken cannot be recalled from the queue.
+            while isinstance(outcome, Unknown) and client.session.throttle.is_active:
+                outcome = await _resolve(client, outcome)
+            if isinstance(outcome, Overloaded):  # None of the later commands has run either.
+                break
+            if isinstance(outcome, ClientError) and not isinstance(outcome, RequestFailed):
+                raise outcome
+            outcomes.append(outcome)
+    return outcomes
+
+
+async def _ask_once(client: Client, member: str, batch: list[Any]) -> list[object]:
+    if len(batch) > 1:
+        return [*await client.ask_many([(member, each) for each in batch])]
+    try:
+        return [await client.ask(member, batch[0])]
+    except (Rejected, ClientError) as error:
+        return [error]
+
+
+async def _resolve(client: Client, unknown: Unknown) -> object:
+    try:
+        return await client.resolve(unknown)
+    except (Rejected, ClientError) as error:
+        return error
 
 
 def next_batch_max(count: int, took_s: float) -> int:

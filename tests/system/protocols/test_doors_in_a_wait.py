@@ -1,5 +1,6 @@
 """While requests wait for timers, each door holds the app's requests and keeps its connections."""
 
+import asyncio
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -15,7 +16,8 @@ from processes.replica import DEADLINE_S, replica, wait_until
 from processes.resp_client import RespClient, encoded
 from processes.web_server import request, web_server
 
-from leftfold import BlockingClient
+from leftfold import BlockingClient, Client
+from leftfold.runtime.fix.connection import ask_patiently
 
 APP = "jammed:app"
 TURN_S = 0.021
@@ -71,6 +73,25 @@ def test_fix_members_hear_heartbeats_and_stay_logged_on(tmp_path):
         assert answer == ("D", "a")
         with BlockingClient.connect(f"127.0.0.1:{running.port}") as client:
             assert client.query("ANN", Member.left()) == 0
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_fix_messages_that_were_sent_to_an_earlier_leader_outwait_their_deadline(tmp_path, count):
+    async def ask_through_a_wait(running):
+        async with Client.connect(f"127.0.0.1:{running.port}") as client:
+            await client.ask("ANN", Member.forget_sent())
+            client.deadline_s = 2
+            with waiting_for_timers(running):
+                batch = [Member.forget_sent()] * count
+                asking = asyncio.create_task(ask_patiently(client, "ANN", batch))
+                await asyncio.sleep(0.5)
+                client._link.transport.abort()  # As in a failover, the commands may have run.
+                done, _ = await asyncio.wait([asking], timeout=2.5 * client.deadline_s)
+            assert not done
+            return await asking
+
+    with replica(tmp_path / "data", APP) as running:
+        assert asyncio.run(ask_through_a_wait(running)) == [0] * count
 
 
 def test_redis_writes_wait_and_reads_do_not(tmp_path):
