@@ -119,11 +119,16 @@ class Office(Actor[str]):
     @command
     def pay_all(self, cents: int) -> int:
         self.context.schedule(Office.done(), every=timedelta(days=1))
+        self.context.schedule(Office.pay_interest(), every=timedelta(seconds=8))
         return self.context.for_each(Account.deposit(cents), then=Office.done())
 
     @query
     def richest(self, city: str, limit: int) -> list[int]:
         return [each.key for each in Account.find(city=city, order_by="-cents", limit=limit)]
+
+    @timer
+    def pay_interest(self) -> None:
+        self.context.for_each(Account.deposit(1))
 
     @timer
     def done(self) -> None: ...
@@ -147,8 +152,8 @@ MESSAGES = [
 
 
 def folded() -> Folded:
-    """A state with pending, parked and dropped timers, an effect, a schedule, and two jobs, of
-    which one has ended."""
+    """A state with pending, parked and dropped timers, an effect, schedules, and running and
+    ended jobs, some of which a schedule has started."""
     fold = Folded(app, strict=False)
     _ask_all(fold)
     for _ in range(3):

@@ -1,5 +1,6 @@
 """A snapshot's record of timers: C reads what msgspec does, and its table then acts like a dict."""
 
+from array import array
 from contextlib import nullcontext
 
 import msgspec
@@ -11,6 +12,7 @@ from leftfold.actors.snapshot.format import Kind, decode_timers, split
 ALL = 1 << 20
 END_OF_TIME_NS = 2**64 - 1
 USUAL_MESSAGES = {1}
+OWN_MESSAGE_ID = 4
 
 
 def seeds():
@@ -28,6 +30,10 @@ def check(data):
     if table.load(data, USUAL_MESSAGES) is None:
         assert not table
         return
+    table.set_own_ids(array("H", [OWN_MESSAGE_ID]).tobytes())
+    table.set_entry_room(
+        8, 4, {OWN_MESSAGE_ID: 1}, 3
+    )  # So few timers fit that some make a backlog.
     model = {timer.id: timer for timer in decode_timers(data)}
     assert table.page(0, ALL)[0] == list(model.values())
     assert set(table.kinds()) == {(each.message_id, each.actor_type) for each in model.values()}
@@ -36,6 +42,8 @@ def check(data):
         expected = {each.id for each in model.values() if (each.actor_type, each.key) == actor}
         assert {each.id for each in table.of_actor(*actor)} == expected
         assert table.take(timer.id) == model.pop(timer.id)
+        due_ns, backlog_ns = table.outlook()
+        assert due_ns <= backlog_ns
     in_order = sorted(model.values(), key=lambda timer: (timer.deadline_ns, timer.id))
     for _ in range(2):
         assert table.hold_due(END_OF_TIME_NS, ALL) == in_order
