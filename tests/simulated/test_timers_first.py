@@ -330,6 +330,18 @@ def test_requests_go_ahead_once_the_wait_has_run_out_and_the_cluster_recovers():
         assert not cluster.ask(1, WAITING.Lot.overtakes())
 
 
+def test_a_leader_stops_at_once_during_a_wait_in_which_no_request_has_come():
+    with Cluster(WAITING) as cluster:
+        leader = cluster.leader()
+        begin_backlog(cluster, WAITING, seconds=3)
+        cluster.run(0.3)
+        lifecycle = leader.consensus.lifecycle
+
+        leader.stop()
+
+        cluster.run_until(lambda: lifecycle.draining, "it drains", within_s=0.1)
+
+
 def test_a_leader_that_cannot_write_answers_queries():
     with Cluster(WAITING, size=1) as cluster:
         leader = cluster.leader()

@@ -133,9 +133,11 @@ class Admission:
             if self.costs is None:
                 return
             fits = lib.work_ahead_fits(self.ahead, split, self._work, now_ns)
-            if (fits and not self.waits_for_timers) or refuses_all:
+            # The queue would leave a DRAIN slot in the ring, even with nothing ahead of it.
+            must_wait = self.waits_for_timers and bool(split.body_count or split.queries_count)
+            if (fits and not must_wait) or refuses_all:
                 return
-            if lib.work_ahead_is_holding(self.ahead) or self.waits_for_timers:
+            if lib.work_ahead_is_holding(self.ahead) or must_wait:
                 self._next_notices_ns = now_ns + SILENT_HOLD_NS
             self._overloaded_ns = max(0, self._overloaded_ns - (now_ns - self._served_ns))
             self._began_ns = self._served_ns = now_ns
