@@ -149,7 +149,8 @@ class TestCompose:
 
         assert inspect(rig, "bank:previous", "{{.Id}}") == inspect(rig, "bank:latest", "{{.Id}}")
         new, old = map(json.loads, layers.splitlines())
-        assert old[:-1] == new[:-1] and old[-1] != new[-1]
+        # The last two layers copy the code and install it.
+        assert old[:-2] == new[:-2] and old[-2] != new[-2]
         assert rig.shell("docker compose exec bank-1 ls dist") == ""
 
     def test_an_image_that_does_not_start(self, compose: Site, rig: Rig) -> None:

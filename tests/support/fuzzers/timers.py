@@ -31,9 +31,8 @@ def check(data):
         assert not table
         return
     table.set_own_ids(array("H", [OWN_MESSAGE_ID]).tobytes())
-    table.set_entry_room(
-        8, 4, {OWN_MESSAGE_ID: 1}, 3
-    )  # So few timers fit that some make a backlog.
+    # So few timers fit that some make a backlog.
+    table.set_entry_room(8, 4, {OWN_MESSAGE_ID: 1}, 3)
     model = {timer.id: timer for timer in decode_timers(data)}
     assert table.page(0, ALL)[0] == list(model.values())
     assert set(table.kinds()) == {(each.message_id, each.actor_type) for each in model.values()}
