@@ -302,7 +302,7 @@ def _is_founder(replica):
 @fault
 async def damaged_journal(chaos):
     replica = chaos.victim()
-    if chaos.may_lose_a_disk() and replica.when_journal_is_refused is None:
+    if chaos.may_lose_a_disk() and replica.has_journal and replica.when_journal_is_refused is None:
         replica.damage_journal()
         await chaos.start_later(replica)
 

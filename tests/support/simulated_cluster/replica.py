@@ -224,6 +224,12 @@ class Replica:
         self.cluster.checks.lost_unnoticed(self)
 
     @property
+    def has_journal(self):
+        """It has none between the loss of its disk and its next start."""
+        journal = self.directory / "journal"
+        return journal.exists() and bool(list_segments(journal))
+
+    @property
     def log_end(self):
         """Its newest segment, and the offset of the last byte of the last batch there."""
         path, records = self._newest_segment()
