@@ -22,7 +22,7 @@ from leftfold.actors.fx import Credit, Member, Pair, Rfq
 app = App(actors=[Member, Pair, Credit, Rfq], build="7")
 """
 WITH_OLDER_FIX = ("2b45309", "b84313b")
-"""Later releases have today's FIX actors. An upgrade from those leaves no build to roll back to."""
+"""The releases whose FIX actors differ most from today's."""
 
 
 @pytest.fixture
@@ -103,7 +103,7 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, star
         assert members[1].next(150, 39) == ("I", "2")
 
         rollback = upgrade(tmp_path, "--back", "--drop-values")
-        assert rollback.returncode == (0 if release in WITH_OLDER_FIX else 1), rollback.stderr
+        assert rollback.returncode == 0, rollback.stderr
         assert trade("back") == fills(is_old_venue=True)
 
 
