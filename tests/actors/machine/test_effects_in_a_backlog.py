@@ -8,10 +8,16 @@ import pytest
 from leftfold import Actor, App, Effect, Folded, GaveUp, Retry, command, effect, on_result, timer
 from leftfold.actors.machine.due_timers import OUT_OF_TURN_MAX
 from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine.requests.lease_grace import GRACE_NS
 from leftfold.actors.machine_state.pending_effects import Phase
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.time_bodies import Paced
-from leftfold.actors.system_messages.system_requests import FailEffect, GiveUpEffect, LeaseEffect
+from leftfold.actors.system_messages.system_requests import (
+    AwaitResults,
+    FailEffect,
+    GiveUpEffect,
+    LeaseEffect,
+)
 
 SECOND_NS = 10**9
 pytestmark = pytest.mark.filterwarnings("ignore:W502")
@@ -105,6 +111,18 @@ def test_an_effect_is_given_up_after_the_runs_that_were_due_before(backoff_s):
         four_timers(fold, 0)
 
     assert fold.actor(Shop, 1).ticks_at_end == 59
+
+
+def test_an_awaited_result_extends_or_restores_a_lease_and_shortens_none():
+    fold, key = behind_a_backlog()
+    timers = fold.machine.state.timers
+
+    assert not fold.ask_system(AwaitResults(["gone", key])).changed
+
+    four_timers(fold, 10)
+    assert fold.ask_system(AwaitResults([key])).changed
+    assert timers.effect_with(key).phase is Phase.RUNNING
+    assert timers.by_id[timers.effects.by_key[key]].deadline_ns == fold.time_ns + GRACE_NS
 
 
 @pytest.mark.parametrize("seed", range(5))
