@@ -27,9 +27,9 @@ static int sleep_ms(const struct loop *loop)
     return wait_ms < SLEEP_MS_MAX ? (int)wait_ms : SLEEP_MS_MAX;
 }
 
-static void note_busy(struct loop *loop, uint64_t bytes, int is_answer)
+static void note_busy(struct loop *loop, uint64_t bytes, int is_reply)
 {
-    int may_spin = bytes <= loop->spin_bytes_max && (is_answer || !loop->spins_only_after_answers);
+    int may_spin = bytes <= loop->spin_bytes_max && (is_reply || !loop->spins_only_after_replies);
     if (bytes)
         loop->busy_ns = may_spin ? loop->now_ns : 0;
 }
@@ -70,11 +70,11 @@ static int64_t deliver_egress(struct gateway *gateway, struct loop *loop)
     uint64_t bytes = (uint32_t)peeked;
     if (bytes == UINT32_MAX)
         return LOOP_BROKEN;
-    const uint8_t *run = calls->data(ring) + (peeked >> 32);
-    int64_t routed = gateway_deliver(gateway, run, bytes, loop->now_ns);
+    note_busy(loop, bytes, 1);
+    int64_t routed = gateway_deliver(gateway, calls->data(ring) + (peeked >> 32), bytes,
+                                     loop->now_ns);
     if (routed < 0 || (uint64_t)routed < bytes)
         return LOOP_MALFORMED;
-    note_busy(loop, bytes, bytes && wire_type(run) == WIRE_ANSWER);
     return calls->release(ring, bytes) < 0 ? LOOP_BROKEN : 0;
 }
 

@@ -35,7 +35,7 @@ struct loop {
     uint64_t claim_bytes_max, deliver_bytes_max;
     uint64_t spin_ns;                   /* how long to poll after the last work before sleeping, */
     uint64_t spin_bytes_max;            /* if that work was at most this many bytes */
-    uint64_t spins_only_after_answers;  /* and, if this is set, only if it was to answer queries */
+    uint64_t spins_only_after_replies;  /* and, if this is set, only if it was logic's output */
     /* Set when a link gets a forwarder. Its socket is watched as WATCH_LINK plus its index here. */
     struct forwarder *forwarders[LOOP_LINKS_MAX];
     /* Set by the caller before each call. */

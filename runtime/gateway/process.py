@@ -106,7 +106,7 @@ class Gateway:
     counters: Counters | None = None
     limits: GatewayLimits = field(factory=GatewayLimits)
     spin_ns: int = 0
-    spins_only_after_answers: bool = field(default=False, kw_only=True)
+    spins_only_after_replies: bool = field(default=False, kw_only=True)
     clock: Callable[[], int] = Clock().monotonic_ns
     peers: "Peers | None" = None
     """The links to other replicas. They must use the same `descriptors` as the gateway."""
@@ -217,7 +217,7 @@ class Gateway:
         loop.claim_bytes_max = min(CLAIM_BYTES_MAX, self.ingress.run_bytes_max)
         loop.deliver_bytes_max = DELIVER_BYTES_MAX
         loop.spin_ns, loop.spin_bytes_max = self.spin_ns, SPIN_BATCH_BYTES_MAX
-        loop.spins_only_after_answers = self.spins_only_after_answers
+        loop.spins_only_after_replies = self.spins_only_after_replies
         return loop
 
     def drain(self) -> None:

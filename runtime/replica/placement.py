@@ -20,10 +20,10 @@ A replica that listens only on loopback has its clients on the same cores, and a
 client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the
 rest to the clients. Otherwise gateway and clients would take turns on one core while the other one
 idles: 50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then, briefly, and
-only after it has answered a query. For a lone command, spinning would double its CPU time and gain
-nothing. The processes also stay together with large batches, if most of their time goes to sockets.
-And while logic keeps a core busy, the other three leave that core, or they would take a tenth of its
-time.
+only after a reply. Without that, a lone command takes up to a fifth longer, whereas spinning during
+its sync gains nothing. The processes also stay together with large batches, if most of their time goes
+to sockets. And while logic keeps a core busy, the other three leave that core, or they would take a
+tenth of its time.
 
 Logic gets that core much earlier if everything else, clients included, fits on the others. Clients
 that send at their own pace keep batches small until a backlog has formed, so by batch size alone the
@@ -79,7 +79,7 @@ SPIN_NS = {SHARED: 500_000, SPREAD: 500_000, DEDICATED: 1_000_000}
 BRIEF_SPIN_NS = 20_000
 """The limit where spinning takes CPU time that is needed for work."""
 LOCAL_SPIN_NS = 50_000
-"""A client on the same machine sends its next query within this time."""
+"""A client on the same machine sends its next request within this time."""
 SPIN_BATCH_BYTES_MAX = 16 * 1024
 """A process does not spin after a batch that was larger than this, since the other processes then
 need the core."""

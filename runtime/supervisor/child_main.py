@@ -213,7 +213,7 @@ def _run_gateway(context: ProcessContext) -> int:
         counters,
         GatewayLimits.of(config.limits),
         spin_ns(config.placement, GATEWAY, config.peer_address, local=is_local(config)),
-        spins_only_after_answers=config.placement == SHARED and is_local(config),
+        spins_only_after_replies=config.placement == SHARED and is_local(config),
         peers=peers,
         tls=certificates and certificates.clients,
         certificates=certificates,
