@@ -1,11 +1,13 @@
 """A web server of an earlier release must serve no event by a rule that it does not know."""
 
+from contextlib import suppress
 from pathlib import Path
 
 import pytest
-from processes.replica import replica
+from processes.replica import replica, wait_until
 from processes.web_server import plain_browser, web_server
 from stores import unpack_code
+from websockets.exceptions import ConnectionClosed
 
 from leftfold import BlockingClient
 
@@ -109,6 +111,12 @@ def subscribe(page, token, app, actor, event):
     return page.text()["type"]
 
 
+def response_to_guest(server, app, actor, event):
+    """None if the server closes the connection, as it does once it has loaded the cluster's guards."""
+    with suppress(ConnectionClosed), plain_browser(server) as guest:
+        return subscribe(guest, "", app, actor, event)
+
+
 def read_until(page, text):
     received = b""
     while text not in received:
@@ -137,8 +145,11 @@ def test_an_old_web_server_with_its_own_list_keeps_to_the_guards_of_events(tmp_p
         arguments = tmp_path, f"127.0.0.1:{running.port}", "--caller", "listed_exams:who"
         with web_server(*arguments, app="listed_exams:app", cwd=tmp_path) as server:
             assert str(tmp_path / "release") in Path(f"/proc/{server.process.pid}/maps").read_text()
-            with plain_browser(server) as guest, plain_browser(server) as user:
-                assert subscribe(guest, "", app, Course, Graded) == "failed"
+            response = wait_until(
+                lambda: response_to_guest(server, app, Course, Graded), "a response"
+            )
+            assert response == "failed"
+            with plain_browser(server) as user:
                 subscribe(user, "eve", app, Course, Graded)
                 read_until(user, b"for users")
             with plain_browser(server) as teacher, plain_browser(server) as removed:
