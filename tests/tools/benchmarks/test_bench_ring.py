@@ -1,16 +1,39 @@
-"""Smoke test for the ring benchmark."""
+"""Tests of the ring benchmark."""
 
 import os
+import sys
+import threading
+from queue import SimpleQueue
 
 import pytest
 
 from leftfold.shm import leftovers
 from leftfold.tools.benchmarks import ring as bench_ring
+from leftfold.tools.benchmarks.measure import ring_latency
 from leftfold.tools.benchmarks.rivals import ring_native
 
-pytestmark = pytest.mark.long
+
+def test_a_queues_own_thread_runs_while_the_sender_waits() -> None:
+    messages = SimpleQueue[bytes]()
+    feeder = threading.Thread(target=messages.get)
+
+    def put(message: bytes) -> None:
+        if not feeder.is_alive():
+            raise BrokenPipeError
+        messages.put(message)
+
+    interval_s = sys.getswitchinterval()
+    sys.setswitchinterval(3600)  # The feeder now runs only if the sender releases the GIL.
+    try:
+        feeder.start()
+        with pytest.raises(BrokenPipeError):
+            ring_latency._keep_pace(put, per_second=100, count=1_000)
+    finally:
+        sys.setswitchinterval(interval_s)
+        feeder.join()
 
 
+@pytest.mark.long
 @pytest.mark.parametrize(
     "present",
     [

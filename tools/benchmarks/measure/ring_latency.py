@@ -1,11 +1,12 @@
 """The latency of a message between two Python processes, at a fixed rate.
 
 Each message carries the time at which it is due. Latency is measured from then, not from when it
-could be sent, so a stalled queue shows in full. The sender spins until a message is due; the
-receiver blocks in whatever way its queue provides. The first messages are a warm-up and are
-discarded.
+could be sent, so a stalled queue shows in full. The sender spins and yields until a message is
+due; the receiver blocks in whatever way its queue provides. The first messages are a warm-up and
+are discarded.
 """
 
+import os
 import time
 from array import array
 from collections.abc import Callable
@@ -131,5 +132,6 @@ def _keep_pace(put: Callable[[bytes], object], per_second: float, count: int) ->
     for number in range(count):
         due_ns = began_ns + int(number * interval_ns)
         while time.monotonic_ns() < due_ns:
-            pass
+            # multiprocessing.Queue sends from a thread, which would wait 5 ms for the GIL.
+            os.sched_yield()
         put(MESSAGE.pack(MESSAGE.size, 7, 0, due_ns))
