@@ -3,8 +3,9 @@
     python -m leftfold.tools.benchmarks.millions [--accounts N ...] [--seconds S] [--dir DIR] [--json]
 
 The replica grows to each size in turn. There it is measured: logic's CPU time to open the last tenth
-of the accounts, its memory, transfers between random accounts by their owners, a snapshot while it is
-idle, and a restart from that snapshot after kill -9. Ten million need about 7 GiB of memory.
+of the accounts, its memory, transfers between random accounts by their owners, the same just after a
+snapshot has begun, a snapshot while it is idle, and a restart from that snapshot after kill -9. Ten
+million need about 7 GiB of memory, and more while a snapshot is written.
 """
 
 import asyncio
@@ -21,7 +22,7 @@ import msgspec
 from rich.table import Table
 
 from ...runtime.client import BlockingClient, Client
-from ...runtime.protocol.slots import CONTROL_STATUS
+from ...runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import Counters
 from ..metrics.sample import cpu_of
@@ -48,6 +49,8 @@ ROWS = {
     "opening_us": ("opening an account, in logic", "{:.1f} µs"),
     "transfer_us": ("a transfer, in logic", "{:.1f} µs"),
     "transfers_per_s": ("transfers from 1,000 tasks", "{:,.0f} a second"),
+    "snapshot_transfer_us": ("a transfer as a snapshot begins, in logic", "{:.1f} µs"),
+    "snapshot_transfers_per_s": ("transfers as a snapshot begins", "{:,.0f} a second"),
     "fork_ms": ("the pause of a fork", "{:,.0f} ms"),
     "snapshot_s": ("a snapshot", "{:.1f} s"),
     "snapshot_mib": ("its size", "{:,.0f} MiB"),
@@ -92,11 +95,27 @@ async def _transfers(replica: Child, accounts: int, seconds: float) -> dict[str,
     return {"transfer_us": cost_us, "transfers_per_s": results["per_s"]}
 
 
+def _wait_out_snapshot(client: AdminClient) -> None:
+    """The replica also begins snapshots by itself."""
+    while msgspec.json.decode(client.control(CONTROL_STATUS).body)["snapshot"]["running"]:
+        time.sleep(0.1)
+
+
+def _transfers_without_and_with_snapshot(
+    replica: Child, accounts: int, seconds: float
+) -> dict[str, float]:
+    with AdminClient((HOST, replica.port)) as client:
+        _wait_out_snapshot(client)
+        without = asyncio.run(_transfers(replica, accounts, seconds))
+        _wait_out_snapshot(client)
+        client.control(CONTROL_SNAPSHOT)
+        during = asyncio.run(_transfers(replica, accounts, seconds))
+    return without | {f"snapshot_{name}": value for name, value in during.items()}
+
+
 def _snapshot(replica: Child) -> dict[str, float]:
     with AdminClient((HOST, replica.port)) as client:
-        # The replica may have begun one by itself.
-        while msgspec.json.decode(client.control(CONTROL_STATUS).body)["snapshot"]["running"]:
-            time.sleep(0.1)
+        _wait_out_snapshot(client)
         with BlockingClient(HOST, replica.port, deadline_s=PATIENCE_S) as writer:
             writer.ask(APP.open_accounts(0, 0))  # Without a new entry, that one would be reused.
         taken = take_snapshot(client, replica.directory)
@@ -120,7 +139,7 @@ def _grow_and_measure(
         "opening_us": (_logic_us(replica) - before_us) / (accounts - last_tenth),
         "bytes_per_account": resident_bytes(str(_logic_pid(replica))) / accounts,
     }
-    results |= asyncio.run(_transfers(replica, accounts, seconds))
+    results |= _transfers_without_and_with_snapshot(replica, accounts, seconds)
     results |= _snapshot(replica)
     replica.kill()
     began_s = time.perf_counter()
