@@ -19,11 +19,11 @@ apart by the size of the batches.
 A replica that listens only on loopback has its clients on the same cores, and a command costs its
 client as much as the gateway. So with `shared` its gateway joins the other three, and leaves the
 rest to the clients. Otherwise gateway and clients would take turns on one core while the other one
-idles: 50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then, briefly, and
-only after a reply. Without that, a lone command takes up to a fifth longer, whereas spinning during
-its sync gains nothing. The processes also stay together with large batches, if most of their time goes
-to sockets. And while logic keeps a core busy, the other three leave that core, or they would take a
-tenth of its time.
+idles: 50 clients get 1.4 to 1.6 times as many answers this way. Only the gateway spins then, briefly
+and only after a reply. Without that, a lone command takes up to a fifth longer, whereas spinning
+during its sync gains nothing. The processes also stay together with large batches, if most of their
+time goes to sockets. And while logic keeps a core busy, the other three leave that core, or they
+would take a tenth of its time.
 
 Logic gets that core much earlier if everything else, clients included, fits on the others. Clients
 that send at their own pace keep batches small until a backlog has formed, so by batch size alone the
@@ -160,9 +160,12 @@ def spin_ns(profile: str, process: str, peer_address: str = "", *, local: bool =
     if profile == SPREAD:
         brief_ns = 0 if process == GATEWAY else BRIEF_SPIN_NS
         return brief_ns if shares_machine or has_quota else SPIN_NS[SPREAD]
-    if shares_machine or process not in ((GATEWAY,) if local else (GATEWAY, CONSENSUS)):
+    spinning = (GATEWAY,) if local else (GATEWAY, CONSENSUS)
+    if shares_machine or process not in spinning:
         return 0
-    return BRIEF_SPIN_NS if has_quota else LOCAL_SPIN_NS if local else SPIN_NS[SHARED]
+    if has_quota:
+        return BRIEF_SPIN_NS
+    return LOCAL_SPIN_NS if local else SPIN_NS[SHARED]
 
 
 def cpu_time_ns(pid: int) -> int:

@@ -31,7 +31,7 @@ enum wrapper_request {
     WRAPPER_QUERY_AS = 101
 };
 
-/* The system request that brings an effect's result to its actor. The same test compares it. */
+/* The system request that brings an effect's result to its actor. A test compares its number too. */
 enum { FINISH_EFFECT_REQUEST = 3 };
 
 struct request_cost {
