@@ -15,7 +15,7 @@ from processes.pauses import pause
 from processes.replica import replica, wait_until
 
 from leftfold import BlockingClient, Overloaded
-from leftfold.runtime.fix.connection import FIRST_BATCH, Connection, next_batch_max
+from leftfold.runtime.fix.connection import FIRST_BATCH, ask_patiently, next_batch_max
 
 APP = "fix_slow:app"
 
@@ -77,8 +77,11 @@ def test_batches_follow_the_speed_of_the_cluster(count, took_s, expected):
 
 
 def test_only_the_messages_that_an_overload_has_refused_are_sent_again():
-    async def run_only_the_first(client, batch):
-        return [batch[0].upper(), *(Overloaded("busy") for _ in batch[1:])]
+    async def run_one(member, command):
+        return command.upper()
 
-    connection = SimpleNamespace(_ask_once=run_only_the_first)
-    assert asyncio.run(Connection._ask(connection, None, ["a", "b", "c"])) == ["A", "B", "C"]
+    async def run_only_the_first(requests):
+        return [await run_one(*requests[0]), *(Overloaded("busy") for _ in requests[1:])]
+
+    client = SimpleNamespace(ask=run_one, ask_many=run_only_the_first)
+    assert asyncio.run(ask_patiently(client, "ANN", ["a", "b", "c"])) == ["A", "B", "C"]
