@@ -12,6 +12,7 @@ from leftfold.actors.machine_state.pending_effects import EFFECT, NEVER_NS
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.machine_state.timer_causes import cause_of
 from leftfold.actors.machine_state.timers import Timer, TimerTable
+from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST, TIMERS_ORDERED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.time_bodies import Paced, TimersOnly, Unpaced
@@ -135,6 +136,17 @@ def test_an_entry_that_skips_a_backlog_fires_as_soon_as_that_has_ended():
     late_entry(fold, 1, USUAL)  # It is full too, but leaves nothing.
     late_entry(fold, 1, SKIPPING)
     assert len(fold.actor(Diary, 1).seen) == 9
+
+
+def test_an_older_cluster_version_stores_no_backlog():
+    fold = Folded(app)
+    fold.at(Diary, 1).repeat(1)
+    late_entry(fold, 6, USUAL)
+    assert b"overrun_ns" in b"".join(fold.machine.snapshot())
+
+    fold.apply(EntryKind.UPGRADE, BuildRecord("", TIMERS_ORDERED - 1).encode())
+
+    assert b"overrun_ns" not in b"".join(fold.machine.snapshot())
 
 
 def test_a_quarantined_actors_timers_are_no_backlog():
