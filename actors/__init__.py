@@ -1,51 +1,58 @@
 """The application API, in the modules at this level, and the engine that runs apps, in the folders.
 
-Actor, @command, @query, @timer, @event, @returned, index  actors as plain classes (plain/)
-App        the actors of one application              @actor     a class with one instance for each key
-@message   a command, query, reply or event           @handler   a method that takes a command
-Command    base of messages that are answered         @query     a method that answers and changes nothing
-Context    time, ids, sends, events and timers        @on_timer  a method that a timer calls
-Rejected   refuses a command with a reason            @state     a class nested in an actor's state
-Fields, @upcast  read what an older version of a class wrote
-@effect, Effect, Retry, GaveUp, @on_result, @runs  side effects (effect.py, webhook.py)
-@migration changes the state once, when its build is activated (migration.py)
-Job        the counts of a job that `context.for_each` has started
-@audience, UsualAudience  the callers who may receive an actor's events
-Guest, Unbounded, @remember_login  what an app tells its web server (access/web_options.py)
-@invariant what must hold after every command (invariants.py)
-setting    a value of [app] in leftfold.toml (settings.py)
-unchecked  lets measurements read the clock within a handler
-Table      a dict for large state (table/)
-Returned, @on_returned  commands for other clusters (post.py)
+To follow one command, read plain/methods.py, machine/machine.py and machine/transaction_executor.py.
 
-testing.py (`Folded`) runs an App in a test, without a replica. The example apps are in examples/.
+What an author imports. runtime/public/names.py says which names are public. These modules never
+move, since the sources that logs store import them.
 
-runtime/public/names.py says which names are public. The modules at this level never move, since the
-sources that logs store may import them: limits.py, errors.py, base_error.py and float_functions.py,
-besides those above. lazy_imports.py carries out an app's lazy imports, own_packages.py marks its
-further packages, class_scope.py reads its annotations, app_warnings.py and limit_warnings.py warn its
-author, message_sizes.py says which size limit applies, and rejections.py carries its errors to clients.
-reply_filter.py removes the fields that the type of a reply does not declare.
-The rest of the implementation is in the folders:
+app.py              App: the actors of one application
+context.py          Context: time, ids, sends, events and timers
+errors.py           Rejected and the other errors, with their base in base_error.py
+effect.py           side effects and their retries; webhook.py is a ready-made one
+post.py             commands for other clusters
+invariants.py       what must hold after every command
+versions.py         @upcast: reads what an older version of a class wrote
+migration.py        @migration: changes the state once, when its build is activated
+settings.py         the values of [app] in leftfold.toml
+limits.py           the limits that are part of the state
+float_functions.py  powers and logarithms that are the same on every machine
+message.py          @message and @event; actor.py has the actors that take such messages
+testing.py          Folded: runs an App in a test, without a replica
 
-fix/            FIX messages as classes, and the session as an actor
-cache/          Redis's commands, as the actor behind the gateway's Redis protocol
-access/         who may call a method (`allow=`), and who may receive an event
-plain/          turns plain methods into messages
-indexes/        indexes and lookups
-fields/         the types and defaults that a field may have
-schema/         an app's routes and schema, and what a change of its classes breaks
-determinism/    what a handler may call
-clock/          log time as datetimes, and schedules
-protocol/       what the machine reads from the log and writes to clients
-system_messages/  the requests that the machine answers itself
-codec/          messages and state as msgpack
-native/         the glue between CPython and the C files of all these folders
-transaction/    the undo log, and the containers and fields that write to it
-machine/        how a command changes the state
-machine_state/  the state: actors, sessions, timers, the last events
-simulation/     random histories that look for bugs
-snapshot/       the state as bytes, and back
+How an app is defined:
+
+plain/              Actor, @command, @query and @timer, which turn methods into messages
+fields/             the types and defaults that a field may have
+access/             who may call a method (`allow=`), and who may receive an event
+indexes/            indexes and lookups
+schema/             an app's routes and schema, and what a change of its classes breaks
+app_modules/        its annotations, imports and packages
+notices/            warnings to its author
+
+How a command runs:
+
+machine/            applies log entries to the state
+machine_state/      the state: actors, sessions, timers, the last events
+transaction/        the undo log, and the containers and fields that write to it
+table/              Table, a dict for large state
+determinism/        what a handler may call
+clock/              log time as datetimes, and schedules
+native/             the glue between CPython and the C files of all these folders
+
+What goes in and out:
+
+protocol/           what the machine reads from the log and writes to clients, and the rules
+codec/              messages and state as msgpack
+replies/            results and errors on their way to a client
+system_messages/    the requests that the machine answers itself
+snapshot/           the state as bytes, and back
+
+What is built on all this:
+
+simulation/         random histories that look for bugs
+fix/                FIX messages as classes, and the session as an actor
+cache/              Redis's commands, as the actor behind the gateway's Redis protocol
+examples/           the example apps
 
 Nothing here does I/O, reads a clock, or knows of Raft and shared memory.
 """

@@ -1,4 +1,4 @@
-"""Actors: plain classes whose fields are snapshot state and whose methods handle messages.
+"""Actors that take message classes. Those with plain methods (plain/) are translated into these.
 
     @actor(id=1, key=str, emits=(Deposited,))
     class Account:
@@ -33,7 +33,7 @@ import attrs
 
 from .access import Allow, Guard, guard_of, set_class_guard
 from .access.private_events import AudienceOption, set_audience_option
-from .class_scope import referent, signature_of
+from .app_modules.class_scope import referent, signature_of
 from .codec.message_codec import row_codec
 from .determinism.handler_code import check_factories, check_method
 from .effect import is_effect

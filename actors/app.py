@@ -18,6 +18,7 @@ from typing import Any
 import msgspec
 
 from .actor import RESULT_KINDS, Declaration, Method
+from .app_modules.own_packages import declare_own
 from .codec.integers import decoder
 from .codec.set_order import holds_sets
 from .determinism.handler_code import check_method
@@ -30,11 +31,10 @@ from .fields.required_fields import check_fields_get_values
 from .fields.text_keys import Key
 from .indexes.domains import domains_of
 from .indexes.indexes import indexed_fields
-from .limit_warnings import RESULT_REMEDY
 from .limits import MESSAGE_BYTES_MAX, RAISED_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
-from .own_packages import declare_own
+from .notices.limit_warnings import RESULT_REMEDY
 from .plain.contents import Contents
 from .plain.mentions import classes_named_by
 from .plain.migration_order import check_predecessors_exist, migrations_among
@@ -44,7 +44,7 @@ from .protocol import wordings
 from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.rules import Definitions, Rules
-from .rejections import name_of
+from .replies.rejections import name_of
 from .schema.access_rules import check_all_have_rules, check_event_guards
 from .schema.removals import check_are_gone, listed_names, removed_from
 from .schema.resp_commands import RespCommand, resp_commands_of

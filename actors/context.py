@@ -7,7 +7,7 @@ behind.
 
 Each machine has one context, which is reset for each handler. Do not keep it. Calls between
 actors need the undo log, so machine/transaction_context.py implements them. Logs of cluster versions
-1 to 5 get the subclass in machine/legacy/context.py.
+1 to 5 get the subclass in machine/replay_only/context.py.
 """
 
 from abc import abstractmethod
@@ -39,6 +39,7 @@ from .clock.read_time import ReadTime
 from .clock.schedules import new_schedule
 from .codec.integers import encode_64_bits, encode_only_fields
 from .codec.message_codec import codec_for
+from .codec.message_sizes import outside_bytes_max
 from .codec.records import may_hold_open_records
 from .determinism.secure_random import SecureRandom
 from .effect import Effect, named_key, patience_ns
@@ -52,7 +53,15 @@ from .errors import (
 )
 from .fields.constraints import checker, checker_under
 from .fields.text_keys import Key, key_as_sent
-from .limit_warnings import (
+from .limits import HOLDS_MAX, MESSAGE_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, Limits
+from .machine_state.jobs import Job, Origin, StoredJob
+from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
+from .machine_state.state import State
+from .machine_state.timer_causes import cause_of, delayed_cause, inherited_cause
+from .machine_state.timers import Schedule, Timer
+from .machine_state.wills import OnBehalf
+from .message import Command, as_inherited, message_id
+from .notices.limit_warnings import (
     AUDIENCE_REMEDY,
     BYTES_REMEDY,
     CLASS_AUDIENCE_REMEDY,
@@ -62,15 +71,6 @@ from .limit_warnings import (
     OUTPUTS_REMEDY,
     near_limit,
 )
-from .limits import HOLDS_MAX, MESSAGE_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, Limits
-from .machine_state.jobs import Job, Origin, StoredJob
-from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
-from .machine_state.state import State
-from .machine_state.timer_causes import cause_of, delayed_cause, inherited_cause
-from .machine_state.timers import Schedule, Timer
-from .machine_state.wills import OnBehalf
-from .message import Command, as_inherited, message_id
-from .message_sizes import outside_bytes_max
 from .post import (
     CLUSTER_NAME,
     CLUSTER_NAME_RULE,
@@ -266,7 +266,7 @@ class Context:
     _no_holds_left: type[LimitExceeded] = attrs.field(
         default=_by_rule("shared_limits_refused", NoHoldsLeft, LimitExceeded), repr=False
     )
-    # Whether the running code may exceed the timer and hold limits (machine/legacy/shared_limits.py).
+    # Whether the running code may exceed the timer and hold limits (machine/replay_only/shared_limits.py).
     _has_reserve: bool = attrs.field(
         default=_by_rule("shared_limits_refused", True, False), repr=False
     )

@@ -22,10 +22,10 @@ from uuid import UUID, uuid5
 
 import attrs
 
-from .app_warnings import listening_context
 from .errors import DefinitionError
 from .limits import SECOND_NS
 from .message import message
+from .notices.app_warnings import listening_context
 
 Result_co = TypeVar("Result_co", covariant=True)
 C = TypeVar("C", bound=type)

@@ -63,7 +63,7 @@ def is_field_name(name: str) -> bool:
 
 def annotated_fields(cls: type[Rejected]) -> dict[str, tuple[type, object]]:
     """For each field of a subclass of `Rejected`, the class that annotates it, and its type."""
-    from .class_scope import own_annotations  # It imports this module.
+    from .app_modules.class_scope import own_annotations  # It imports this module.
 
     return {
         name: (owner, hint)

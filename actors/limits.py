@@ -31,7 +31,7 @@ NOTE_BYTES_MAX = 240
 """How much of the error of an effect, a post or an imported message is kept."""
 HOLDS_MAX = SOURCES_MAX = 64
 HOLDS_RESERVE = 16
-"""For posts that cannot be refused (machine/legacy/shared_limits.py)."""
+"""For posts that cannot be refused (machine/replay_only/shared_limits.py)."""
 SESSIONS_RESERVE = 1_024
 """How far the sessions of workers and operators may exceed `sessions_max`."""
 SENDERS_MAX = 1_024
@@ -95,7 +95,7 @@ class Limits:
     # A message that is sent, emitted or put into a timer.
     message_bytes_max: int = SMALL_MESSAGE_BYTES_MAX
     # Pending effects count as timers. There is a reserve of the same size
-    # (machine/legacy/shared_limits.py).
+    # (machine/replay_only/shared_limits.py).
     timers_max: int = 1_000_000
     timers_per_entry: int = 1_000
     events_kept_max: int = 100_000

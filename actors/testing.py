@@ -10,7 +10,7 @@
 
 Each call becomes one entry of a recorded log. Commands behave as they do on a replica. In addition,
 strict mode raises StrictViolation for a query that writes to the state, and for a write that
-bypasses the undo log. Warnings to the author (app_warnings.py) are issued as Python warnings once
+bypasses the undo log. Warnings to the author (notices/app_warnings.py) are issued as Python warnings once
 their entry is in the log.
 """
 
@@ -33,9 +33,8 @@ from ..runtime.client.positions import position_in
 from .access import check_caller
 from .access.private_events import decode_audience, is_from_class, sender_in
 from .app import App
-from .app_warnings import AppWarning as AppWarning  # noqa: PLC0414 (a released name)
-from .app_warnings import Listener, ReleaseWarning, warn
 from .clock.instants import datetime_of, instant_ns
+from .codec.message_sizes import outside_bytes_max
 from .codec.subclasses import may_hold_subclasses
 from .determinism.address_hashes import ReversedSets
 from .determinism.breakpoints import BREAKPOINTS, always_stop
@@ -43,7 +42,6 @@ from .effect import Cancelled, Effect, GaveUp
 from .errors import ActorsError, StrictViolation
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
-from .limit_warnings import KEY_REMEDY, NEAR_LIMIT, REQUEST_REMEDY
 from .limits import SECOND_NS, Limits
 from .machine.failures import traceback_of_the_app
 from .machine.interruptions import Checkpoint, EntryStart, replayed
@@ -65,7 +63,9 @@ from .machine_state.jobs import BATCH_STEPS_MAX, Job
 from .machine_state.pending_effects import EFFECT, PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
-from .message_sizes import outside_bytes_max
+from .notices.app_warnings import AppWarning as AppWarning  # noqa: PLC0414 (a released name)
+from .notices.app_warnings import Listener, ReleaseWarning, warn
+from .notices.limit_warnings import KEY_REMEDY, NEAR_LIMIT, REQUEST_REMEDY
 from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
 from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord, dropping_actors, refusing
@@ -87,7 +87,7 @@ from .protocol.slot_layout import (
     slots_of,
 )
 from .protocol.time_bodies import Paced, encode_batch
-from .rejections import decode_rejection
+from .replies.rejections import decode_rejection
 from .schema.access_rules import warn_if_withheld
 from .schema.routes import encode_body, key_and_message, reply_types
 from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released name)

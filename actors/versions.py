@@ -39,7 +39,7 @@ import msgspec
 from attrs import frozen
 
 from . import _native
-from .class_scope import signature_of
+from .app_modules.class_scope import signature_of
 from .codec.former_names import former_names_of
 from .codec.integers import decoder, encode, read_extension
 from .codec.records import field_names, is_record

@@ -26,7 +26,7 @@ from uuid import UUID
 
 from attrs import frozen
 
-from ..class_scope import signature_of
+from ..app_modules.class_scope import signature_of
 from ..determinism.handler_code import check_method
 from ..errors import ContextMisuse, DefinitionError
 from ..fields.refusals import refuse

@@ -32,9 +32,9 @@ from typing import Any, Literal, Self, TypeVar, cast
 
 from attrs import frozen
 
-from ..app_warnings import warn
-from ..class_scope import signature_of
+from ..app_modules.class_scope import signature_of
 from ..errors import ContextMisuse, DefinitionError
+from ..notices.app_warnings import warn
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from . import NAMES, OWNER, Admits, Guard, admitted_by, class_guard

@@ -3,6 +3,7 @@
 field_types.py     the table of supported types
 message_codec.py   decides which classes C can encode and decode itself; message_codec.c does it
 message_base.c     the base of all message classes, with fast construction; message_base.h reuses instances
+message_sizes.py   which size limit applies, and the words that refuse a request
 typed_values.c     the part of that for decimals, enums, dates, UUIDs and nested records
 msgpack_reader.h   reads msgpack from C
 msgpack_writer.h   writes msgpack from C

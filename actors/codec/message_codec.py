@@ -268,7 +268,7 @@ def state_codec(cls: type) -> _native.MessageCodec | None:
     """The checker for an actor's plain fields, run after each handler; None if it has none.
 
     It does not look into lists, dicts and nested objects, nor at fields of other types, inherited
-    ones, and those after the fifteenth: machine/legacy/nested_values.py does.
+    ones, and those after the fifteenth: machine/replay_only/nested_values.py does.
     """
     fields = state_fields(cls)
     return _native.MessageCodec(cls, fields) if fields else None

@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Any, cast
 
-from ..app_warnings import warn_in_client
+from ..notices.app_warnings import warn_in_client
 from .integers import encode
 from .records import field_names, is_record
 from .unions import UNTOUCHED

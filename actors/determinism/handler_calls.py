@@ -33,8 +33,8 @@ from typing import Any
 
 from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
-from ..app_warnings import Place, running_line, warn
-from ..own_packages import is_declared_own
+from ..app_modules.own_packages import is_declared_own
+from ..notices.app_warnings import Place, running_line, warn
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
 from ..protocol.file_paths import is_installed

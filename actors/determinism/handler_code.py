@@ -21,8 +21,8 @@ from typing import Any, cast
 import attrs
 
 from .. import _native
+from ..app_modules.lazy_imports import import_libraries, names_in
 from ..errors import DefinitionError
-from ..lazy_imports import import_libraries, names_in
 from ..protocol.file_paths import file_name
 from ..protocol.rules import Definitions
 from .advice import CALENDAR_REMEDY, CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, THREADS

@@ -11,7 +11,7 @@ import sys
 from collections.abc import Container, Iterator
 from typing import Any
 
-from ..app_warnings import Place
+from ..notices.app_warnings import Place
 from .advice import CALENDAR_REMEDY, CLOCK, RANDOMNESS
 from .handler_code import refused
 

@@ -19,8 +19,8 @@ from struct import Struct, pack
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NoReturn, Self
 
+from ..app_modules.own_packages import is_declared_own
 from ..errors import ContextMisuse
-from ..own_packages import is_declared_own
 from ..protocol.file_paths import is_installed
 
 KEY_BYTES = 32

@@ -17,6 +17,6 @@ text_keys.py        tuples and enums as the keys of actors
 Declared types are enforced where values enter and leave. A replica's decoder calls no constructor, so
 arguments.py calls them before a request is logged. An encoder writes all fields of an object, even
 undeclared ones. So the machine stores an event as a receiver would decode it (`_encode_readable` in
-actors/context.py), and filters each reply (actors/reply_filter.py). Older cluster versions do
+actors/context.py), and filters each reply (actors/replies/reply_filter.py). Older cluster versions do
 not, so the web server also decodes and encodes each reply and event again (runtime/web/messages/exposure.py).
 """

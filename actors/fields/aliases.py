@@ -5,7 +5,7 @@ import typing
 from types import GenericAlias, UnionType
 from typing import Any, Union, cast, get_args, get_origin
 
-from ..class_scope import evaluated, type_parameters
+from ..app_modules.class_scope import evaluated, type_parameters
 from ..errors import DefinitionError
 from ..protocol.rules import Definitions
 from ..table import Table

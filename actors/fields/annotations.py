@@ -32,7 +32,7 @@ from typing import (
 import msgspec
 from attrs import Factory, define, frozen
 
-from ..class_scope import (
+from ..app_modules.class_scope import (
     evaluated,
     hiding_members,
     own_annotations,

@@ -14,7 +14,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 import attrs
 from msgspec import inspect
 
-from ..class_scope import signature_of
+from ..app_modules.class_scope import signature_of
 from ..codec.containers import NamedTupleType, TypedDictType, is_named_tuple
 from ..codec.field_types import has_only_scalars
 from ..codec.json_input import type_info

@@ -15,7 +15,7 @@ from typing import Any, cast, get_args, get_origin, get_type_hints
 import attrs
 import msgspec.inspect
 
-from ..class_scope import own_annotations
+from ..app_modules.class_scope import own_annotations
 from ..codec.containers import MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import FIELD_TYPES, SCALARS, has_only_scalars
 from ..codec.records import field_names, is_frozen

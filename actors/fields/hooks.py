@@ -17,10 +17,10 @@ from typing import Any, ClassVar, NoReturn, cast
 import attrs
 
 from .. import _native
-from ..app_warnings import warn
 from ..codec.former_names import former_names_of
 from ..codec.integers import decoder, encode
 from ..codec.records import HOOKS, field_names
+from ..notices.app_warnings import warn
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from .default_values import can_change

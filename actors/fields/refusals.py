@@ -9,8 +9,8 @@ from collections.abc import Generator
 from contextlib import contextmanager
 from typing import ClassVar
 
-from ..app_warnings import UNKNOWN, Place, place_of, running_line
 from ..errors import DefinitionError
+from ..notices.app_warnings import UNKNOWN, Place, place_of, running_line
 
 
 class Refusals:

@@ -12,10 +12,10 @@ from uuid import UUID
 import attrs
 from msgspec import inspect
 
-from ..app_warnings import Listener
 from ..codec.containers import DequeType, MappingType, NamedTupleType
 from ..codec.field_types import BY_INFO
 from ..codec.unions import expanded
+from ..notices.app_warnings import Listener
 from ..table import Table, table_hint
 from .refusals import refuse
 

@@ -13,10 +13,10 @@ from typing import Any, NamedTuple, cast
 from msgspec import inspect
 
 from .. import _native
-from ..app_warnings import warn
 from ..codec.field_types import scalar_class
 from ..codec.message_codec import CLASSES_MAX
 from ..fields.constraints import members
+from ..notices.app_warnings import warn
 from ..protocol.plain_text import shown
 from .sortable import ENCODERS, is_nan
 

@@ -16,8 +16,8 @@ from attrs import define
 from .. import _native
 from ..errors import ContextMisuse, LimitExceeded
 from ..fields.text_keys import text_of_key
-from ..limit_warnings import near_limit
 from ..machine_state.state import State
+from ..notices.limit_warnings import near_limit
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType
 from ..transaction.shapes import field_names

@@ -37,7 +37,7 @@ upgrade/           hands the state to another build of the App
 warnings/          finds code that would not do what its author expects
 recording/         what web servers and tools observe
 requests/          requests that the machine answers itself
-legacy/            the executor for cluster versions 1 to 5, and the frozen verdicts on builds
+replay_only/       the executor for cluster versions 1 to 5, and the frozen verdicts on builds
 
 Fast paths in C
 ---------------
@@ -117,7 +117,7 @@ recording/stopwatch.c
 recording/field_changes.c
                    finds the fields that a command has changed, for the console
                    tests/tools/console/test_console_api.py
-legacy/nested_values.c
+replay_only/nested_values.c
                    checks a sample of an actor's values, under cluster version 5
-                   tests/actors/machine/legacy/test_nested_values.py
+                   tests/actors/machine/replay_only/test_nested_values.py
 """

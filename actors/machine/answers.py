@@ -9,8 +9,11 @@ from contextlib import suppress
 
 from .. import _native
 from ..clock.read_time import ReadTime
+from ..codec.message_sizes import arguments_too_large
 from ..errors import Rejected
-from ..limit_warnings import (
+from ..limits import ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
+from ..machine_state.state import State
+from ..notices.limit_warnings import (
     ACTORS_REMEDY,
     KEY_REMEDY,
     REPLY_REMEDY,
@@ -18,9 +21,6 @@ from ..limit_warnings import (
     near_limit,
     near_size_limit,
 )
-from ..limits import ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
-from ..machine_state.state import State
-from ..message_sizes import arguments_too_large
 from ..protocol import wordings
 from ..protocol.client_errors import Forbidden
 from ..protocol.failure import (
@@ -30,7 +30,7 @@ from ..protocol.failure import (
     reason_of,
 )
 from ..protocol.slot_layout import Status
-from ..rejections import encode_rejection
+from ..replies.rejections import encode_rejection
 from ..schema.routes import ActorType, decode_key
 from .cursor import Cursor
 from .nested_guards import not_allowed_to_call

@@ -44,7 +44,7 @@ from ..protocol.failure import (
 from ..protocol.file_paths import file_name
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import Status
-from ..reply_filter import filter_for
+from ..replies.reply_filter import filter_for
 from ..schema.routes import ActorType, Route, decode_key
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table

@@ -59,10 +59,10 @@ from .cursor import Cursor
 from .due_timers import DueTimers
 from .execution import Executor
 from .jobs.visits import RecentSteps, Visits
-from .legacy.quarantining import QuarantiningExecutor
 from .program import Program
 from .recording.observers import Observers, Watch
 from .recording.witness import Witness
+from .replay_only.quarantining import QuarantiningExecutor
 from .requests import inspection, lease_grace, system
 from .requests.access_verdicts import AccessRequests
 from .session_slots import REFUSALS, SessionSlots

@@ -9,10 +9,10 @@ from functools import partial
 
 from .. import _native
 from ..access import USERS, Guard
-from ..app_warnings import Listener, warn
 from ..clock.read_time import ReadTime
 from ..errors import StrictViolation
 from ..fields.required_fields import without_unset_fields
+from ..notices.app_warnings import Listener, warn
 from ..schema.routes import ActorType, Route, decode_key
 from .warnings.broken_guards import warn_if_broken
 

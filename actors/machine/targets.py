@@ -27,7 +27,7 @@ from ..schema.routes import ActorType, Decode, Route, known_fields_only
 from ..system_messages.operator_requests import Correct
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table
-from .legacy import nested_values
+from .replay_only import nested_values
 from .warnings.ignored_fields import IgnoredFields
 
 GuardKind = IntEnum("GuardKind", "ANYONE USERS OWNER LISTED LISTED_BY_ACTOR", start=0)

@@ -19,7 +19,6 @@ from attrs import Factory, define, field, setters
 
 from .. import _native
 from ..app import App
-from ..app_warnings import UNKNOWN, warn
 from ..codec.message_codec import codec_for
 from ..codec.subclasses import may_hold_subclasses, subclasses_in
 from ..codec.unions import UNTOUCHED
@@ -34,7 +33,13 @@ from ..indexes import indexes
 from ..indexes.combined_lookups import CombinedLookup
 from ..indexes.lookups import SCAN_MAX, Lookup
 from ..indexes.tracked_lookups import Reads, TrackedLookup
-from ..limit_warnings import (
+from ..limits import LARGE_OUTPUTS_BYTES_MAX, OUTPUTS_MAX, SMALL_MESSAGE_BYTES_MAX
+from ..machine_state.jobs import Origin
+from ..machine_state.pending_effects import EFFECT
+from ..machine_state.timers import Timer
+from ..message import is_boxed
+from ..notices.app_warnings import UNKNOWN, warn
+from ..notices.limit_warnings import (
     ACTORS_REMEDY,
     CHANGES_REMEDY,
     DEPTH_REMEDY,
@@ -42,11 +47,6 @@ from ..limit_warnings import (
     OUTPUTS_REMEDY,
     near_limit,
 )
-from ..limits import LARGE_OUTPUTS_BYTES_MAX, OUTPUTS_MAX, SMALL_MESSAGE_BYTES_MAX
-from ..machine_state.jobs import Origin
-from ..machine_state.pending_effects import EFFECT
-from ..machine_state.timers import Timer
-from ..message import is_boxed
 from ..plain.missing_actor import MissingActor
 from ..protocol.client_errors import Forbidden
 from ..protocol.error_texts import is_nested_too_deeply

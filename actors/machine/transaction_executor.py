@@ -29,7 +29,6 @@ import msgspec
 from .. import _native
 from ..access import Guard
 from ..access.private_events import only_the_owner
-from ..app_warnings import warn
 from ..clock.instants import MICROSECOND, instant_ns
 from ..codec.message_codec import codec_for
 from ..codec.records import field_names
@@ -38,17 +37,18 @@ from ..errors import BuildRefused, NoHoldsLeft, NoTimersLeft, Rejected, StrictVi
 from ..fields.constraints import checker
 from ..fields.required_fields import UNSET, without_unset_fields
 from ..fields.text_keys import text_key_of
-from ..limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
 from ..limits import SMALL_MESSAGE_BYTES_MAX
 from ..machine_state.pending_effects import FINISHED, Outcome, PendingEffect
 from ..machine_state.state import State
 from ..machine_state.timers import INDEX_SHIFT, LATE_INDEX, LATE_SHIFT, ORDINAL_SHIFT, Timer, Timers
 from ..message import is_boxed, message_version
+from ..notices.app_warnings import warn
+from ..notices.limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
 from ..protocol.client_errors import Forbidden
 from ..protocol.failure import Code, RefusedCall, describe_error
 from ..protocol.file_paths import file_name
 from ..protocol.slot_layout import Status
-from ..rejections import fields_of
+from ..replies.rejections import fields_of
 from ..schema.routes import NO_KEY, ActorType, Route
 from ..system_messages.operator_requests import AskAs
 from ..system_messages.system_requests import FIRST_VERSIONS

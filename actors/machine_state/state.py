@@ -53,7 +53,7 @@ class AppliedMigration:
 
 @frozen
 class FormerEventClass:
-    """An event class as an earlier build had it (machine/legacy/releases/former_events.py)."""
+    """An event class as an earlier build had it (machine/replay_only/releases/former_events.py)."""
 
     message_id: int
     version: int
@@ -69,7 +69,7 @@ class FormerEventClass:
 
 @frozen
 class FormerKeyType:
-    """The type that a class's keys had in an earlier build (machine/legacy/releases/event_keys.py)."""
+    """The type that a class's keys had in an earlier build (machine/replay_only/releases/event_keys.py)."""
 
     actor_type: int
     until_index: int

@@ -29,7 +29,7 @@ from .. import _native
 from ..access import Allow, admits_all_of, class_guard, guard_of, set_class_guard
 from ..access.private_events import AudienceOption, set_audience_option
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
-from ..class_scope import signature_of
+from ..app_modules.class_scope import signature_of
 from ..context import Context
 from ..fields.aliases import has_default, without_alias
 from ..fields.default_values import with_own_defaults

@@ -13,9 +13,9 @@ from attrs import evolve
 
 from .. import _native
 from ..actor import Declaration, Method, declaration
+from ..app_modules.lazy_imports import import_own_modules
 from ..effect import is_effect
 from ..errors import DefinitionError
-from ..lazy_imports import import_own_modules
 from ..message import message_id, message_names
 from ..protocol.assigned_ids import ACTOR, Claim
 from ..protocol.rules import Definitions

@@ -12,7 +12,7 @@ from typing import Any
 import attrs
 
 from .. import _native
-from ..class_scope import own_annotations
+from ..app_modules.class_scope import own_annotations
 from ..codec.records import field_names, is_record
 from ..errors import DefinitionError
 from ..fields.field_rules import check_body

@@ -13,9 +13,9 @@ from types import FunctionType, ModuleType
 from typing import Any, cast
 
 from .. import _native
-from ..lazy_imports import names_in, values_named
+from ..app_modules.lazy_imports import names_in, values_named
+from ..app_modules.own_packages import is_declared_own
 from ..message import is_message
-from ..own_packages import is_declared_own
 from ..protocol.file_paths import is_installed
 from ..protocol.rules import Definitions
 

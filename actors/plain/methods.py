@@ -31,7 +31,7 @@ import attrs
 from .. import _native
 from ..access import Allow, guard_of
 from ..actor import Mark, Method, check_plain_function
-from ..class_scope import signature_of, type_parameters
+from ..app_modules.class_scope import signature_of, type_parameters
 from ..codec.message_codec import kinds_of
 from ..codec.records import field_names
 from ..context import Context

@@ -3,7 +3,7 @@
     reason in UTF-8 │ 0xFF │ msgpack: [the names of the class and of its bases, its fields by name]
 
 No UTF-8 text holds that byte. Gateways and web servers cut the details off for clients that have not
-asked for them, so those of older releases get the reason alone. rejections.py converts between
+asked for them, so those of older releases get the reason alone. replies/rejections.py converts between
 details and exceptions.
 """
 

@@ -20,7 +20,10 @@ from attrs import frozen
 
 FIRST = 1
 """The cluster version of the first release."""
-NEWEST = 15
+OLDEST_LIVE = 15
+"""A replica links to, leads at and rolls back to this version or a later one. Older rules only apply
+the entries that an older release wrote. It is the newest version of the previous release."""
+NEWEST = 16
 """This release knows the versions from FIRST to NEWEST."""
 
 
@@ -77,7 +80,7 @@ class Rules:
     A field's values are checked on a sample of 32."""
     shared_limits_refused = Rule(5)
     """A command that finds no room for a timer or a hold is refused at any depth, and there is a
-    reserve (machine/legacy/shared_limits.py). Before, only for a timer that its own actor's class names.
+    reserve (machine/replay_only/shared_limits.py). Before, only for a timer that its own actor's class names.
 
     That includes a command after a `send`, a helper function and `post`."""
     failed_state_kept = Rule(5)
@@ -101,7 +104,7 @@ class Rules:
     """An event may be addressed to callers (private_events.py). Before, every subscriber received it."""
     transactions = Rule(6)
     """A handler that raises is rolled back, and its actors stay in service (machine/transaction_executor.py).
-    Before, they kept its changes and were quarantined (machine/legacy/quarantining.py).
+    Before, they kept its changes and were quarantined (machine/replay_only/quarantining.py).
 
     So `Rejected` after a change, a send, an event or a timer is a plain rejection. A timer, result
     or returned post that fails is parked, a wrong value fails the command that wrote it, an object
@@ -189,7 +192,7 @@ class Rules:
     (indexes/lookups.py). Before, it failed if the index of its order led through too many actors."""
     values_kept = Rule(8)
     """A build is refused if it would drop stored values without consent, if an upcaster invents a
-    field, or if a migration would run twice (machine/legacy/releases/version_9.py). A build whose activation
+    field, or if a migration would run twice (machine/replay_only/releases/version_9.py). A build whose activation
     was skipped waits for an operator. Before, all these builds were activated.
 
     From this version on, a list or dict of over 4,096 items also survives an upgrade that gives its
@@ -238,7 +241,7 @@ class Rules:
     was guarded."""
     limits_adjustable = Rule(8)
     """A build may raise limits, a timer may be replaced at their limit, and the error of a limit names
-    a remedy (limit_warnings.py). Before, limits were fixed with the cluster."""
+    a remedy (notices/limit_warnings.py). Before, limits were fixed with the cluster."""
     datetime_folds_dropped = Rule(8)
     """A datetime in UTC is stored with `fold=0`, as a snapshot restores it. Before, it kept `fold=1`
     until a replica restored it."""
@@ -255,8 +258,8 @@ class Rules:
     longer calls them fields."""
     stored_values_checked = Rule(9)
     """A change of build checks the meaning of every stored value, consent is for one field, and a
-    rollback is judged by the values (machine/legacy/releases/version_9.py). Each converted value has its
-    declared type. Before, the verdicts were those of machine/legacy/releases/version_8.py.
+    rollback is judged by the values (machine/replay_only/releases/version_9.py). Each converted value has its
+    declared type. Before, the verdicts were those of machine/replay_only/releases/version_8.py.
 
     The check covers effects, ended jobs, dropped timers and results, retained events with their
     keys, wills and kept replies. A member of an enum must keep its name or leave an alias, and a
@@ -266,7 +269,7 @@ class Rules:
     their declared type, as in `fees: Decimal = 0`, in one pass over all actors."""
     migrations_reviewed = Rule(9)
     """A build is refused if a migration overtakes a backfill, or overlooks values or a schedule
-    (machine/legacy/releases/migration_review.py). Before, that went unnoticed.
+    (machine/replay_only/releases/migration_review.py). Before, that went unnoticed.
 
     A migration satisfies `after=`, or allows a removal, only once its jobs are complete, and not
     after its release was rolled back. Copying `User.city` to `Address.city` does not allow the
@@ -305,7 +308,7 @@ class Rules:
     a condition on `x` (indexes/former_shortcuts.py)."""
     strict_releases = Rule(10)
     """A build with `App(strict_releases=True)` is judged by what it declares
-    (machine/upgrade/judging/). Before, all builds were judged by machine/legacy/releases/."""
+    (machine/upgrade/judging/). Before, all builds were judged by machine/replay_only/releases/."""
     upcasts_followed = Rule(10)
     """A build is refused if a migration asks `former` for a value that an upcaster has changed.
     Before, it got the unconverted value."""
@@ -407,7 +410,7 @@ class Rules:
     nearest declared class, as it does elsewhere. Before, it failed the handler."""
     replies_filtered = Rule(13)
     """Replies, answers and the fields of rejections hold only what their types declare
-    (reply_filter.py). Before, only a web server dropped the rest, by its own build's types."""
+    (replies/reply_filter.py). Before, only a web server dropped the rest, by its own build's types."""
     session_callers_checked = Rule(13)
     """A command that is marked WITHOUT_CALLER does not find a session that has a caller. Before, any
     token that could send commands could go on using such a session."""

@@ -9,8 +9,8 @@ from collections.abc import Collection, Iterable
 
 from ..access import Admits, guard_of
 from ..access.private_events import event_guard
-from ..app_warnings import warn
 from ..errors import DefinitionError
+from ..notices.app_warnings import warn
 from .routes import ActorType, Route
 
 

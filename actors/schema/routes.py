@@ -19,7 +19,7 @@ from .. import _native
 from ..access import ANYONE, Guard, class_guard
 from ..access.private_events import AudienceRule, event_guard
 from ..actor import RESULT_KINDS, Method
-from ..class_scope import referent, type_parameters
+from ..app_modules.class_scope import referent, type_parameters
 from ..codec import integers
 from ..codec.former_names import former_names_of
 from ..effect import Effect, is_effect

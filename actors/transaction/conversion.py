@@ -15,11 +15,11 @@ from typing import Annotated, Any, Union, cast, get_args, get_origin
 
 import msgspec
 
-from ..app_warnings import running_handler, warn
 from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import field_names, is_record
 from ..codec.subclasses import describe_subclass, subclasses_in
+from ..notices.app_warnings import running_handler, warn
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..table import Table

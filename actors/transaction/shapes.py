@@ -20,7 +20,6 @@ from msgspec import inspect
 
 from .. import _native
 from .._native import Shape
-from ..app_warnings import warn
 from ..codec.containers import DequeType, MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import class_of_values, scalar_class
 from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
@@ -30,6 +29,7 @@ from ..errors import DefinitionError
 from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, members
 from ..fields.default_values import DefaultValue, defaults_of
 from ..fields.hooks import hook_of
+from ..notices.app_warnings import warn
 from ..protocol.plain_text import shown
 from ..table import Table, table_hint
 from . import tracked

@@ -41,7 +41,7 @@ from ...actors.plain.contents import complete_declaration
 from ...actors.post import KEY_TYPES, POST
 from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.slot_layout import Status
-from ...actors.rejections import decode_rejection
+from ...actors.replies.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames

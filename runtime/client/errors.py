@@ -26,7 +26,7 @@ whether it may be sent again. Ask these rather than the class, since a subclass 
 base.
 
 `Rejected` is the actors' own class, so that handler tests and clients catch the same exception. A
-subclass of it arrives as that class (actors/rejections.py). Handlers raise `Forbidden` too, so it and
+subclass of it arrives as that class (actors/replies/rejections.py). Handlers raise `Forbidden` too, so it and
 its bases are defined in actors/protocol/client_errors.py.
 """
 
@@ -36,7 +36,7 @@ from typing import Any
 from leftfold.names import names_of
 
 from ...actors.errors import Rejected
-from ...actors.limit_warnings import SESSIONS_REMEDY
+from ...actors.notices.limit_warnings import SESSIONS_REMEDY
 from ...actors.protocol.client_errors import ClientError as ClientError  # noqa: PLC0414
 from ...actors.protocol.client_errors import Forbidden as Forbidden  # noqa: PLC0414
 from ...actors.protocol.client_errors import RequestFailed as RequestFailed  # noqa: PLC0414
@@ -44,7 +44,7 @@ from ...actors.protocol.client_errors import RequestRefused as RequestRefused  #
 from ...actors.protocol.client_errors import name_publicly
 from ...actors.protocol.error_texts import is_undecided_guard
 from ...actors.protocol.slot_layout import Status
-from ...actors.rejections import decode_rejection
+from ...actors.replies.rejections import decode_rejection
 from ..protocol.client_frames import END_OF_INDEX, Answer, Position, Reply
 
 

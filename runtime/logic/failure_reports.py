@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
-from ...actors.app_warnings import Listener, Place
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.determinism.breakpoints import BREAKPOINTS
-from ...actors.limit_warnings import NEAR_LIMIT
+from ...actors.notices.app_warnings import Listener, Place
+from ...actors.notices.limit_warnings import NEAR_LIMIT
 from ...actors.protocol.plain_text import one_line
 from ..error_log import ErrorLog, ErrorReport
 from ..replica.reporting import reporting

@@ -4,8 +4,8 @@ from collections.abc import Callable, Collection, Iterator
 from typing import Any
 
 from ...actors.app import App
-from ...actors.machine.legacy.releases.migration_history import MigrationHistory
 from ...actors.machine.machine import Machine
+from ...actors.machine.replay_only.releases.migration_history import MigrationHistory
 from ...actors.machine.upgrade.activation import ABORTED
 from ...actors.machine.upgrade.predicting import advice
 from ...actors.machine.upgrade.predicting.access_changes import widenings_between

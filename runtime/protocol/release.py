@@ -10,7 +10,7 @@ import sys
 
 from attrs import frozen
 
-VERSION = "0.10.0"
+VERSION = "0.11.0"
 UNNUMBERED = "0.1.0"
 """What all releases before 0.2.0 call themselves. Their replicas do not report it."""
 

@@ -19,19 +19,19 @@ MOVED_IN_ACTORS = {
     ("", "schema"): "resp_commands routes",
     ("", "system_messages"): "system_requests",
     ("machine", "determinism"): "handler_calls",
-    ("machine", "machine.legacy"): "nested_values quarantining shared_limits",
+    ("machine", "machine.replay_only"): "nested_values quarantining shared_limits",
     ("machine", "machine.recording"): "change_log creation_log witness",
     ("machine", "machine.requests"): "effects imports inspection parked_timers system web_requests",
     ("machine", "machine.upgrade.converting"): "build_change",
     ("machine", "machine.warnings"): (
         "declaration_warnings hidden_state lost_writes second_references strict_mode"
     ),
-    ("machine.upgrade", "machine.legacy.releases"): (
+    ("machine.upgrade", "machine.replay_only.releases"): (
         "actor_check copied_fields event_keys former_events item_origins key_check meanings "
         "message_check migration_code migration_history migration_review obstacles version_8"
     ),
     ("machine.upgrade", "machine.upgrade.inspecting"): "upcaster_caches upcaster_state",
-    ("machine.legacy.releases", "machine.upgrade.inspecting"): (
+    ("machine.replay_only.releases", "machine.upgrade.inspecting"): (
         "upcaster_caches upcaster_state upcaster_trials"
     ),
     ("machine.upgrade", "machine.upgrade.converting"): (
@@ -39,7 +39,7 @@ MOVED_IN_ACTORS = {
     ),
     ("plain", "indexes"): "criteria domains index_paths indexes lookups",
     ("protocol", "system_messages"): "system_requests web_requests",
-    ("schema", ""): "class_scope",
+    ("schema", "app_modules"): "class_scope",
     ("schema", "fields"): (
         "aliases annotations collection_hints constraints default_values field_rules hooks "
         "refusals required_fields text_keys"
@@ -92,11 +92,11 @@ GROUPED = {
 RENAMED_IN_MACHINE = {
     "transactions": "transaction_executor",
     "upgrade_checks": "upgrade.inspecting.upcaster_trials",
-    "upgrade.dropped_values": "legacy.releases.lost_values",
+    "upgrade.dropped_values": "replay_only.releases.lost_values",
     "upgrade.frozen_schema": "upgrade.predicting.schema_check",
-    "upgrade.handover": "legacy.releases.version_9",
-    "upgrade.inventory": "legacy.releases.inventory",
-    "upgrade.stored_classes": "legacy.releases.stored_classes",
+    "upgrade.handover": "replay_only.releases.version_9",
+    "upgrade.inventory": "replay_only.releases.inventory",
+    "upgrade.stored_classes": "replay_only.releases.stored_classes",
     "upgrade.upgrade_checks": "upgrade.inspecting.upcaster_trials",
     "upgrade.way_back": "upgrade.predicting.rollback_conditions",
 }

@@ -14,7 +14,7 @@ from functools import partial
 from pathlib import Path
 
 from ...actors.app import App
-from ...actors.message_sizes import batch_bytes
+from ...actors.codec.message_sizes import batch_bytes
 from ...actors.protocol.slot_layout import SlotType
 from ...actors.system_messages.access_requests import ReadAccessRules
 from ...actors.system_messages.web_requests import ReadChanges, WebLoad

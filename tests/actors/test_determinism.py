@@ -24,9 +24,9 @@ ALLOWED = {  # Random is seeded from the position.
     ("transaction/set_pop.py", "weakref"),  # Only to free a cache, which changes no result.
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
-    ("legacy/context.py", "datetime"),
-    ("legacy/context.py", "random"),
-    ("legacy/nested_values.py", "datetime"),  # Only as field types.
+    ("replay_only/context.py", "datetime"),
+    ("replay_only/context.py", "random"),
+    ("replay_only/nested_values.py", "datetime"),  # Only as field types.
     ("actors/testing.py", "datetime"),
     ("indexes/sortable.py", "datetime"),  # Likewise.
     ("requests/cell_values.py", "datetime"),  # Likewise.

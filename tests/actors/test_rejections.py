@@ -10,7 +10,11 @@ from refusing import Cart, CartError, Line, OverBudget, SoldOut, TooMany, app
 
 from leftfold import Actor, App, Folded, Rejected, command, query
 from leftfold.actors.protocol.rejection import reason_in
-from leftfold.actors.rejections import decode_rejection, describe_rejection, encode_rejection
+from leftfold.actors.replies.rejections import (
+    decode_rejection,
+    describe_rejection,
+    encode_rejection,
+)
 from leftfold.testing import AppWarning, CommandFailed
 
 

@@ -4,7 +4,7 @@ import pytest
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Folded, Rejected
-from leftfold.actors import reply_filter
+from leftfold.actors.replies import reply_filter
 
 # ruff: noqa: F811 (tests take that fixture)
 

@@ -23,7 +23,7 @@ INTERPRETER_TESTS = (
     "tests/actors/codec/",
     "tests/actors/determinism/",
     "tests/actors/fields/",
-    "tests/actors/machine/legacy/",
+    "tests/actors/machine/replay_only/",
     "tests/actors/machine/test_leaks.py",
     "tests/actors/machine/warnings/",
     "tests/actors/plain/",

@@ -15,7 +15,7 @@ from ...actors.post import KEY_TYPES, POST, Post, by_id, decode_post
 from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import EVENT, REPLY, EntryKind, SlotType, Status, parse_event
-from ...actors.rejections import describe_rejection
+from ...actors.replies.rejections import describe_rejection
 from ...actors.schema.routes import decode_key
 from ...actors.system_messages.web_requests import Outcome
 from ...runtime.protocol.slots import EntryHeader, slots_of

@@ -30,7 +30,7 @@ from ...actors.post import EncodedCommand, Returned, by_id
 from ...actors.protocol.failure import encoded_text
 from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import COMMAND, HEADER, REPLY, EntryKind, SlotType, Status
-from ...actors.rejections import describe_rejection, encode_rejection
+from ...actors.replies.rejections import describe_rejection, encode_rejection
 from ...actors.schema.routes import Route, decode_key
 from ...actors.system_messages.operator_requests import AskAs, CallAsOperator, Correct
 from ...actors.system_messages.system_requests import (

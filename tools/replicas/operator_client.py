@@ -18,7 +18,7 @@ from ...actors.protocol import error_texts
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import Status
-from ...actors.rejections import describe_rejection
+from ...actors.replies.rejections import describe_rejection
 from ...actors.system_messages.operator_requests import (
     NAME_MAX,
     REASON_MAX,

@@ -11,12 +11,12 @@ from ...app import App
 from ...codec.records import field_names
 from ...errors import ContextMisuse, LimitExceeded, Rejected
 from ...indexes.lookups import Lookup
-from ...limit_warnings import DEBTS_REMEDY, JOBS_REMEDY, near_limit
 from ...limits import DEBTS_MAX, JOBS_MAX
 from ...machine_state.jobs import MISSES_SHOWN, RUN_KEYS, Miss, StoredCall, StoredJob, runs_of
 from ...machine_state.state import State
 from ...machine_state.timers import Timer
 from ...message import as_inherited
+from ...notices.limit_warnings import DEBTS_REMEDY, JOBS_REMEDY, near_limit
 from ...protocol import wordings
 from ...protocol.error_texts import problem_of_lookup
 from ...protocol.failure import Undecodable

@@ -13,12 +13,12 @@ from functools import partial
 from attrs import define, field
 
 from ... import _native
-from ...app_warnings import warn
 from ...context import JobSteps
 from ...errors import NoTimersLeft, Rejected
 from ...limits import NOTE_BYTES_MAX
 from ...machine_state.jobs import Miss, StoredCall, StoredJob
 from ...machine_state.state import State
+from ...notices.app_warnings import warn
 from ...protocol.failure import encoded_text, reason_of, shortened
 from ...protocol.rules import Rules
 from ...protocol.slot_layout import Status

@@ -25,9 +25,9 @@ from typing import Any
 from attrs import define, evolve
 
 from ...app import App
+from ...codec.message_sizes import outside_bytes_max
 from ...effect import Cancelled, EffectOptions, GaveUp, options_of, patience_ns
 from ...errors import Rejected
-from ...limit_warnings import RESULT_REMEDY, near_limit
 from ...limits import SECOND_NS
 from ...machine_state.effect_throttles import scopes_of
 from ...machine_state.pending_effects import (
@@ -43,7 +43,7 @@ from ...machine_state.pending_effects import (
 from ...machine_state.state import State
 from ...machine_state.timers import Dropped, Timer
 from ...message import is_boxed
-from ...message_sizes import outside_bytes_max
+from ...notices.limit_warnings import RESULT_REMEDY, near_limit
 from ...plain.contents import ignore_result
 from ...protocol.failure import describe_error, shortened
 from ...schema.routes import encode_body

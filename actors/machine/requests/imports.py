@@ -17,6 +17,7 @@ from attrs import define, evolve
 from msgspec import UNSET
 
 from ...app import App
+from ...codec.message_sizes import outside_bytes_max
 from ...context import effect_key
 from ...errors import Rejected
 from ...limits import (
@@ -30,7 +31,6 @@ from ...machine_state.pending_effects import EFFECT, NEVER_NS, Outcome, PendingE
 from ...machine_state.state import State
 from ...machine_state.streams import RETRY_MARK, DeadLetter, Source, Tracking
 from ...machine_state.timers import Timer
-from ...message_sizes import outside_bytes_max
 from ...post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
 from ...protocol import wordings
 from ...protocol.failure import Code, describe_error, shortened

@@ -7,7 +7,7 @@ reverting one transaction.
 
 activation.py        the steps of the entry that names a build
 cluster_versions.py  adapts the state to the new build's cluster version
-judges.py            chooses between the strict rules and the frozen ones in legacy/releases/
+judges.py            chooses between the strict rules and the frozen ones in replay_only/releases/
 judge_protocol.py    what the other steps need of either
 transfer.py          carries out a judge's plan
 report.py            what an activation has done to the stored values

@@ -1,7 +1,7 @@
 """What an activation, a preparation and a migration need of the judge of a release.
 
 A judge changes nothing. It refuses the build or returns a verdict with a plan, which transfer.py carries
-out. judging/strict_judge.py and legacy/releases/version_9.py implement it, and share no rule.
+out. judging/strict_judge.py and replay_only/releases/version_9.py implement it, and share no rule.
 """
 
 from collections.abc import Callable, Collection, Iterable, Mapping

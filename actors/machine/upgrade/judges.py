@@ -1,8 +1,8 @@
 """Chooses the judge of a release.
 
 the incoming build is strict, from cluster version 10 on   judging/strict_judge.py
-otherwise, if either build has version 9 or later          legacy/releases/version_9.py
-otherwise                                                  legacy/releases/version_8.py
+otherwise, if either build has version 9 or later          replay_only/releases/version_9.py
+otherwise                                                  replay_only/releases/version_8.py
 
 Most restarts need no judge, but all are imported at the start: by the time that an operator rolls
 back, another leftfold may have been installed over this one.
@@ -14,10 +14,10 @@ from ...app import App
 from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import NEWEST, Rules
-from ..legacy.releases import stored_classes as frozen_classes
-from ..legacy.releases.auditing import GuardedAudit
-from ..legacy.releases.version_8 import Version8Handover
-from ..legacy.releases.version_9 import Handover
+from ..replay_only.releases import stored_classes as frozen_classes
+from ..replay_only.releases.auditing import GuardedAudit
+from ..replay_only.releases.version_8 import Version8Handover
+from ..replay_only.releases.version_9 import Handover
 from .converting.build_change import rules_of
 from .converting.former_timers import FormerTimers
 from .inspecting import upcaster_trials

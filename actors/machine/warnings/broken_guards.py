@@ -1,9 +1,9 @@
 """Warns when an `allow` function raises an exception, unless that is its way to refuse a caller."""
 
 from ...access import Guard
-from ...app_warnings import warn
 from ...errors import ContextMisuse, Rejected
 from ...fields.required_fields import UNSET, required_fields
+from ...notices.app_warnings import warn
 from ...protocol.client_errors import Forbidden
 from ...protocol.failure import describe_error
 from ...schema.routes import ActorType

@@ -13,8 +13,7 @@ from msgspec import inspect
 
 from ... import _native
 from ...app import App
-from ...app_warnings import Listener, warn
-from ...class_scope import evaluated, signature_of
+from ...app_modules.class_scope import evaluated, signature_of
 from ...codec.message_codec import CLASSES_MAX
 from ...codec.records import HOOKS, is_record
 from ...effect import GaveUp
@@ -29,6 +28,7 @@ from ...fields.constructors import (
 )
 from ...fields.field_rules import MERGED_KEYS_REMEDY, merged_keys
 from ...machine_state.state import State
+from ...notices.app_warnings import Listener, warn
 from ...protocol.rules import Rules
 from ...schema.routes import ActorType, decode_key
 from .hidden_state import HiddenState

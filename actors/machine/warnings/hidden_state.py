@@ -21,11 +21,11 @@ from attrs import Factory, define
 
 from ... import _native
 from ...app import App
-from ...app_warnings import UNKNOWN, Place, warn
+from ...app_modules.lazy_imports import names_in
 from ...codec.records import field_names, is_frozen, is_record
 from ...determinism.import_values import values_made_at_import
 from ...fields.default_values import defaults_of
-from ...lazy_imports import names_in
+from ...notices.app_warnings import UNKNOWN, Place, warn
 from ...plain.mentions import is_library, packages_of, reached_from
 from ...table import Table
 from ...transaction.conversion import has_own_behavior

@@ -14,9 +14,9 @@ from inspect import getattr_static
 import msgspec
 
 from ...app import App
-from ...app_warnings import warn, would_warn
 from ...codec.integers import decode_any
 from ...codec.unknown_fields import UnknownField, unknown_fields
+from ...notices.app_warnings import warn, would_warn
 from ...schema.routes import Decode, Route
 
 CODE = "W211"

@@ -8,8 +8,8 @@ from collections.abc import Container, Generator
 from contextlib import contextmanager
 from typing import Any
 
-from ...app_warnings import AppWarning, Listener
-from ...limit_warnings import NEAR_LIMIT
+from ...notices.app_warnings import AppWarning, Listener
+from ...notices.limit_warnings import NEAR_LIMIT
 from .missed_runs import MISSED_RUNS
 from .unanswered_effects import UNANSWERED
 

@@ -13,7 +13,7 @@ from ...access import ANYONE, OWNER, USERS, class_guard
 from ...access.function_source import Definition, body_of, definition_of, variables_of
 from ...access.private_events import audience_method, event_guard
 from ...app import App
-from ...app_warnings import warn
+from ...notices.app_warnings import warn
 from ...plain.methods import function_of
 
 KEYWORDS = (OWNER, USERS, ANYONE)

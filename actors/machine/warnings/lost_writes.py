@@ -11,8 +11,8 @@ from typing import cast
 from attrs import Factory, define, frozen
 
 from ... import _native
-from ...app_warnings import Listener, running_line, warn
 from ...codec.records import field_names, is_record
+from ...notices.app_warnings import Listener, running_line, warn
 from ...schema.routes import ActorType, encode_body
 from ...table import Table
 

@@ -3,10 +3,10 @@
 from itertools import islice
 
 from ...app import App
-from ...app_warnings import warn, would_warn
 from ...clock.schedules import overdue_runs
 from ...limits import SECOND_NS
 from ...machine_state.state import State
+from ...notices.app_warnings import warn, would_warn
 from ...protocol.rules import Rules
 
 MISSED_RUNS = "W502"

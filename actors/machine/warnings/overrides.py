@@ -1,6 +1,6 @@
 """Warns about overrides that lose something unnoticed. Correcting them would change how old logs replay."""
 
-from ...app_warnings import warn
+from ...notices.app_warnings import warn
 from ...plain.methods import function_of
 from ...schema.routes import Route
 

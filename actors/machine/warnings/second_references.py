@@ -12,9 +12,9 @@ from collections.abc import Iterable, Iterator
 from itertools import chain, islice
 from typing import Any, NamedTuple
 
-from ...app_warnings import line_naming, warn
 from ...codec.message_codec import KINDS
 from ...codec.records import field_names, is_record
+from ...notices.app_warnings import line_naming, warn
 from ...protocol.plain_text import shown
 from ...snapshot.round_trip import class_of, is_mutable
 from ...table import Table

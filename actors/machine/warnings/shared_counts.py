@@ -6,14 +6,14 @@ It is polled, so commands pay nothing. The warning names the method or the class
 from collections import Counter
 from itertools import islice
 
-from ... import limit_warnings as remedies
 from ...app import App
-from ...app_warnings import UNKNOWN
-from ...limit_warnings import near_limit
 from ...limits import HOLDS_MAX, SOURCES_MAX, Limits
 from ...machine_state.pending_effects import EFFECT, decode_effect
 from ...machine_state.state import State
 from ...machine_state.wills import OWNERS_MAX
+from ...notices import limit_warnings as remedies
+from ...notices.app_warnings import UNKNOWN
+from ...notices.limit_warnings import near_limit
 
 TIMERS_SAMPLE = 1_000
 

@@ -9,7 +9,7 @@ from inspect import unwrap
 from types import CodeType, FrameType, NoneType
 
 from ...app import App
-from ...app_warnings import Place, warn, would_warn
+from ...notices.app_warnings import Place, warn, would_warn
 from ...schema.routes import reply_types
 
 CODE = "W213"

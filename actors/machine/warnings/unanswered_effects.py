@@ -3,9 +3,9 @@
 from itertools import islice
 
 from ...app import App
-from ...app_warnings import warn
 from ...machine_state.pending_effects import Phase, decode_effect
 from ...machine_state.timers import Timers
+from ...notices.app_warnings import warn
 
 UNANSWERED = "W209"
 CHECKED_MAX = 20

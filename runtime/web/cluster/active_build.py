@@ -9,8 +9,8 @@ from pathlib import Path
 from attrs import define, field
 
 from ....actors.app import App
+from ....actors.codec.message_sizes import batch_bytes
 from ....actors.errors import DefinitionError
-from ....actors.message_sizes import batch_bytes
 from ....actors.protocol.build_record import BuildRecord
 from ....actors.protocol.rules import NEWEST
 from ....actors.system_messages.access_requests import AccessRules

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from attrs import define, field
 
-from ....actors.message_sizes import batch_bytes
+from ....actors.codec.message_sizes import batch_bytes
 from ....actors.system_messages.access_requests import AdmittedReaders, CheckReaders
 from ...protocol.client_frames import Position
 from ..cluster.cluster_calls import RETRY_S, ClusterCalls

@@ -16,10 +16,10 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 from attrs import define, field, frozen
 
+from ....actors.codec.message_sizes import arguments_too_large
 from ....actors.errors import Rejected
 from ....actors.limits import MESSAGE_BYTES_MAX
 from ....actors.machine_state.receipts import UNIT_BYTES
-from ....actors.message_sizes import arguments_too_large
 from ....actors.post import EncodedCommand
 from ....actors.protocol.slot_layout import Status
 from ....actors.schema.routes import Route, encode_body

@@ -15,7 +15,7 @@ from collections import OrderedDict
 
 from attrs import define, evolve, field
 
-from ....actors.message_sizes import batch_bytes
+from ....actors.codec.message_sizes import batch_bytes
 from ....actors.protocol.slot_layout import Status
 from ....actors.system_messages.web_requests import DIGEST_BYTES, NO_KEYS_LEFT, FindKeys, RunOnce
 from ..cluster.cluster_calls import ANSWER_S_MAX, ClusterCalls, NoRoom, Response, system_reply

@@ -20,7 +20,7 @@ from ....actors.codec.unions import TAG, TaggedUnion, tag_of
 from ....actors.fields.constraints import members
 from ....actors.fields.constructors import class_of, constructor_of, field_hints
 from ....actors.message import is_boxed
-from ....actors.rejections import boxes_of
+from ....actors.replies.rejections import boxes_of
 from ....actors.schema.routes import ActorType, Route
 from ....actors.transaction.shapes import hint_of
 from ..config import WebConfig

@@ -20,7 +20,7 @@ from ....actors.codec.records import may_hold_open_records
 from ....actors.message import is_boxed, needs_key
 from ....actors.protocol.rejection import details_in, without_details
 from ....actors.protocol.slot_layout import EVENT, SlotType, Status
-from ....actors.rejections import boxes_of, read_fields
+from ....actors.replies.rejections import boxes_of, read_fields
 from ....actors.schema.access_rules import has_rule_for_event
 from ....actors.schema.declared_values import as_declared
 from ....actors.schema.routes import Route

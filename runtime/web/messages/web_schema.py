@@ -30,7 +30,7 @@ from msgspec import inspect
 from ....actors.app import App
 from ....actors.fields.constraints import all_members
 from ....actors.message import ID_MAX, message_names
-from ....actors.rejections import boxes_of
+from ....actors.replies.rejections import boxes_of
 from ....actors.schema.field_compatibility import names_of
 from ....actors.schema.schema import split_type
 from ...errors import OperatorError

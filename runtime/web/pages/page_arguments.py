@@ -23,7 +23,7 @@ from ....actors.fields.constructors import needs_constructors
 from ....actors.limits import OUTSIDE_BYTES_MAX, Limits
 from ....actors.protocol.failure import describe_error, encoded_text
 from ....actors.protocol.slot_layout import COMMAND, Status
-from ....actors.rejections import encode_rejection
+from ....actors.replies.rejections import encode_rejection
 from ....actors.schema.routes import Route
 from ....actors.system_messages.web_requests import Outcome
 from ...client.default_marks import with_defaults_marked

@@ -15,7 +15,7 @@ from math import inf
 
 from attrs import define, field
 
-from ....actors.message_sizes import batch_bytes
+from ....actors.codec.message_sizes import batch_bytes
 from ....actors.post import EncodedCommand
 from ....actors.system_messages.web_requests import OWNER_BYTES, KeepPresent, SetWill
 from ...serving.reports import keep_reporting, reported_grace_ns

@@ -34,7 +34,7 @@ SMALLEST_ALLOCATION_BYTES = 32
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(not hasattr(LIBC, "mallinfo2"), reason="needs glibc 2.33"),
-    pytest.mark.filterwarnings("ignore::leftfold.actors.app_warnings.AppWarning"),
+    pytest.mark.filterwarnings("ignore::leftfold.actors.notices.app_warnings.AppWarning"),
 ]
 clear_caches = getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache
 

@@ -7,9 +7,9 @@ import attrs
 
 from leftfold import Actor, App, Folded, command
 from leftfold.actors.codec.message_codec import codec_for
-from leftfold.actors.machine.legacy.releases import message_check, version_9
-from leftfold.actors.machine.legacy.releases import stored_classes as frozen_classes
 from leftfold.actors.machine.machine import Machine
+from leftfold.actors.machine.replay_only.releases import message_check, version_9
+from leftfold.actors.machine.replay_only.releases import stored_classes as frozen_classes
 from leftfold.actors.machine.upgrade.judging import stored_classes
 from leftfold.actors.machine.warnings import declaration_warnings
 from leftfold.actors.message import ID_MAX

@@ -27,7 +27,7 @@ from leftfold.actors.ledger import BalanceOf, Deposit, Withdraw, app
 from leftfold.actors.limits import Limits
 from leftfold.actors.post import POST
 from leftfold.actors.protocol.slot_layout import AUDIENCE_SHIFT, EVENT, REPLY, SlotType, Status
-from leftfold.actors.rejections import encode_rejection
+from leftfold.actors.replies.rejections import encode_rejection
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.system_requests import Ids
 from leftfold.runtime.client import codec

@@ -8,8 +8,8 @@ import pytest
 from harnesses.gateway_thread import Fold, RunningGateway
 
 from leftfold import BlockingClient
-from leftfold.actors.app_warnings import Listener
 from leftfold.actors.machine.warnings.ignored_fields import CONTAINERS_MAX, SAMPLE_BYTES_MAX
+from leftfold.actors.notices.app_warnings import Listener
 from leftfold.runtime.logic.failure_reports import SEARCH_PAUSE_FACTOR, FailureReports
 
 SOURCE = """

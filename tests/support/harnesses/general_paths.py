@@ -6,7 +6,7 @@ from random import Random
 from types import SimpleNamespace
 from unittest import mock
 
-from leftfold.actors import _native, context, rejections
+from leftfold.actors import _native, context
 from leftfold.actors.fields.default_values import DefaultValue
 from leftfold.actors.fields.text_keys import TextKey
 from leftfold.actors.indexes import criteria, lookups
@@ -24,6 +24,7 @@ from leftfold.actors.machine_state import pending_effects
 from leftfold.actors.message import message_version
 from leftfold.actors.plain import methods
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
+from leftfold.actors.replies import rejections
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages.web_requests import TrackQuery
 from leftfold.runtime.protocol import client_frames as frames

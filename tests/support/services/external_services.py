@@ -24,7 +24,7 @@ from paths import APPS, ROOT
 from processes.command import start
 from processes.replica import DEADLINE_S, wait_until
 
-from leftfold.actors.message_sizes import outside_bytes_max
+from leftfold.actors.codec.message_sizes import outside_bytes_max
 from leftfold.actors.testing import Folded
 from leftfold.runtime.client.service_client import ServiceClient
 from leftfold.tools.benchmarks.rivals import nats_server

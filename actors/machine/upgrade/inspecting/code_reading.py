@@ -13,7 +13,7 @@ from typing import Any, cast
 
 from .... import _native
 from ....app import App
-from ....lazy_imports import names_in
+from ....app_modules.lazy_imports import names_in
 from ....machine_state.state import AppliedMigration, State
 from ....migration import MigrationMark
 from ....plain.actor_class import Actor

@@ -13,12 +13,12 @@ from typing import Any, NoReturn, cast
 
 from .... import _native
 from ....app import App
-from ....app_warnings import warn
 from ....codec.integers import encode
 from ....codec.records import field_names, is_record
 from ....codec.unions import TAG
 from ....errors import UpcastFailed
 from ....message import message_versions
+from ....notices.app_warnings import warn
 from ....protocol.rules import Rules
 from ....schema.compatibility import Incompatibility
 from ....schema.field_compatibility import Schema, alternatives, names_of

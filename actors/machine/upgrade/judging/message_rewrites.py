@@ -17,10 +17,10 @@ from typing import Any
 from attrs import Factory, define
 
 from ....codec.integers import decode_any, encode
+from ....codec.message_sizes import outside_bytes_max
 from ....codec.unions import TAG
 from ....machine_state.state import State
 from ....message import message_versions
-from ....message_sizes import outside_bytes_max
 from ....schema.field_compatibility import names_of
 from ....versions import Fields
 from ..converting.stored_messages import Message

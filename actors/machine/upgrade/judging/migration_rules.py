@@ -19,7 +19,7 @@ from .build_pair import BuildPair
 
 OUTDATED, UNDONE, REVERTED = MARKS = "outdated", "undone", "reverted"
 """What the state can say about a migration, in the form that the frozen rules gave it
-(legacy/releases/migration_history.py). Any release or rollback may pass from those rules to these and
+(replay_only/releases/migration_history.py). Any release or rollback may pass from those rules to these and
 back. So a rollback here sets the first two: it cannot know that the migration's work has survived."""
 
 

@@ -1,7 +1,7 @@
 """Warnings about an app's releases. None of them refuses a build, or changes an exit code."""
 
 from ....app import App
-from ....app_warnings import warn
+from ....notices.app_warnings import warn
 from ....schema.compatibility import compare
 from ..judging.message_check import name_of_method
 from ..judging.stored_classes import changed_classes

@@ -9,7 +9,7 @@ from functools import cache, partial
 from itertools import combinations, pairwise
 
 from ....app import App
-from ....app_warnings import place_of
+from ....notices.app_warnings import place_of
 from ....plain.migration_order import predecessors
 from ....schema.compatibility import Incompatibility
 from ....schema.field_compatibility import Schema

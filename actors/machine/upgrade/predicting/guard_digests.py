@@ -29,11 +29,11 @@ from msgspec import inspect
 
 from ....access.function_source import body_of, definition_of, variables_of
 from ....app import App
+from ....app_modules.lazy_imports import is_own_module, names_in
 from ....codec.records import field_names, is_record
 from ....fields.constraints import all_members
 from ....fields.constructors import class_of
 from ....fields.default_values import DefaultValue
-from ....lazy_imports import is_own_module, names_in
 from ....plain.actor_class import Actor
 from ....plain.mentions import is_library, packages_of
 from ....plain.methods import function_of

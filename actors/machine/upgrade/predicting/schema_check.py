@@ -16,8 +16,8 @@ from ....app import App
 from ....message import message_names
 from ....schema.compatibility import Incompatibility, about, compare, kept
 from ....schema.field_compatibility import Schema
-from ...legacy.releases import frozen_schema
-from ...legacy.releases.frozen_schema import applied_migrations
+from ...replay_only.releases import frozen_schema
+from ...replay_only.releases.frozen_schema import applied_migrations
 from ..inspecting.code_reading import described, mark_of, names_used_by
 from ..inspecting.upcaster_trials import classes_of, upcast_samples
 from ..judging.class_change import ClassChange

@@ -10,8 +10,8 @@ from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import DefinitionError, Folded, former, upcast
 from leftfold.actors.errors import ContextMisuse
-from leftfold.actors.machine.legacy.releases import actor_check
-from leftfold.actors.machine.legacy.releases.auditing import UNCOUNTED
+from leftfold.actors.machine.replay_only.releases import actor_check
+from leftfold.actors.machine.replay_only.releases.auditing import UNCOUNTED
 from leftfold.actors.machine.upgrade.judging.actor_check import ActorCheck
 from leftfold.actors.machine.upgrade.judging.audit import Audit
 from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze

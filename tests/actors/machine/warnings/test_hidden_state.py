@@ -6,7 +6,7 @@ import sys
 import pytest
 
 from leftfold import Folded
-from leftfold.actors.app_warnings import Listener
+from leftfold.actors.notices.app_warnings import Listener
 from leftfold.runtime.logic.failure_reports import FailureReports
 from leftfold.testing import AppWarning
 

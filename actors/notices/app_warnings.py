@@ -14,12 +14,12 @@ from collections.abc import Container
 from types import CodeType, FrameType
 from typing import Any, ClassVar, NamedTuple, Self
 
-from . import _native
-from .protocol.plain_text import one_line
+from .. import _native
+from ..protocol.plain_text import one_line
 
 WARNINGS_MAX = 256
 """A listener ignores whatever follows this many different warnings."""
-MACHINE = __name__.replace("app_warnings", "machine.machine")
+MACHINE = __name__.replace("notices.app_warnings", "machine.machine")
 NOT_THE_APP = frozenset({"leftfold", "attr", "attrs", "msgspec", *sys.stdlib_module_names})
 _ISSUED: dict[Any, Any] = {}
 """Lets Python's default filter show each of a client's warnings once."""

@@ -13,11 +13,11 @@ from contextlib import suppress
 from importlib.util import find_spec
 from typing import Any, cast
 
+from ..errors import DefinitionError
+from ..protocol.file_paths import is_installed
+from ..protocol.rules import Definitions
 from .class_scope import PLACEHOLDER
-from .errors import DefinitionError
 from .own_packages import is_declared_own
-from .protocol.file_paths import is_installed
-from .protocol.rules import Definitions
 
 OWN = __name__.partition(".")[0]
 

@@ -22,7 +22,7 @@ Shape = dict[type, Any] | None
 scalar, `(item,)` for a sequence, `(key, value)` for a mapping, a list of shapes for a fixed-length
 tuple, and the shapes of its fields by name for a nested object."""
 
-OWN_ACTORS = __name__.removesuffix("machine.legacy.nested_values")
+OWN_ACTORS = __name__.removesuffix("machine.replay_only.nested_values")
 
 
 def shapes_of(cls: type) -> dict[str, Shape]:

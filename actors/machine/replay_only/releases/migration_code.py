@@ -11,7 +11,7 @@ from types import FunctionType
 from typing import Any, cast
 
 from ....app import App
-from ....lazy_imports import names_in
+from ....app_modules.lazy_imports import names_in
 from ....machine_state.state import AppliedMigration
 from ....message import message_names
 from ....plain.mentions import values_named_by

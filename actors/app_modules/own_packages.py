@@ -8,7 +8,7 @@ import importlib
 import sys
 from collections.abc import Iterable
 
-from .errors import DefinitionError
+from ..errors import DefinitionError
 
 MARK = "__is_of_an_app__"
 

@@ -16,15 +16,15 @@ from attrs import Factory, define
 from msgspec import Raw, inspect
 from msgspec.msgpack import encode
 
-from .codec.field_types import has_only_scalars
-from .codec.former_names import former_names_of
-from .codec.integers import map_head
-from .codec.json_input import alternatives, type_info
-from .codec.message_codec import CLASSES_MAX
-from .codec.object_keys import ARRAY_STARTS, MAP_STARTS, head_of, split_array, split_map
-from .codec.records import has_other_slots, is_open
-from .codec.unions import TAG
-from .transaction.shapes import message_shape
+from ..codec.field_types import has_only_scalars
+from ..codec.former_names import former_names_of
+from ..codec.integers import map_head
+from ..codec.json_input import alternatives, type_info
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.object_keys import ARRAY_STARTS, MAP_STARTS, head_of, split_array, split_map
+from ..codec.records import has_other_slots, is_open
+from ..codec.unions import TAG
+from ..transaction.shapes import message_shape
 
 ENCODED_TAG = encode(TAG)
 

@@ -1,0 +1,5 @@
+"""What a handler's result and its errors become on their way to a client.
+
+reply_filter.py  removes the fields that the type of a reply does not declare
+rejections.py    carries a subclass of `Rejected` with its fields
+"""
