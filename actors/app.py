@@ -165,28 +165,38 @@ class App:
         self.deny_by_default = deny_by_default
         self.packages = listed_names(packages, "App(packages=...)")
         declare_own(self.packages)
-        self._contents = Contents(actors, functions, self.namespace)
-        if not self._contents.actors:
-            raise DefinitionError(f"App {name!r} has no actors")
-        self._resp = {name: message_class(sent) for name, sent in (resp or {}).items()}
-        self._listed_for_web = tuple(map(message_class, web))
-        marked = (cls for cls in self._contents.messages if vars(cls).get("__web__"))
-        self.web = tuple(dict.fromkeys((*self._listed_for_web, *marked)))
-        self.imports = tuple(map(message_class, imports))
         self._written: App | None = None
         with all_at_once():
-            for cls in (*(cls for cls, _ in self._contents.actors), *self._contents.messages):
-                check_types(cls, is_last_try=True)
-            for cls, declared in self._contents.actors:
-                check_fields_get_values(cls, any(method.creates for method in declared.methods))
-            stop_if_refused()
-        self._connect(assign({}, self.claims))
-        if Definitions.are_checked:
-            self.shapes.check_holds_no_actors()
-            for actor in self.actor_types.values():
-                self.shapes.check_defaults(actor.cls)
-        self._check_web()
-        self._declare_releases(strict_releases, removed, past_migrations)
+            self._contents = Contents(actors, functions, self.namespace)
+            if not self._contents.actors:
+                raise DefinitionError(f"App {name!r} has no actors")
+            self._resp = {name: message_class(sent) for name, sent in (resp or {}).items()}
+            self._listed_for_web = tuple(map(message_class, web))
+            marked = (cls for cls in self._contents.messages if vars(cls).get("__web__"))
+            self.web = tuple(dict.fromkeys((*self._listed_for_web, *marked)))
+            self.imports = tuple(map(message_class, imports))
+            self._check_classes()
+            self._connect(assign({}, self.claims))
+            if Definitions.are_checked:
+                self._check_new_code()
+            self._check_web()
+            self._declare_releases(strict_releases, removed, past_migrations)
+            self._check_imports()
+
+    def _check_classes(self) -> None:
+        for cls in (*(cls for cls, _ in self._contents.actors), *self._contents.messages):
+            check_types(cls, is_last_try=True)
+        for cls, declared in self._contents.actors:
+            check_fields_get_values(cls, any(method.creates for method in declared.methods))
+        stop_if_refused()
+
+    def _check_new_code(self) -> None:
+        """The checks that need the whole App, and that the code of a log is spared."""
+        self.shapes.check_holds_no_actors()
+        for actor in self.actor_types.values():
+            self.shapes.check_defaults(actor.cls)
+
+    def _check_imports(self) -> None:
         for cls in self.imports:
             if cls not in self._routes or self._routes[cls].method.kind != "handler":
                 raise DefinitionError(f"App(imports=[{cls!r}]): no @handler of its actors takes it")
