@@ -232,7 +232,7 @@ class Folded:
             self.machine = Machine(app, limits, seed, strict=strict)
             HiddenState.of(app).report_definitions()
         _warn_of_release(advice_for(app))
-        self._is_strict = strict
+        self._is_watched = strict
         self._near_limits: set[tuple[str, object, object]] = set()
         """The limits that it has warned of. Each further command would do so with another count."""
         self.log: list[LoggedEntry] = []
@@ -672,7 +672,7 @@ class Folded:
         app = self.machine.app
         with Listener() as listener:
             listener.known |= self._near_limits
-            if self._is_strict:
+            if self._is_watched:
                 HiddenState.of(app).forget_changes()
             outer, BREAKPOINTS.debugger = BREAKPOINTS.debugger, always_stop
             try:
@@ -680,7 +680,7 @@ class Folded:
             finally:
                 BREAKPOINTS.debugger = outer
             self.machine.check_counts()
-            if self._is_strict:
+            if self._is_watched:
                 self.machine.collect_garbage(0)
                 HiddenState.of(app).report_changes()
             if self.machine.app.written is not app.written:

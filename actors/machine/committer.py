@@ -49,7 +49,7 @@ class Committer:
     def __init__(
         self, program: Program, state: State, cursor: Cursor, observers: Observers, context: Context
     ) -> None:
-        self._app, self._rules, self._strict = program.app, program.rules, program.is_strict
+        self._app, self._rules, self._is_watched = program.app, program.rules, program.is_watched
         self._state, self._slots = state, cursor.slots
         self._observers, self._context = observers, context
         self.events, self.versions = state.events.kept, program.app.versions
@@ -132,7 +132,7 @@ class Committer:
     def _emit(
         self, actor_type: int, key: bytes, id: int, body: bytes, number: int, audience: bytes = b""
     ) -> None:
-        if self._strict and id != POST and not self._rules.outgoing_values_checked:
+        if self._is_watched and id != POST and not self._rules.outgoing_values_checked:
             strict_mode.check_decodes(self._app, id, body)
         position = (*self._context.position, number)
         version = self.versions.get(id, 0) | len(audience) << AUDIENCE_SHIFT

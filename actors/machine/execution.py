@@ -98,7 +98,7 @@ class Executor(ABC):
         self.indexes: dict[int, dict[str, _native.Index]] | None = indexes
         self.observers = observers
         self._app, self._rules, self._limits = app, rules, limits
-        self._strict, self._entry_rules = program.is_strict, program.entry_rules
+        self._is_watched, self._entry_rules = program.is_watched, program.entry_rules
         self._call_mode = program.call_mode
         self._state = state
         self._position, self._skips = cursor.position, cursor.skips
@@ -128,13 +128,13 @@ class Executor(ABC):
         self.forbidden_at: tuple[int, int] | None = None
         """The position of the last command that its handler, rather than its guard, has forbidden."""
         # Strict mode checks the whole actor, and a transaction checks every write.
-        checks_nested = program.checks_calls and not self._strict and not rules.transactions
+        checks_nested = program.checks_calls and not self._is_watched and not rules.transactions
         targets = Targets(app, state, rules, metrics, checks_nested)
         self.dispatch, self.ignored_fields = Dispatch(app, rules, targets), targets.ignored_fields
         # What command_loop.c reads.
         self.commands, self.guarded = self.dispatch.commands, self.dispatch.guarded
         self.quarantined = state.quarantined
-        self.is_slow = self._strict or self._watch is not None
+        self.is_slow = self._is_watched or self._watch is not None
         """Whether all commands and queries must run in Python."""
         RUNNING_ENTRY.encodes_deques = self._entry_rules.encodes_deques
         RUNNING_ENTRY.encodes_object_keys = rules.object_keys_encoded
@@ -483,7 +483,7 @@ class Executor(ABC):
         target = self.dispatch.queries.get(id) or self.commands[id]
         if isinstance(error, Forbidden) and self._rules.handlers_forbid:
             return self.answers.forbidden(error, target)
-        if self._strict:
+        if self._is_watched:
             self.last_error = error
         route = target.route
         text = f"{Code.RAISED} {route.method.name}: {explanation_of(error, self._app, route)}"

@@ -197,7 +197,7 @@ PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t
     struct transaction *self = count || keywords ? NULL : ready_for_output(context);
     PyObject **deletions = self ? context_slot(self, self->lifetimes.deletions_at) : NULL;
     int64_t number = self ? PyLong_AsLongLong(*deletions) + 1 : 0;
-    int is_common = self && !self->is_strict && number > self->lifetimes.sample && number % self->lifetimes.sample && !may_have_started(self);
+    int is_common = self && !self->is_watched && number > self->lifetimes.sample && number % self->lifetimes.sample && !may_have_started(self);
     PyObject *key = is_common ? *context_slot(self, self->key_at) : NULL, *instance = key ? find_actor(self->current, key) : NULL;
     if (!instance)
         return call_context_method(context, "_delete", arguments, count, keywords);

@@ -160,7 +160,7 @@ class Machine:
         self.failures, self.drops = self._observers.failures, self._observers.drops
         self._counts = SharedCounts()
         self._job_steps = RecentSteps()
-        self._strict = strict
+        self._is_watched = strict
         self._checks_calls: bool | None = None
         self.load = load
         self.renew_executor(indexes=indexes)
@@ -178,7 +178,12 @@ class Machine:
         self.app = self.app.numbered(state.ids)
         state.timers.group_effects(self.app.messages)
         program = Program.of(
-            self.app, state, limits, self.seed, strict=self._strict, checks_calls=self._checks_calls
+            self.app,
+            state,
+            limits,
+            self.seed,
+            strict=self._is_watched,
+            checks_calls=self._checks_calls,
         )
         self.build, self.active_rules = program.build, program.rules
         self.active_limits = program.limits

@@ -29,7 +29,7 @@ class Program:
     limits: Limits
     """With those that the build or its cluster version has raised."""
     seed: int
-    is_strict: bool
+    is_watched: bool
     """Whether handlers get the slow checks of tests (warnings/strict_mode.py)."""
     checks_calls: bool
     """Whether the calls and the nested values of handlers are checked."""
@@ -67,7 +67,7 @@ class Program:
             rules=rules,
             limits=limits.raised(app.raised_limits) if rules.limits_adjustable else limits,
             seed=seed,
-            is_strict=strict,
+            is_watched=strict,
             checks_calls=checks_calls,
             entry_rules=EntryRules(rules, sorts_sets, encodes_deques, rules.object_keys_encoded),
             query_mode=_query_mode(state, rules, sorts_sets),

@@ -119,7 +119,7 @@ int check_nested_query(struct transaction *self, const struct route *route, PyOb
 
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
-    if (self->is_strict && route->is_query && !check_nested_query(self, route, key, (PyObject *)Py_TYPE(message)))
+    if (self->is_watched && route->is_query && !check_nested_query(self, route, key, (PyObject *)Py_TYPE(message)))
         return NULL;
     struct savepoint savepoint;
     if (!begin_call(self, &savepoint, route->actors, key, route->is_query))

@@ -69,7 +69,7 @@ PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject 
     const uint8_t *bytes = instance ? NULL : bytes_of(key, &length);
     if (!instance && !bytes)
         return NULL;
-    if (self->is_strict && !call_context(self, WATCH_ACTOR, actors->actor, key, NULL))
+    if (self->is_watched && !call_context(self, WATCH_ACTOR, actors->actor, key, NULL))
         return NULL;
     if (!instance)
         instance = find_or_create(self, actors, key, bytes, (uint32_t)length);
@@ -155,7 +155,7 @@ int begin_transaction(struct transaction *self, int is_query)
 
 static int create_explicitly(struct transaction *self, const struct actors *actors, PyObject *key)
 {
-    if (self->is_strict && !call_context(self, WATCH_ACTOR, actors->actor, key, NULL))
+    if (self->is_watched && !call_context(self, WATCH_ACTOR, actors->actor, key, NULL))
         return 0;
     return create_actor(self, actors, key);
 }
@@ -369,7 +369,7 @@ void release_locals(struct transaction *self)
     PyObject *new_error = take_raised();
     int mode = running_mode();
     set_running_mode(self->command_times->mode & ~CHECKED_CALLS); /* as in `_release_locals` */
-    int done = self->is_strict ? call_context(self, RELEASE_LOCALS, new_error, NULL, NULL) : clear_locals(new_error, NULL);
+    int done = self->is_watched ? call_context(self, RELEASE_LOCALS, new_error, NULL, NULL) : clear_locals(new_error, NULL);
     if (!done)
         PyErr_Clear();
     set_running_mode(mode);

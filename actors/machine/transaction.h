@@ -126,7 +126,7 @@ struct transaction {
     struct route *routes;
     struct actors *all_actors;
     Py_ssize_t routes_count, outputs_max, message_bytes_max, key_bytes_max;
-    int send_depth_max, is_strict; /* sizes and this depth are half of their limits: Python handles the rest */
+    int send_depth_max, is_watched; /* sizes and this depth are half of their limits: Python handles the rest */
     enum integers output_integers; /* in events, timers and effects: the rule `outgoing_values_declared` */
     size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at, on_change_at, has_deleted_at; /* slots of the context */
     struct timer_calls timers;

@@ -120,7 +120,7 @@ class TransactionContext(Context):
 
     def __attrs_post_init__(self) -> None:
         self._has_reserve, self._asking = False, None
-        self._second_references = SecondReferences(is_thorough=self._strict)
+        self._second_references = SecondReferences(is_thorough=self._is_watched)
         if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
             self._encode_body = _encode_and_warn
         if self._checks_outgoing:
@@ -190,7 +190,7 @@ class TransactionContext(Context):
         self._deletions = count = self._deletions + 1
         if count <= DELETIONS_SAMPLE or not count % DELETIONS_SAMPLE or self._before:
             with suppress(RecursionError):  # The sample differs between replicas.
-                end.check = Deletion.of(actor, instance, is_strict=bool(self._before)).check
+                end.check = Deletion.of(actor, instance, is_watched=bool(self._before)).check
                 self._has_deleted = True
         if actor.indexes:
             _native.unindex_actor(instance)
@@ -544,7 +544,7 @@ class TransactionContext(Context):
 
     def _query_wrote(self, written: list[object], touched: Touched) -> None:
         actors = (instance for _, _, instance in reversed(touched))
-        self._query_writes.check(written, actors, is_strict=bool(self._before))
+        self._query_writes.check(written, actors, is_watched=bool(self._before))
 
     def _keep_fields(
         self, error: BaseException, touched: Touched, written: list[object] | None = None
@@ -567,7 +567,7 @@ class TransactionContext(Context):
             # Finalizers are the app's code. A refused call must not replace the first error.
             mode = _native.swap_call_mode(self._call_mode & ~_native.CHECKED_CALLS)
             try:
-                release_locals(error, is_debugged=self._strict)
+                release_locals(error, is_debugged=self._is_watched)
             finally:
                 _native.swap_call_mode(mode)
 

@@ -86,7 +86,7 @@ class TransactionExecutor(Executor):
             self._position,
             rules=self._rules,
             call_mode=self._call_mode,
-            strict=self._strict,
+            strict=self._is_watched,
             indexes=self.indexes or {},
         )
 
@@ -135,7 +135,7 @@ class TransactionExecutor(Executor):
             message_bytes_max=min(limits.message_bytes_max // 2, SMALL_MESSAGE_BYTES_MAX),
             key_bytes_max=limits.key_bytes_max // 2,
             send_depth_max=limits.send_depth_max // 2,
-            is_strict=self._strict,
+            is_watched=self._is_watched,
             covers_all_writes=self._rules.all_writes_undone,
             converts_outputs=self._rules.outgoing_values_declared,
             freezes_buffers=self._rules.indexed_buffers_frozen,
@@ -282,7 +282,9 @@ class TransactionExecutor(Executor):
     # Commands
 
     def _execute(self, target: Target, key: bytes, message: object) -> Answer:
-        self.context._checks_queries = self._strict and not self.context._is_repeated_by_restore()
+        self.context._checks_queries = (
+            self._is_watched and not self.context._is_repeated_by_restore()
+        )
         try:
             reply_id, body = self._transact(target, key, message)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
@@ -379,7 +381,7 @@ class TransactionExecutor(Executor):
         except BuildRefused as refused:
             return str(refused)
         except BaseException as error:  # noqa: BLE001 (the migration's, whatever it is)
-            self.last_error = error if self._strict else None
+            self.last_error = error if self._is_watched else None
             stack = stack_of(error)
             called = {function.rpartition(".")[2] for _, _, function in stack}
             names = [route.method.name for route in routes]
@@ -426,7 +428,7 @@ class TransactionExecutor(Executor):
             self.context._keep_fields(error, [])
             self.context._release_locals(error)
             transaction.roll_back()
-            if self._strict:
+            if self._is_watched:
                 self._check_unchanged("was changed in a way that cannot be rolled back")
             self._note_rollback(error)
             raise
@@ -440,7 +442,7 @@ class TransactionExecutor(Executor):
             if isinstance(error, FATAL) or not isinstance(error, Exception):
                 raise
             raise MemoryError("a commit has failed, and the state is unusable") from error
-        if self._strict:
+        if self._is_watched:
             touched, self.context._before = self.context._before, {}
             strict_mode.check_committed(self._app, self._state, touched, reply_id, body)
         return reply_id, body
@@ -474,7 +476,7 @@ class TransactionExecutor(Executor):
         position, delivering = self.context.position, self._transaction.delivering()
         if isinstance(error, RefusedCall):
             self.refused_lines.append((position, error.line))
-        if self._strict:
+        if self._is_watched:
             self.last_error = error
         route = (target if delivering is None else self._routes[delivering]).route
         code = CODES.get(type(error), Code.RAISED)
@@ -517,7 +519,7 @@ class TransactionExecutor(Executor):
             reply_id = target.replies[type(reply)]
             return reply_id, self._with_stack(self.encode, reply) if reply_id else b""
 
-        self.context._checks_queries = self._strict
+        self.context._checks_queries = self._is_watched
         try:
             reply_id, body = self._read(run, target.route.method.name)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
@@ -537,7 +539,7 @@ class TransactionExecutor(Executor):
         try:
             self._transaction.begin(True)
             result = run()
-            if self._strict:
+            if self._is_watched:
                 self._check_unchanged(
                     f"was changed by {name}, which is a query", only_existing=True
                 )

@@ -203,7 +203,7 @@ static int read_arguments(struct transaction *self, PyObject *arguments, PyObjec
 {
     static char *parameters[] = {"context", "outputs", "quarantined", "get_decimal_context", "command_times", "query_times",
                                  "classes", "actors", "actors_numbers", "routes", "route_numbers", "outputs_max",
-                                 "message_bytes_max", "key_bytes_max", "send_depth_max", "is_strict",
+                                 "message_bytes_max", "key_bytes_max", "send_depth_max", "is_watched",
                                  "covers_all_writes", "hook_runs", "timers", "lifetimes", "effects", "converts_outputs",
                                  "freezes_buffers", NULL};
     PyObject *all_actors, *routes, *timers, *lifetimes, *effects;
@@ -216,7 +216,7 @@ static int read_arguments(struct transaction *self, PyObject *arguments, PyObjec
             &PyDict_Type, &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
             handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
             &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
-            &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_strict,
+            &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_watched,
             &self->log.covers_all_writes, &self->log.hook_runs, &PyDict_Type, &timers, &PyDict_Type, &lifetimes,
             &PyDict_Type, &effects, &converts_outputs, &self->log.freezes_buffers))
         return 0;

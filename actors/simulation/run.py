@@ -136,7 +136,7 @@ class StrictTrial(Trial):
 
     def watch_hidden_state(self, is_watched: bool) -> None:
         """Switch the slowest check, which only a step that does something new needs."""
-        self._is_strict = is_watched
+        self._is_watched = is_watched
 
 
 class Run:

@@ -72,7 +72,7 @@ class QuarantiningExecutor(Executor):
         instance = instances.get(key)
         context = self.context
         self._reach(actor, key)
-        before = strict_mode.encoded(actor, key, instance) if self._strict else b""
+        before = strict_mode.encoded(actor, key, instance) if self._is_watched else b""
         created = instance is None
         if (
             len(self.committer.timers) >= self.committer.timers_max
@@ -101,7 +101,7 @@ class QuarantiningExecutor(Executor):
             return self._end(error, target, key, created, before)
         finally:
             self._saved, context._has_reserve = None, self._has_reserve
-        if self._strict:
+        if self._is_watched:
             strict_mode.check_command(self._app, self._state, (actor, key), self._touched, result)
             self._touched.clear()
         if len(text) > self._limits.reply_bytes_max:
@@ -130,15 +130,15 @@ class QuarantiningExecutor(Executor):
             code = Code.REJECTED_INSIDE if isinstance(error, Rejected) else None
             self._fail(error, target, key, code)
             return
-        if self._strict:
+        if self._is_watched:
             strict_mode.check_command(self._app, self._state, (actor, key), self._touched, None)
             self._touched.clear()
 
     def _answer_query(self, target: Target, key: bytes, message: object) -> Answer:
         actor, instance = target.actor, target.instances[key]
-        before = strict_mode.encoded(actor, key, instance) if self._strict else b""
+        before = strict_mode.encoded(actor, key, instance) if self._is_watched else b""
         answer = self._call_query(target, instance, message, key)
-        if self._strict and strict_mode.encoded(actor, key, instance) != before:
+        if self._is_watched and strict_mode.encoded(actor, key, instance) != before:
             raise StrictViolation(f"{target.route.method.name} is a query and changed its actor")
         return answer
 
@@ -175,7 +175,7 @@ class QuarantiningExecutor(Executor):
         try:
             state.check(instance)
         except (AttributeError, TypeError, OverflowError):
-            if not self._strict:  # Strict mode checks the whole actor, and gives more detail.
+            if not self._is_watched:  # Strict mode checks the whole actor, and gives more detail.
                 raise
 
     # Outputs
@@ -186,7 +186,7 @@ class QuarantiningExecutor(Executor):
             if type(output) is Send:
                 self._deliver(output)
         super().commit()
-        if not self._strict:
+        if not self._is_watched:
             self._touched.clear()
         self.context._depth = 0
         self._method = ""
@@ -232,7 +232,7 @@ class QuarantiningExecutor(Executor):
         if key not in target.instances:  # A default factory of the class raised `Rejected`.
             return self._fail(error, target, key, Code.RAISED)
         actor = target.actor
-        if self._strict:
+        if self._is_watched:
             instance = target.instances[key]
             if created:
                 before = strict_mode.encoded(

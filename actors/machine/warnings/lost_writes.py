@@ -31,13 +31,13 @@ class QueryWrites:
 
     _searches: Counter[object] = Factory(Counter[object])
 
-    def check(self, written: list[object], actors: Iterable[object], is_strict: bool) -> None:
+    def check(self, written: list[object], actors: Iterable[object], is_watched: bool) -> None:
         """`written`: the objects that a query has changed, before they are rolled back."""
         if Listener.current is None:
             return
         place = running_line()
         self._searches[place] += 1
-        if (is_strict or self._searches[place] <= SEARCHES_MAX) and holds_any(actors, written):
+        if (is_watched or self._searches[place] <= SEARCHES_MAX) and holds_any(actors, written):
             warn(
                 "W203",
                 "The query that is called here changes the state, and that is rolled back when it "
@@ -75,17 +75,17 @@ class Deletion:
     actor: ActorType
     instance: object
     place: object
-    is_strict: bool
+    is_watched: bool
     before: dict[str, tuple[object, object]]
 
     @classmethod
-    def of(cls, actor: ActorType, instance: object, is_strict: bool) -> "Deletion":
+    def of(cls, actor: ActorType, instance: object, is_watched: bool) -> "Deletion":
         """Call it from the handler."""
-        return cls(actor, instance, running_line(), is_strict, _outline(instance, is_strict))
+        return cls(actor, instance, running_line(), is_watched, _outline(instance, is_watched))
 
     def check(self) -> None:
         """Call it before the commit, which may copy and convert what was written."""
-        for name, (value, content) in _outline(self.instance, self.is_strict).items():
+        for name, (value, content) in _outline(self.instance, self.is_watched).items():
             if value is not self.before[name][0] or content != self.before[name][1]:
                 warn(
                     "W204",
@@ -97,7 +97,7 @@ class Deletion:
                 )
 
 
-def _outline(instance: object, is_strict: bool) -> dict[str, tuple[object, object]]:
+def _outline(instance: object, is_watched: bool) -> dict[str, tuple[object, object]]:
     """Each field, with its bytes in strict mode. Otherwise only with its length, which costs the
     same for an actor of any size."""
     outline: dict[str, tuple[object, object]] = {}
@@ -107,7 +107,7 @@ def _outline(instance: object, is_strict: bool) -> dict[str, tuple[object, objec
         with suppress(Exception):  # A handler may store anything until the commit.
             if isinstance(value, Sized):
                 content = len(value)
-            if is_strict:
+            if is_watched:
                 content = _native.unlogged(encode_body, value)
         outline[name] = value, content
     return outline
