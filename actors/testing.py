@@ -25,7 +25,7 @@ from math import inf
 from typing import Any, TypeVar, overload
 
 import msgspec
-from attrs import define, field, frozen
+from attrs import field, frozen
 
 from ..runtime.client.codec import Event as ClientEvent
 from ..runtime.client.errors import FAILURES
@@ -44,7 +44,7 @@ from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
 from .limits import SECOND_NS, Limits
 from .machine.failures import traceback_of_the_app
-from .machine.interruptions import Checkpoint, EntryStart, replayed
+from .machine.interruptions import Checkpoint, EntryStart, LoggedEntry, replayed
 from .machine.jobs.waits import Waits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
@@ -182,16 +182,6 @@ class Event(ClientEvent[Any]):
     message_id: int = field(default=0, kw_only=True, eq=False, repr=False)
     body: bytes = field(default=b"", kw_only=True, eq=False, repr=False)
     version: int = field(default=0, kw_only=True, eq=False, repr=False)
-
-
-@define
-class LoggedEntry:
-    """One entry of the recorded log, with its outputs."""
-
-    time_ns: int
-    kind: EntryKind
-    body: bytes
-    egress: bytes
 
 
 class Folded:

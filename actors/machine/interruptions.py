@@ -8,9 +8,9 @@ need a replay.
 from collections.abc import Sequence
 from contextlib import redirect_stdout
 from io import StringIO
-from typing import TYPE_CHECKING, Self
+from typing import Self
 
-from attrs import astuple, frozen
+from attrs import astuple, define, frozen
 
 from ..app import App
 from ..machine_state.sessions import Session
@@ -19,8 +19,15 @@ from ..snapshot.reader import LoadBuild
 from ..system_messages.system_requests import SYSTEM
 from .machine import Machine
 
-if TYPE_CHECKING:
-    from ..testing import LoggedEntry
+
+@define
+class LoggedEntry:
+    """One entry of the recorded log, with its outputs."""
+
+    time_ns: int
+    kind: EntryKind
+    body: bytes
+    egress: bytes
 
 
 @frozen
@@ -71,7 +78,7 @@ def replayed(
     broken: Machine,
     app: App,
     load: LoadBuild | None,
-    log: Sequence["LoggedEntry"],
+    log: Sequence[LoggedEntry],
     checkpoint: Checkpoint | None,
 ) -> Machine | None:
     """A machine that has applied the log again; None if an entry had other outputs this time."""

@@ -113,7 +113,7 @@ class TransactionContext(Context):
     )
     """In strict mode: the bytes of the actors that the transaction has reached, at its start."""
 
-    _strict: bool = field(default=False, kw_only=True, alias="strict")
+    _is_watched: bool = field(default=False, kw_only=True, alias="strict")
     _second_references: SecondReferences = field(init=False)
 
     _emit, _set_timer, _cancel_timer = Context.emit, Context.set_timer, Context.cancel_timer

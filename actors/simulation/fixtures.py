@@ -13,6 +13,7 @@ from attrs import evolve
 
 from ..effect import GaveUp
 from ..limits import SECOND_NS, Limits
+from ..machine.interruptions import LoggedEntry
 from ..machine.requests.system import DECODERS
 from ..post import Post
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType
@@ -25,7 +26,7 @@ from ..system_messages.system_requests import (
     ImportMessage,
     ReadSource,
 )
-from ..testing import SESSION, CommandFailed, Folded, LoggedEntry, slots_of
+from ..testing import SESSION, CommandFailed, Folded, slots_of
 from . import steps
 from .run import Trial, pending_effects
 from .scenario import Scenario
