@@ -113,6 +113,11 @@ class MessageCodec:
 class Message:
     """What every message class inherits."""
 
+class Arguments(Message):
+    """A message that remembers which arguments were omitted."""
+
+def omitted_arguments(message: object, /) -> int: ...
+
 class Stopwatch:
     def __init__(self, words: memoryview | None, position: memoryview, /) -> None: ...
     def begin(
@@ -529,7 +534,7 @@ def take_events(
 def compare_actors(
     recording: tuple[Any, ...], actors: Iterable[tuple[int, bytes]], step: int, is_touched: bool, /
 ) -> None: ...
-def mark_defaults(body: bytes, defaults: tuple[bytes, ...], /) -> bytes: ...
+def mark_defaults(body: bytes, defaults: tuple[bytes, ...], omitted: int, /) -> bytes: ...
 def marked_names(body: bytes, /) -> set[str]: ...
 def encode_request(
     routes: dict[type, Any], key: object, message: object, is_query: bool, caller: str | None, /

@@ -284,11 +284,12 @@ def _has_fields_only(cls: type) -> bool:
 
 
 def _inheriting(cls: C) -> C:
-    if issubclass(cls, _native.Message):
+    if cls.__bases__ == (_native.Message,):
         return cls
+    bases = (Command, _native.Arguments) if cls.__bases__ == (Command,) else (_native.Message,)
     namespace = {k: v for k, v in vars(cls).items() if k not in ("__dict__", "__weakref__")}
     namespace["__qualname__"] = cls.__qualname__
-    return cast(C, type(cls.__name__, (_native.Message,), namespace))
+    return cast(C, type(cls.__name__, bases, namespace))
 
 
 class _Signature:
@@ -303,9 +304,15 @@ def _set_by_position(cls: Any) -> None:
     attrs_init = cls.__attrs_init__
     attrs_init.__qualname__ = f"{cls.__qualname__}.__init__"  # The name that its errors show.
     cls.__signature__ = _Signature()
+    cls.__argument_names__ = tuple(field.alias for field in in_constructor_order(cls))
     fields = attrs.fields(cls)
     if len(fields) <= FIELDS_MAX and not any(field.kw_only or field.validator for field in fields):
         _native.set_by_position(cls, tuple(field.name for field in fields))
+
+
+def in_constructor_order(cls: type) -> "list[attrs.Attribute[Any]]":
+    """The fields of a message class, beginning with those that can be passed by position."""
+    return sorted(attrs.fields(cls), key=lambda field: field.kw_only or not field.init)
 
 
 def message_id(cls: type) -> int | None:

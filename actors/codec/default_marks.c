@@ -11,10 +11,12 @@ static PyObject *not_a_message(void) { return PyErr_Format(PyExc_ValueError, "th
 
 /* Writing */
 
-static int is_default(struct reader entry, PyObject *defaults)
+static int is_omitted(struct reader entry, PyObject *defaults, uint64_t omitted)
 {
     Py_ssize_t length = entry.end - entry.at;
-    for (Py_ssize_t at = 0; at < PyTuple_Size(defaults); at++) {
+    for (Py_ssize_t at = 0; omitted && at < PyTuple_Size(defaults); at++, omitted >>= 1) {
+        if (!(omitted & 1))
+            continue;
         PyObject *listed = PyTuple_GetItem(defaults, at);
         if (PyBytes_CheckExact(listed) && Py_SIZE(listed) == length && !memcmp(PyBytes_AsString(listed), entry.at, (size_t)length))
             return 1;
@@ -42,19 +44,19 @@ static uint8_t *copy_marked(uint8_t *to, struct reader entry)
 }
 
 /* Returns the end of the copy; NULL if an entry is incomplete. */
-static uint8_t *copy_entries(uint8_t *to, struct reader *reader, uint64_t count, PyObject *defaults)
+static uint8_t *copy_entries(uint8_t *to, struct reader *reader, uint64_t count, PyObject *defaults, uint64_t omitted)
 {
     for (uint64_t at = 0; at < count; at++) {
         const uint8_t *start = reader->at;
         if (!skip_entry(reader))
             return NULL;
         struct reader entry = {start, reader->at};
-        to = is_default(entry, defaults) ? copy_marked(to, entry) : copy_rest(to, entry);
+        to = is_omitted(entry, defaults, omitted) ? copy_marked(to, entry) : copy_rest(to, entry);
     }
     return to;
 }
 
-PyObject *new_marked_body(const uint8_t *body, size_t length, PyObject *defaults)
+PyObject *new_marked_body(const uint8_t *body, size_t length, PyObject *defaults, uint64_t omitted)
 {
     struct reader reader = {body, body + length};
     uint64_t count;
@@ -64,7 +66,7 @@ PyObject *new_marked_body(const uint8_t *body, size_t length, PyObject *defaults
     if (!copy)
         return PyErr_NoMemory();
     uint8_t *entries = copy_rest(copy, (struct reader){body, reader.at});
-    uint8_t *end = copy_entries(entries, &reader, count, defaults);
+    uint8_t *end = copy_entries(entries, &reader, count, defaults, omitted);
     PyObject *marked = end ? bytes_from(copy, (size_t)(end - copy)) : not_a_message();
     PyMem_Free(copy);
     return marked;
@@ -73,9 +75,10 @@ PyObject *new_marked_body(const uint8_t *body, size_t length, PyObject *defaults
 static PyObject *mark_defaults(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyObject *body, *defaults;
-    if (!PyArg_ParseTuple(arguments, "SO!", &body, &PyTuple_Type, &defaults))
+    unsigned long long omitted;
+    if (!PyArg_ParseTuple(arguments, "SO!K", &body, &PyTuple_Type, &defaults, &omitted))
         return NULL;
-    return new_marked_body((const uint8_t *)PyBytes_AsString(body), (size_t)Py_SIZE(body), defaults);
+    return new_marked_body((const uint8_t *)PyBytes_AsString(body), (size_t)Py_SIZE(body), defaults, omitted);
 }
 
 /* Finding */
@@ -119,7 +122,7 @@ static PyObject *marked_names(PyObject *Py_UNUSED(module), PyObject *body)
 int add_default_marks(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"mark_defaults", mark_defaults, METH_VARARGS, "(body, tuple of encoded entries): the body, with these entries marked."},
+        {"mark_defaults", mark_defaults, METH_VARARGS, "(body, tuple of encoded entries, a bit for each to mark): the marked body."},
         {"marked_names", marked_names, METH_O, "(body): the names of its marked fields, as a set."},
         {NULL, NULL, 0, NULL},
     };

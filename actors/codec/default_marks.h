@@ -1,4 +1,4 @@
-/* The mark on a command's argument that holds its sender's default. A build that lacks such an argument ignores it.
+/* The mark on an argument that its caller has omitted, and that holds the default. A build that lacks it ignores it.
  *
  * The mark is a name whose length is written in 16 bits, although 8 would do. That is valid msgpack, so every decoder reads
  * the same message as without the mark, including those of earlier releases. Only a renamed field differs: before the rule
@@ -21,7 +21,7 @@ static inline const uint8_t *next_marked_name(struct reader *reader, uint64_t *l
     return name;
 }
 
-/* The body, with a mark on each of its entries that the tuple `defaults` lists. */
-PyObject *new_marked_body(const uint8_t *body, size_t length, PyObject *defaults);
+/* The body, with a mark on each entry that is in the tuple `defaults`, at a position whose bit is set in `omitted`. */
+PyObject *new_marked_body(const uint8_t *body, size_t length, PyObject *defaults, uint64_t omitted);
 
 int add_default_marks(PyObject *module);

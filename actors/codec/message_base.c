@@ -15,6 +15,7 @@ enum { RECENT_CLASSES = 509 };
 static PyObject *classes;
 static struct message_class *recent_classes[RECENT_CLASSES];
 static newfunc object_new;
+static PyObject *argument_names;
 
 /* NULL, without an exception, if C does not construct this class. */
 static inline struct message_class *find_class(PyTypeObject *type)
@@ -37,6 +38,19 @@ void release_message(PyObject *message)
         Py_DECREF(message);
 }
 
+static int note_omissions(PyObject *self, PyObject *arguments, PyObject *names)
+{
+    PyObject *new_names = PyObject_GetAttr(self, argument_names);
+    Py_ssize_t count = new_names ? PyTuple_Size(new_names) : -1;
+    uint64_t omitted = 0;
+    for (Py_ssize_t at = PyTuple_Size(arguments); at < count && at < OMITTED_MAX; at++)
+        if (!names || !PyDict_GetItem(names, PyTuple_GetItem(new_names, at)))
+            omitted |= (uint64_t)1 << at;
+    ((struct arguments *)self)->omitted = omitted;
+    Py_XDECREF(new_names);
+    return count < 0 ? -1 : 0;
+}
+
 static int init_by_attrs(PyObject *self, PyObject *arguments, PyObject *names)
 {
     PyObject *new_init = PyObject_GetAttrString(self, "__attrs_init__");
@@ -45,7 +59,9 @@ static int init_by_attrs(PyObject *self, PyObject *arguments, PyObject *names)
     PyObject *new_none = new_init ? PyObject_Call(new_init, arguments, names) : NULL;
     Py_XDECREF(new_none);
     Py_XDECREF(new_init);
-    return new_none ? 0 : -1;
+    if (!new_none)
+        return -1;
+    return PyObject_TypeCheck(self, arguments_type) ? note_omissions(self, arguments, names) : 0;
 }
 
 static int message_init(PyObject *self, PyObject *arguments, PyObject *names)
@@ -58,6 +74,8 @@ static int message_init(PyObject *self, PyObject *arguments, PyObject *names)
         *slot = Py_NewRef(PyTuple_GetItem(arguments, (Py_ssize_t)at));
         Py_XDECREF(before); /* it may be called again */
     }
+    if (class->notes_omissions)
+        ((struct arguments *)self)->omitted = 0;
     return 0;
 }
 
@@ -121,10 +139,12 @@ PyObject *set_by_position(PyObject *module, PyObject *arguments)
         return NULL;
     }
     *class = parsed;
+    class->notes_omissions = PyType_IsSubtype(parsed.type, arguments_type);
     if (has_plain_constructor(parsed.type)) {
         struct type_object *parts = (struct type_object *)parsed.type;
         parts->call = call_class;
-        class->keeps_spares = (size_t)parts->instance_bytes == sizeof(PyObject) + parsed.count * sizeof(PyObject *);
+        size_t base_bytes = class->notes_omissions ? sizeof(struct arguments) : sizeof(PyObject);
+        class->keeps_spares = (size_t)parts->instance_bytes == base_bytes + parsed.count * sizeof(PyObject *);
     }
     Py_RETURN_NONE;
 }
@@ -142,3 +162,28 @@ PyType_Spec message_spec = {
     .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_BASETYPE,
     .slots = parts,
 };
+
+static PyObject *get_omitted_arguments(PyObject *Py_UNUSED(module), PyObject *message)
+{
+    return PyLong_FromUnsignedLongLong(omitted_arguments(message));
+}
+
+PyTypeObject *arguments_type;
+
+int add_arguments_type(PyObject *module)
+{
+    static PyType_Slot slots[] = {{Py_tp_doc, "A message that remembers which arguments were omitted."}, {0, NULL}};
+    static PyType_Spec spec = {
+        .name = "leftfold.actors._native.Arguments",
+        .basicsize = sizeof(struct arguments),
+        .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_BASETYPE,
+        .slots = slots,
+    };
+    static PyMethodDef functions[] = {
+        {"omitted_arguments", get_omitted_arguments, METH_O, "(message): a bit for each argument that its constructor was not given."},
+        {NULL, NULL, 0, NULL},
+    };
+    argument_names = PyUnicode_InternFromString("__argument_names__");
+    arguments_type = argument_names ? (PyTypeObject *)PyType_FromSpecWithBases(&spec, (PyObject *)message_type) : NULL;
+    return arguments_type && PyModule_AddType(module, arguments_type) == 0 && PyModule_AddFunctions(module, functions) == 0;
+}

@@ -8,12 +8,27 @@
 
 enum { SPARES_MAX = 2 };
 
+/* A command or a query that remembers which arguments its constructor was not given (default_marks.h). */
+struct arguments {
+    PyObject_HEAD
+    uint64_t omitted; /* a bit for each name in the `__argument_names__` of its class */
+};
+enum { OMITTED_MAX = 64 };
+
+extern PyTypeObject *arguments_type;
+int add_arguments_type(PyObject *module);
+
+static inline uint64_t omitted_arguments(PyObject *message)
+{
+    return PyObject_TypeCheck(message, arguments_type) ? ((struct arguments *)message)->omitted : 0;
+}
+
 /* It is never freed. */
 struct message_class {
     PyTypeObject *type;
     PyObject *spares[SPARES_MAX]; /* instances without values */
     size_t spares_count;
-    int keeps_spares;
+    int keeps_spares, notes_omissions;
     size_t count, offsets[CODEC_FIELDS_MAX];
 };
 
@@ -39,6 +54,8 @@ static inline void keep_spare(struct message_class *class, PyObject *message)
     if (class->keeps_spares && !((struct type_object *)class->type)->finalize) {
         for (size_t at = 0; at < class->count; at++)
             Py_CLEAR(*message_field(message, class, at));
+        if (class->notes_omissions)
+            ((struct arguments *)message)->omitted = 0;
         if (class->spares_count < SPARES_MAX) {
             class->spares[class->spares_count++] = message;
             return;

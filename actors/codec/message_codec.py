@@ -321,8 +321,10 @@ def _tables_and_records(cls: type) -> tuple[tuple[str, type | None], ...]:
 def is_bare(cls: type) -> bool:
     """Whether an instance is nothing but its fields, and no code runs when one is set."""
     fields = attrs.fields(cls)
-    # An ActorBase's key is not state.
-    base = _native.ActorBase if _native.ActorBase in cls.__mro__ else object
+    # An ActorBase's key is not state, and neither are the omissions that Arguments notes.
+    base = next(
+        each for each in (_native.ActorBase, _native.Arguments, object) if each in cls.__mro__
+    )
     word = object().__sizeof__() // 2
     return (
         cls.__basicsize__ == base.__basicsize__ + word * len(fields)

@@ -45,7 +45,7 @@ from ...actors.replies.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
-from .default_marks import default_entries, with_defaults_marked
+from .default_marks import default_entries, with_omissions_marked
 from .errors import KeyOutOfRange, UnencodableText, Unreadable, failure_of, unknown_message
 from .key_checks import NAMED
 from .positions import ClusterPosition, position_class, position_in
@@ -190,7 +190,7 @@ class Route(NamedTuple):
     name: str = ""
     """In a call for a caller: the name of a message without a fixed id."""
     defaults: tuple[bytes, ...] = ()
-    """The entries of a body that get a mark (default_marks.py)."""
+    """The entries of a body that get a mark if they were omitted (default_marks.py)."""
 
 
 def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = "") -> None:
@@ -281,7 +281,7 @@ def _encoded_call(key: Key, message: Command[Any]) -> Call:
     if message_id(cls) is None:
         key_type = NAMED + message_names(cls)[0]
     encoded_key = encode_key(kind, key)
-    body = with_defaults_marked(cls, encode_request(message))
+    body = with_omissions_marked(message, encode_request(message))
     return Call(id, encoded_key, body, cls, version, key_type)
 
 

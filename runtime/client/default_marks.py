@@ -1,13 +1,16 @@
-"""A client marks the arguments of a command that hold their defaults, so that a build which lacks one
-can ignore it. Any other unknown argument is refused (`known_fields_only` in actors/schema/routes.py).
+"""A client marks the arguments that its caller has omitted, so that a build which lacks one can ignore
+it. Any other unknown argument is refused (`known_fields_only` in actors/schema/routes.py), even if it equals the default.
 The web server and the importer mark them too, since they fill in the defaults of the build that they know.
 
 The client cannot leave such arguments out, since the build may have other defaults. Nor can it send a
 refused command again without them, since later commands of its session may have run by then.
 
-This file finds the defaults. actors/codec/default_marks.h defines the mark.
+A message remembers its omissions (actors/codec/message_base.h), unless its class has methods or further
+bases. An omitted list that was filled afterwards differs from its default, and gets no mark.
+actors/codec/default_marks.h defines the mark.
 """
 
+from collections.abc import Container
 from functools import lru_cache
 from typing import Any, cast
 
@@ -18,36 +21,48 @@ from ...actors import _native
 from ...actors.codec.former_names import former_names_of
 from ...actors.codec.integers import encode
 from ...actors.fields.default_values import DefaultValue
-from ...actors.message import message_id
+from ...actors.message import in_constructor_order, message_id
 from ...actors.system_messages.system_requests import SYSTEM
 
 EMPTY_FACTORIES: tuple[Any, ...] = (list, dict, set, frozenset, tuple)
 _decode_entries = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
-def with_defaults_marked(cls: type, body: bytes) -> bytes:
-    """The body of a request of this class, as it is sent."""
+def with_omissions_marked(
+    message: object, body: bytes, given: Container[str] | None = None
+) -> bytes:
+    """The body of a request, as it is sent. `given`: the names that a decoded message had."""
+    cls = type(message)
     defaults = default_entries(cls)
-    return _native.mark_defaults(body, defaults) if defaults else body
+    if not defaults:
+        return body
+    if given is None:
+        omitted = _native.omitted_arguments(message)
+    else:
+        omitted = sum(1 << at for at, name in enumerate(_field_names(cls)) if name not in given)
+    return _native.mark_defaults(body, defaults, omitted) if omitted else body
 
 
 @lru_cache(maxsize=4096)
 def default_entries(cls: type) -> tuple[bytes, ...]:
-    """The name and the default of each field that has one, as they appear in a message. Renamed
-    fields are left out."""
-    if vars(cls).get("__is_query__") or message_id(cls) == SYSTEM:
-        return ()  # These ignore any unknown field.
-    # Before cluster version 15, a build would overlook a marked former name, and use its own default.
-    renamed = former_names_of(cls)
-    fields = (field for field in attrs.fields(cls) if field.name not in renamed)
-    entries = (_default_entry(cls, field) for field in fields)
-    return tuple(filter(None, entries))
+    """For each argument, its name and its default as they appear in a message, or no bytes if it
+    never gets a mark. Empty if none does."""
+    if message_id(cls) == SYSTEM:
+        return ()  # It ignores any unknown field.
+    entries = tuple(_default_entry(cls, field) for field in in_constructor_order(cls))
+    return entries if any(entries) else ()
 
 
-def _default_entry(cls: type, field: "attrs.Attribute[Any]") -> bytes | None:
+@lru_cache(maxsize=4096)
+def _field_names(cls: type) -> tuple[str, ...]:
+    return tuple(field.name for field in in_constructor_order(cls))
+
+
+def _default_entry(cls: type, field: "attrs.Attribute[Any]") -> bytes:
     default = _constant_default(field)
-    if default is attrs.NOTHING:
-        return None
+    # A renamed field travels under its former name, which C does not read with a mark.
+    if default is attrs.NOTHING or field.name in former_names_of(cls):
+        return b""
     # A whole message is encoded, since the field's type decides on tags and nested names.
     sample = cast(Any, object).__new__(cls)
     for each in attrs.fields(cls):
@@ -55,9 +70,9 @@ def _default_entry(cls: type, field: "attrs.Attribute[Any]") -> bytes | None:
     try:
         entries = _decode_entries(encode(sample))
     except (TypeError, ValueError, msgspec.MsgspecError):
-        return None  # No message holds this default, but calls that pass a value work.
+        return b""  # No message holds this default, but calls that pass a value work.
     name = field.name
-    return encode(name) + bytes(entries[name]) if name in entries else None
+    return encode(name) + bytes(entries[name]) if name in entries else b""
 
 
 def _constant_default(field: "attrs.Attribute[Any]") -> object:

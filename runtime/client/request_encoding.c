@@ -6,6 +6,7 @@
 #include "client_request.h"
 #include "default_marks.h"
 #include "for_callers.h"
+#include "message_base.h"
 
 enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ENCODE_KEY, NAME, DEFAULTS, ROUTE_FIELDS };
 
@@ -96,13 +97,14 @@ static struct span encode_in_python(const struct call *call, PyObject *function,
     return *new_bytes ? span_of(*new_bytes) : (struct span){0};
 }
 
-/* The body with its defaults marked. If its class has any, the bytes are in `*new_bytes`. None after an exception. */
-static struct span with_defaults_marked(PyObject *route, struct span body, PyObject **new_bytes)
+/* The body with its omitted arguments marked. If it has any, the bytes are in `*new_bytes`. None after an exception. */
+static struct span with_omissions_marked(PyObject *route, PyObject *message, struct span body, PyObject **new_bytes)
 {
     PyObject *defaults = PyTuple_GetItem(route, DEFAULTS);
-    if (!PyTuple_Size(defaults))
+    uint64_t omitted = PyTuple_Size(defaults) ? omitted_arguments(message) : 0;
+    if (!omitted)
         return body;
-    *new_bytes = new_marked_body(body.bytes, (size_t)body.length, defaults);
+    *new_bytes = new_marked_body(body.bytes, (size_t)body.length, defaults, omitted);
     return *new_bytes ? span_of(*new_bytes) : (struct span){0};
 }
 
@@ -120,7 +122,7 @@ static PyObject *new_routed(PyObject *route, const struct call *call)
         if (!body.bytes)
             body = encode_in_python(call, PyTuple_GetItem(route, ENCODE), call->message, &new_body);
         if (body.bytes)
-            body = with_defaults_marked(route, body, &new_marked);
+            body = with_omissions_marked(route, call->message, body, &new_marked);
         if (body.bytes)
             request = new_with_bytes(route, call, key, body);
     }

@@ -11,7 +11,7 @@ out none. A post carries its command as msgpack, which keeps every value as it i
 
 import codecs
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import cache
 from typing import Any, NamedTuple, cast
@@ -42,7 +42,7 @@ from ...actors.schema.declared_values import as_declared
 from ...actors.schema.routes import Route, decode_key, encode_body, encode_key
 from ...actors.system_messages.system_requests import NO_KEY, FormerClasses
 from ..client.codec import Event
-from ..client.default_marks import with_defaults_marked
+from ..client.default_marks import with_omissions_marked
 from ..client.log_ids import LogIds
 from ..client.positions import position_in
 from ..errors import OperatorError
@@ -324,9 +324,11 @@ class MessageReader:
             key = msgspec.json.decode(incoming.key, type=key_type)
         except msgspec.ValidationError as error:
             raise ValueError(f'"key": {error}') from None
-        return self._command(key, built_from_json(text, cls))
+        return self._command(key, built_from_json(text, cls), fields)
 
-    def _command(self, key: Key | None, command: object) -> Content:
+    def _command(
+        self, key: Key | None, command: object, given: Container[str] | None = None
+    ) -> Content:
         route = self.app.route_for(type(command))
         key_type = route.actor.key
         if route.actor.is_keyless and key not in (None, NO_KEY):
@@ -336,7 +338,7 @@ class MessageReader:
             NO_KEY if route.actor.is_keyless else encode_key(key_type, cast(Key, key)),
             route.message_id,
             route.versions.current,
-            with_defaults_marked(route.message, encode_body(command)),
+            with_omissions_marked(command, encode_body(command), given),
         )
         return Content(by_name(encoded, route.message))
 

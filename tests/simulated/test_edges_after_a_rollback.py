@@ -34,7 +34,7 @@ AT = "2026-01-01T00:30:00+02:00"
 
 
 @pytest.mark.parametrize("key", ["", "once"])
-@pytest.mark.parametrize(("passed", "status"), [({}, 200), ({"mood": 1}, 400)])
+@pytest.mark.parametrize(("passed", "status"), [({}, 200), ({"mood": 0}, 400)])
 def test_an_http_command_runs_unless_it_passes_the_new_argument(key, passed, status):
     with Cluster(OLD, size=1) as cluster, web_server(cluster, build_of(NEW).app) as web:
         response = cluster.complete(web.http("ask", "Diary.note", key=key, at=AT, **passed))
@@ -42,12 +42,13 @@ def test_an_http_command_runs_unless_it_passes_the_new_argument(key, passed, sta
         assert response.status == status
 
 
-def test_a_pages_command_and_an_imported_one_have_their_defaults_marked():
+@pytest.mark.parametrize(("passed", "marked"), [({}, {"mood"}), ({"mood": 0}, set())])
+def test_a_pages_command_and_an_imported_one_have_their_omissions_marked(passed, marked):
     app = build_of(NEW).app
     (route,) = app.commands.values()
-    frame = Frame(SlotType.COMMAND, route.message_id, 1, 1, 0, b"", encode({"at": AT}))
-    line = json.dumps({"message": "Diary.note", "key": 0, "fields": {"at": AT}})
+    frame = Frame(SlotType.COMMAND, route.message_id, 1, 1, 0, b"", encode({"at": AT} | passed))
+    line = json.dumps({"message": "Diary.note", "key": 0, "fields": {"at": AT} | passed})
 
-    assert marked_names(checked_frame(route, frame, 1000).body) == {"mood"}
+    assert marked_names(checked_frame(route, frame, 1000).body) == marked
     imported = by_id(MessageReader(app)(line.encode()).command, app.ids)
-    assert marked_names(imported.body) == {"mood"}
+    assert marked_names(imported.body) == marked

@@ -7,7 +7,7 @@ Guarantee: if an earlier attempt with its key has run, a command gets that reply
 its arguments would refuse it now.
 """
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from functools import partial
 from http import HTTPStatus
 from typing import Any, TypeVar, cast
@@ -25,7 +25,7 @@ from ....actors.protocol.slot_layout import Status
 from ....actors.schema.routes import Route, encode_body
 from ....actors.system_messages.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
 from ...client import tracing
-from ...client.default_marks import with_defaults_marked
+from ...client.default_marks import with_omissions_marked
 from ...protocol import client_frames as frames
 from ..access.client import Client
 from ..access.gate import Gate
@@ -253,21 +253,21 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         text = self._request.query_string
         parameters = parse_qsl(text, keep_blank_values=True) if text else ()
         message = message_of_parameters(route.message, parameters)
-        return Decoded(route, key, self._encoded(route, message))
+        return Decoded(route, key, self._encoded(route, message, dict(parameters)))
 
     def _decode_command(self, route: Route, key: bytes) -> Decoded:
         """It may run in a thread."""
         assert self._text is not None
         message, fields = message_of_body(route.message, self._text)
-        body = self._encoded(route, message)
+        body = self._encoded(route, message, fields)
         fingerprint = self._fingerprint(route, key, fields) if self.idempotency_key else b""
         return Decoded(route, key, body, fingerprint)
 
-    def _encoded(self, route: Route, message: object) -> bytes:
+    def _encoded(self, route: Route, message: object, given: Container[str]) -> bytes:
         if may_be_extreme(route.message) and (reason := extreme_number(message)):
             raise bad_request(reason)
         try:
-            body = with_defaults_marked(route.message, encode_body(message))
+            body = with_omissions_marked(message, encode_body(message), given)
         except (OverflowError, UnicodeError, RecursionError) as error:
             raise bad_request(str(error)) from None
         # Before cluster version 13, it is the frame's lower limit that the error must name.

@@ -26,7 +26,7 @@ from ....actors.protocol.slot_layout import COMMAND, Status
 from ....actors.replies.rejections import encode_rejection
 from ....actors.schema.routes import Route
 from ....actors.system_messages.web_requests import Outcome
-from ...client.default_marks import with_defaults_marked
+from ...client.default_marks import with_omissions_marked
 from ..messages.extreme_numbers import extreme_number, may_be_extreme
 from ..wire.browser_protocol import Frame
 
@@ -89,7 +89,7 @@ def _constructed(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
         )
     if reason := extreme_number(message):
         return _refused(reason)
-    body = with_defaults_marked(route.message, encode_sorted(message))
+    body = with_omissions_marked(message, encode_sorted(message), data)
     if COMMAND.size + len(frame.key) + len(body) > bytes_max:  # Defaults have made it larger.
         return _refused(TOO_LARGE)
     return frame._replace(version=versions.current, body=body)

@@ -1,4 +1,4 @@
-"""A mark changes no decoded message, and is on exactly the arguments that hold their defaults."""
+"""A mark changes no decoded message, and is on exactly the arguments that the caller has omitted."""
 
 import random
 from dataclasses import dataclass, field
@@ -11,13 +11,14 @@ import attrs
 import msgspec
 import pytest
 
-from leftfold import Command, Was, message
+from leftfold import Actor, Command, Was, command, message, query
 from leftfold.actors._native import mark_defaults, marked_names
 from leftfold.actors.codec.integers import decoder, encode
 from leftfold.actors.codec.message_codec import codec_for
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 from leftfold.actors.protocol.rules import UNKNOWN_DEFAULTS_IGNORED, Rules
-from leftfold.runtime.client.default_marks import default_entries
+from leftfold.runtime.client.codec import Codec
+from leftfold.runtime.client.default_marks import default_entries, with_omissions_marked
 
 
 class Surface(Enum):
@@ -69,7 +70,7 @@ OTHER_VALUES: dict[type, dict[str, Any]] = {
 
 
 def marked(command: object) -> bytes:
-    return mark_defaults(encode(command), default_entries(type(command)))
+    return with_omissions_marked(command, encode(command))
 
 
 @pytest.mark.parametrize(("cls", "required"), [(Plain, "Pat"), (Rich, Doubles())])
@@ -88,6 +89,41 @@ def test_only_what_was_not_passed_is_marked(cls: type, required: object) -> None
         assert marked_names(encode(command)) == set()
 
 
+class Store(Actor[str]):
+    @command
+    def purge(self, limit: int = 9, tags: list[str] = [], *, dry_run: bool = True) -> None: ...  # noqa: B006
+
+    @query
+    def count(self, since: int = 0) -> None: ...
+
+
+@pytest.mark.parametrize(
+    ("request_message", "omitted"),
+    [
+        (Store.purge(), {"limit", "tags", "dry_run"}),
+        (Store.purge(dry_run=True), {"limit", "tags"}),
+        (Store.purge(9, tags=[]), {"dry_run"}),
+        (Store.count(), {"since"}),
+        (Store.count(0), set()),
+        (Plain("Pat", season=0), {"surface", "fee"}),
+    ],
+)
+def test_an_argument_that_was_passed_has_no_mark_even_if_it_equals_the_default(
+    request_message: Any, omitted: set[str]
+) -> None:
+    codec = Codec()
+    by_python, by_c = (codec.request("a", request_message, False) for _ in range(2))
+
+    assert marked_names(by_python.body) == marked_names(by_c.body) == omitted
+
+
+def test_an_omitted_list_that_was_filled_afterwards_has_no_mark() -> None:
+    purge: Any = Store.purge()
+    purge.tags.append("old")
+
+    assert marked_names(marked(purge)) == {"limit", "dry_run"}
+
+
 def test_c_decodes_a_marked_command() -> None:
     command = Plain("Pat", rank=2)
 
@@ -102,7 +138,7 @@ def test_an_older_senders_default_is_found_under_a_former_name(
 ) -> None:
     """Under older rules, the result must be that of a 0.9 replica, which overlooks the argument."""
     monkeypatch.setattr(RUNNING_ENTRY, "rules", Rules(version))
-    body = mark_defaults(encode({"player": "Pat", "place": 5}), (b"\xa5place\x05",))
+    body = mark_defaults(encode({"player": "Pat", "place": 5}), (b"\xa5place\x05",), 1)
 
     assert codec_for(Plain).decode(body) is None, "C does not know the rules"
     assert decoder(Plain)(body) == Plain("Pat", rank=rank)
@@ -124,7 +160,7 @@ def test_a_default_that_no_message_can_hold_is_left_out() -> None:
         text: str = "\ud800"
         size: int = 1
 
-    assert default_entries(Odd) == (b"\xa4size\x01",)
+    assert default_entries(Odd) == (b"", b"\xa4size\x01")
 
 
 def test_a_body_that_ends_early_is_refused() -> None:
@@ -134,6 +170,6 @@ def test_a_body_that_ends_early_is_refused() -> None:
         with pytest.raises(ValueError, match="not a msgpack map"):
             marked_names(body[:length])
         with pytest.raises(ValueError, match="not a msgpack map"):
-            mark_defaults(body[:length], default_entries(Rich))
+            mark_defaults(body[:length], default_entries(Rich), 1)
     for length in range(len(body := marked(Plain("Pat")))):
         assert codec_for(Plain).decode(body[:length]) is None

@@ -32,7 +32,7 @@ def seeds():
 def with_all_marked(body):
     entries = decode_entries(body).items()
     defaults = tuple(msgspec.msgpack.encode(name) + bytes(value) for name, value in entries)
-    return mark_defaults(body, defaults)
+    return mark_defaults(body, defaults, -1)
 
 
 def checker():
@@ -57,7 +57,7 @@ def check_marks(body):
         with suppress(ValueError):
             marked_names(body)
         with suppress(ValueError):
-            mark_defaults(body, (body[1:],))
+            mark_defaults(body, (body[1:],), 1)
         return
     marked = with_all_marked(body)
     assert decode_entries(marked) == entries

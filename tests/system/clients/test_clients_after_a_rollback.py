@@ -94,7 +94,7 @@ def test_a_call_works_unless_it_passes_a_new_argument(rolled_back: RolledBack, c
         # Python encodes the first call, and C the second. Both send the client's default rank.
         assert [league.load("Pat"), league.load("Sam")] == [(1, 2), (2, 2)]
         with pytest.raises(BadRequest, match="has no field season"):
-            league.load("Kim", season=3)
+            league.load("Kim", season=0)
         with pytest.raises(BadRequest, match="has no field tags"):
             league.load("Kim", tags=["new"])
 

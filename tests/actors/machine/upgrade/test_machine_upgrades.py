@@ -443,8 +443,8 @@ def test_cluster_version_15_ignores_only_the_unknown_fields_that_hold_their_defa
     apply(machine, record("first", UNKNOWN_DEFAULTS_IGNORED - 1), EntryKind.TERM_START)
     apply(machine, control_slot(SlotType.OPEN, SESSION))
     defaults = (b"\xa1n\x01", b"\xa4also\x00", b"\xa4more\x00")
-    unpassed = mark_defaults(encode_body({"n": 1, "also": 0, "more": 0}), defaults)
-    passed = mark_defaults(encode_body({"n": 1, "also": 0, "more": 2}), defaults)
+    unpassed = mark_defaults(encode_body({"n": 1, "also": 0, "more": 0}), defaults, 0b111)
+    passed = mark_defaults(encode_body({"n": 1, "also": 0, "more": 2}), defaults, 0b111)
     status, reason = answer(apply(machine, raw(1, unpassed)))
     assert status == Status.BAD_REQUEST and "Count has no field also" in reason
     apply(machine, record("first", UNKNOWN_DEFAULTS_IGNORED), EntryKind.UPGRADE)
