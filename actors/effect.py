@@ -166,8 +166,6 @@ class Retry:
         doubled = round(self.first_s * SECOND_NS) << min(attempts - 1, 64)
         return min(doubled, round(max(self.first_s, self.most_s) * SECOND_NS))
 
-    pause_ns = backoff_ns  # Its name in earlier releases.
-
 
 @attrs.frozen
 class EffectOptions:

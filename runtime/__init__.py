@@ -21,5 +21,4 @@ Start with a folder's `process.py`. The processes do not import each other: they
 through the slots in their rings. errors.py holds the errors for operators; redaction.py removes
 passwords from messages; start_time.py speeds up imports; error_log.py passes an app's exceptions
 to its error tracker; missing_packages.py says how to install an optional package.
-blocking_client.py and failures.py re-export names from client/, and clock.py from replica/.
 """

@@ -23,11 +23,9 @@ from .doorbell import (
     Doorbell,
     DoorbellCounts,
     adopt_orphans,
-    create_semaphore,
     die_with_parent,
     monotonic_ns,
     request_slice,
-    unlink_semaphore,
 )
 from .errors import (
     DoorbellFailed,
@@ -76,7 +74,6 @@ __all__ = [
     "UsedAfterFork",
     "Waiter",
     "adopt_orphans",
-    "create_semaphore",
     "die_with_parent",
     "format_ring",
     "leftovers",
@@ -86,5 +83,4 @@ __all__ = [
     "remove_leftovers",
     "request_slice",
     "ring_bytes",
-    "unlink_semaphore",
 ]

@@ -7,15 +7,13 @@ space. Sleeping on a process's own doorbell is in waiting.py.
 
 from __future__ import annotations
 
-import contextlib
 import os
 from typing import TYPE_CHECKING
 
-import posix_ipc
 from attrs import define, field, frozen
 
 from ._native import ffi, lib
-from .errors import DoorbellFailed, SegmentExists
+from .errors import DoorbellFailed
 from .pinned_memory import pin
 
 if TYPE_CHECKING:
@@ -39,20 +37,6 @@ class DoorbellCounts:
     spurious: int
     rings: int
     spun: int
-
-
-def create_semaphore(name: str) -> None:
-    """Create a named semaphore, which doorbells used to need; the name begins with a slash."""
-    try:
-        posix_ipc.Semaphore(name, posix_ipc.O_CREX, mode=0o600, initial_value=0).close()
-    except posix_ipc.ExistentialError as error:
-        raise SegmentExists(f"semaphore {name} exists already") from error
-
-
-def unlink_semaphore(name: str) -> None:
-    """Remove the name; the semaphore lives until the last process closes it."""
-    with contextlib.suppress(posix_ipc.ExistentialError):
-        posix_ipc.unlink_semaphore(name)
 
 
 monotonic_ns = lib.monotonic_ns
@@ -91,17 +75,12 @@ class Doorbell:
     """
 
     memory: memoryview | bytearray = field(repr=False)
-    semaphore: str | None = None
-    """Unused, and kept for the first release's API. A semaphore named here must still exist."""
     event_fd: int = -1
     handle: CData = field(init=False, repr=False)  # struct doorbell *
     _pinned: CData = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
-        assert self.semaphore is None or self.event_fd < 0, "a semaphore or an eventfd"
         assert len(self.memory) >= DOORBELL_BYTES, "a bell's cell is DOORBELL_BYTES long"
-        if self.semaphore is not None:
-            self._require_semaphore(self.semaphore)
         self._pinned, address, _ = pin(self.memory)
         handle = lib.doorbell_open(ffi.cast("void *", address), self.event_fd)
         if handle == ffi.NULL:
@@ -109,15 +88,6 @@ class Doorbell:
             ffi.release(self._pinned)
             raise DoorbellFailed(f"cannot open a doorbell: {reason}")
         self.handle = ffi.gc(handle, lib.doorbell_free)
-
-    @staticmethod
-    def _require_semaphore(name: str) -> None:
-        try:
-            posix_ipc.Semaphore(name).close()
-        except posix_ipc.ExistentialError:
-            raise DoorbellFailed(
-                f"cannot open the bell {name}: No such file or directory"
-            ) from None
 
     def fileno(self) -> int:
         """Return the eventfd, which is readable after a ring; selectors and asyncio call this."""

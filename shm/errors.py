@@ -38,4 +38,4 @@ class UsedAfterClose(ShmError):
 
 
 class DoorbellFailed(ShmError):
-    """The kernel refused to open a semaphore or to wait."""
+    """The kernel refused to open a doorbell or to wait."""

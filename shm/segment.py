@@ -34,7 +34,6 @@ HEADER_BYTES = 4096
 MAGIC = int.from_bytes(b"leftfold", "little")
 READY = 1
 SHM_DIRECTORY = Path("/dev/shm")
-SEMAPHORE_PREFIX = "sem."
 
 
 def layout() -> int:
@@ -202,18 +201,11 @@ def _allocate(name: str, fd: int, size: int) -> None:
 
 
 def leftovers(prefix: str) -> list[str]:
-    """List the names in /dev/shm with this prefix: segments as "/name", semaphores as
-    "sem./name"."""
+    """List the segments in /dev/shm with this prefix, each as "/name"."""
     stem = prefix.lstrip("/")
     assert stem, "an empty prefix would name what belongs to others"
     names = (path.name for path in SHM_DIRECTORY.iterdir())
-    return sorted(
-        f"{SEMAPHORE_PREFIX}/{name.removeprefix(SEMAPHORE_PREFIX)}"
-        if name.startswith(SEMAPHORE_PREFIX)
-        else f"/{name}"
-        for name in names
-        if name.removeprefix(SEMAPHORE_PREFIX).startswith(stem)
-    )
+    return sorted(f"/{name}" for name in names if name.startswith(stem))
 
 
 def remove_leftovers(prefix: str) -> list[str]:
@@ -222,8 +214,5 @@ def remove_leftovers(prefix: str) -> list[str]:
     names = leftovers(prefix)
     for name in names:
         with contextlib.suppress(posix_ipc.ExistentialError):
-            if name.startswith(SEMAPHORE_PREFIX):
-                posix_ipc.unlink_semaphore(name.removeprefix(SEMAPHORE_PREFIX))
-            else:
-                posix_ipc.unlink_shared_memory(name)
+            posix_ipc.unlink_shared_memory(name)
     return names

@@ -30,6 +30,32 @@ from .libraries import PYTHON
 from .source_archive import DecimalContext, SourceArchive
 
 USES_FILES = re.compile(r"__file__|__path__|__spec__|importlib|pkgutil")
+MOVED_MODULES = {
+    "leftfold.actors.build_record": "leftfold.actors.protocol.build_record",
+    "leftfold.actors.default_values": "leftfold.actors.fields.default_values",
+    "leftfold.actors.failure": "leftfold.actors.protocol.failure",
+    "leftfold.actors.field_rules": "leftfold.actors.fields.field_rules",
+    "leftfold.actors.handler_code": "leftfold.actors.determinism.handler_code",
+    "leftfold.actors.integers": "leftfold.actors.codec.integers",
+    "leftfold.actors.message_codec": "leftfold.actors.codec.message_codec",
+    "leftfold.actors.plain_text": "leftfold.actors.protocol.plain_text",
+    "leftfold.actors.portable_math": "leftfold.actors.determinism.portable_math",
+    "leftfold.actors.private_events": "leftfold.actors.access.private_events",
+    "leftfold.actors.resp_commands": "leftfold.actors.schema.resp_commands",
+    "leftfold.actors.routes": "leftfold.actors.schema.routes",
+    "leftfold.actors.rules": "leftfold.actors.protocol.rules",
+    "leftfold.actors.slot_layout": "leftfold.actors.protocol.slot_layout",
+    "leftfold.actors.system_requests": "leftfold.actors.system_messages.system_requests",
+    "leftfold.actors.web_options": "leftfold.actors.access.web_options",
+    "leftfold.runtime.blocking_client": "leftfold.runtime.client",
+    "leftfold.runtime.failures": "leftfold.runtime.client.errors",
+}
+"""The modules of leftfold that a stored build may import by an earlier name. No other code can."""
+FORWARDING_SOURCE = """
+import {0} as _current
+from {0} import *
+__getattr__ = _current.__getattribute__
+"""
 
 
 @define(eq=False)
@@ -115,6 +141,9 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
     ) -> ModuleSpec | None:
         """The module's spec, if it belongs to the build."""
         module = self.archive.modules.get(fullname)
+        if module is None and fullname in MOVED_MODULES:
+            self.imported.add(fullname)
+            return ModuleSpec(fullname, self)
         if module is None:
             if fullname not in self.archive.packages:
                 self._refuse_later_module(fullname)
@@ -155,7 +184,11 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
     def get_source(self, fullname: str) -> str:
         """The module's source, which tracebacks and debuggers show."""
         module = self.archive.modules.get(fullname)
-        return "" if module is None else module.text
+        if module is not None:
+            return module.text
+        if fullname in MOVED_MODULES:
+            return FORWARDING_SOURCE.format(MOVED_MODULES[fullname])
+        return ""
 
     def get_resource_reader(self, fullname: str) -> Any:
         """For importlib.resources."""

@@ -90,16 +90,7 @@ if TYPE_CHECKING:
     from .asyncio_client import Client
     from .window_queue import WindowQueue
 
-    Turns = WindowQueue
-
-# This and `Turns` are former names, kept for compatibility.
-Correspondent = ClusterClient
-
-_WITH_ASYNCIO = {
-    "Client": ("asyncio_client", "Client"),
-    "WindowQueue": ("window_queue", "WindowQueue"),
-    "Turns": ("window_queue", "WindowQueue"),
-}
+_WITH_ASYNCIO = {"Client": "asyncio_client", "WindowQueue": "window_queue"}
 """These are imported on first use: asyncio is slow to import, and most commands don't need it."""
 
 __all__ = [
@@ -116,7 +107,6 @@ __all__ = [
     "ClusterClient",
     "ClusterPosition",
     "Command",
-    "Correspondent",
     "Disconnected",
     "DiskFull",
     "Event",
@@ -143,7 +133,6 @@ __all__ = [
     "TimedOut",
     "TooManyActors",
     "TooManySessions",
-    "Turns",
     "Unknown",
     "UnknownMessage",
     "Unreadable",
@@ -161,8 +150,7 @@ if not TYPE_CHECKING:
     def __getattr__(name: str) -> object:
         if name not in _WITH_ASYNCIO:
             raise AttributeError(f"module {__name__!r} has no attribute {name!r}", name=name)
-        module, attribute = _WITH_ASYNCIO[name]
-        return getattr(import_module(f"{__name__}.{module}"), attribute)
+        return getattr(import_module(f"{__name__}.{_WITH_ASYNCIO[name]}"), name)
 
     def __dir__() -> list[str]:
         return sorted({*globals(), *_WITH_ASYNCIO})

@@ -4,19 +4,15 @@ This is the package `leftfold` itself, and only re-exports the names that names.
 imported on first use, so that `import leftfold` costs nothing: every process of a replica does it.
 Type checkers read __init__.pyi instead.
 
-testing.py, fix.py, webhook.py and sql.py are the other public modules, and former_paths.py finds the
-modules that have moved.
+testing.py, fix.py, webhook.py and sql.py are the other public modules.
 """
 
 import sys
 from importlib import import_module
 
-from .former_paths import FormerPaths
 from .names import SOURCE_MODULES, names_of
 
 __all__ = [*names_of("leftfold")]  # noqa: PLE0604  # pyright: ignore[reportUnsupportedDunderAll]
-
-sys.meta_path.append(FormerPaths())
 
 
 def _import_own_modules_eagerly() -> None:

@@ -65,7 +65,7 @@ INTERNAL_MEMBERS = {
     ),
     "Folded": "app apps app_of ask_system slot apply",
     "Limits": "raised",
-    "Retry": "backoff_ns pause_ns",
+    "Retry": "backoff_ns",
     "Session": (
         "fix_logon fix_open fix_heartbeat fix_sequence_reset fix_logout fix_reject fix_refuse "
         "fix_resend fix_prompt fix_disconnect fix_abandon fix_flush fix_resume fix_refuse_logon "

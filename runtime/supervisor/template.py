@@ -12,7 +12,6 @@ import io
 import json
 import os
 import socket
-import stat
 import sys
 import time
 import traceback
@@ -21,7 +20,6 @@ from contextlib import suppress
 from functools import partial
 from typing import Any, NoReturn
 
-from ..errors import LeftfoldReplaced
 from ..start_time import cache_methods
 
 MODULES = (
@@ -91,8 +89,6 @@ def _detach(link: socket.socket) -> int:
 
 def serve() -> int:
     """Wait for the specs, and fork their processes. Without any, the supervisor has ended."""
-    if not stat.S_ISSOCK(os.fstat(0).st_mode):  # The supervisor is of release 0.2.0.
-        return _refuse_older_supervisor()
     import_modules()
     with socket.socket(fileno=os.dup(0)) as link, link.makefile("rb") as lines:
         copies = socket.recv_fds(link, 1, DESCRIPTORS_MAX)[1]
@@ -101,8 +97,6 @@ def serve() -> int:
         os.dup2(nothing.fileno(), 0)
     if line:
         processes: dict[str, dict[str, Any]] = json.loads(line)
-        if any("started" not in spec for spec in processes.values()):  # It is of release 0.3.0.
-            return _refuse_older_supervisor()
         sent = sorted({each for spec in processes.values() for each in spec["descriptors"]})
         copy = {-1: -1} | dict(zip(sent, copies, strict=True))
         for spec in processes.values():
@@ -111,12 +105,6 @@ def serve() -> int:
             spec["memory"] = {name: copy[each] for name, each in spec["memory"].items()}
         fork_all(processes)
     return 0
-
-
-def _refuse_older_supervisor() -> int:
-    """These do not notice that leftfold was replaced, but show the last line, and add a period."""
-    print(str(LeftfoldReplaced()).removesuffix("."), file=sys.stderr)
-    return 1
 
 
 def fork_all(processes: dict[str, dict[str, Any]]) -> NoReturn:

@@ -41,8 +41,8 @@ from processes.replica import RunningReplica, replica
 from surface import as_json, surface
 
 import leftfold
+from leftfold import BlockingClient
 from leftfold.actors import exchange, ledger, tickets
-from leftfold.runtime.blocking_client import BlockingClient
 from leftfold.runtime.errors import LeftfoldError
 from leftfold.tools.commands.backup import backup
 from leftfold.tools.commands.restore import restore

@@ -28,7 +28,7 @@ CLIENT = """
 import signal, sys, time
 from app import Move, Where
 from clumsy import Stumble
-from leftfold.runtime.blocking_client import BlockingClient
+from leftfold import BlockingClient
 
 def stop(number, frame):
     global is_running

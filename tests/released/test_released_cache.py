@@ -7,8 +7,8 @@ import pytest
 from processes.replica import replica
 from stores import HERE, unpack
 
+from leftfold import BlockingClient
 from leftfold.actors.cache import Execute
-from leftfold.runtime.blocking_client import BlockingClient
 
 
 @pytest.mark.campaign

@@ -17,7 +17,6 @@ import pytest
 from leftfold.shm import (
     DOORBELL_BYTES,
     Consumer,
-    DoorbellFailed,
     Producer,
     Reason,
     RingBusy,
@@ -25,12 +24,10 @@ from leftfold.shm import (
     UsedAfterClose,
     UsedAfterFork,
     Waiter,
-    create_semaphore,
     format_ring,
     monotonic_ns,
     padded,
     ring_bytes,
-    unlink_semaphore,
 )
 from leftfold.shm._native import lib
 
@@ -46,24 +43,14 @@ class Pair:
     """A ring with a bell at each end, each opened both by its sleeper and by its waker."""
 
     def __init__(self, event_fd: int = -1) -> None:
-        self.names = [f"/leftfold-test-{os.getpid()}-{os.urandom(4).hex()}" for _ in range(2)]
-        for name in self.names:
-            create_semaphore(name)
-        try:
-            self.open(event_fd)
-        finally:
-            for name in self.names:
-                unlink_semaphore(name)
-
-    def open(self, event_fd: int) -> None:
         memory = bytearray(ring_bytes(CAPACITY))
         format_ring(memory, CAPACITY)
         cells = [bytearray(DOORBELL_BYTES) for _ in range(2)]
         if event_fd < 0:
-            self.bell, waker = (Waiter(cells[0], self.names[0]) for _ in range(2))
+            self.bell, waker = (Waiter(cells[0]) for _ in range(2))
         else:
             self.bell, waker = (Waiter(cells[0], event_fd=event_fd) for _ in range(2))
-        self.producer_bell, producer_waker = (Waiter(cells[1], self.names[1]) for _ in range(2))
+        self.producer_bell, producer_waker = (Waiter(cells[1]) for _ in range(2))
         self.producer = Producer(memory, self.producer_bell, waker)
         self.consumer = Consumer(memory, self.bell, producer_waker)
         self.ends = (self.consumer,)
@@ -72,7 +59,7 @@ class Pair:
 
 @pytest.fixture
 def pair() -> Pair:
-    """A ring whose consumer sleeps on a semaphore."""
+    """A ring whose consumer sleeps on a futex."""
     return Pair()
 
 
@@ -84,10 +71,10 @@ def event_pair() -> Iterator[Pair]:
     os.close(event_fd)
 
 
-@pytest.fixture(params=["semaphore", "eventfd"])
+@pytest.fixture(params=["futex", "eventfd"])
 def either(request: pytest.FixtureRequest) -> Pair:
     """Run the test with each kind of doorbell."""
-    return request.getfixturevalue("pair" if request.param == "semaphore" else "event_pair")
+    return request.getfixturevalue("pair" if request.param == "futex" else "event_pair")
 
 
 def in_thread(target: object, *arguments: object) -> threading.Thread:
@@ -353,11 +340,6 @@ def test_a_forked_child_may_not_sleep_on_its_parents_bell(pair: Pair) -> None:
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 7
 
 
-def test_a_bell_without_its_semaphore_does_not_open() -> None:
-    with pytest.raises(DoorbellFailed, match="No such file"):
-        Waiter(bytearray(DOORBELL_BYTES), f"/leftfold-test-{os.getpid()}-missing")
-
-
 def test_tokens_of_late_wakers_do_not_pile_up(pair: Pair) -> None:
     """A thousand times a waker takes the flag while the sleeper finds the bytes by itself."""
     for number in range(1000):
@@ -428,18 +410,16 @@ GARBAGE_CYCLES = """
 import gc, os
 from leftfold.shm import *
 name = f"/leftfold-test-{os.getpid()}"
-create_semaphore(name)
 segment = Segment.create(name, 1024 + ring_bytes(4096))
 memory = segment.memory[1024:]
 format_ring(memory, 4096)
 for _ in range(100):
-    bell = Waiter(segment.memory[:DOORBELL_BYTES], name)
+    bell = Waiter(segment.memory[:DOORBELL_BYTES])
     ends = (Consumer(memory, bell, bell), Producer(memory, bell, bell))
     bell.wait(ends, 0, 0)
     del bell, ends
     gc.collect()
 segment.unlink()
-unlink_semaphore(name)
 """
 
 

@@ -22,12 +22,10 @@ from leftfold.shm import (
     Reason,
     Schema,
     Waiter,
-    create_semaphore,
     format_ring,
     monotonic_ns,
     padded,
     ring_bytes,
-    unlink_semaphore,
 )
 
 CAPACITY = 4096
@@ -180,9 +178,7 @@ def test_ends_record_nothing_unless_asked_to(
 
 
 def test_a_bell_keeps_its_counts_where_others_read_them(counters: Counters) -> None:
-    name = f"/leftfold-test-metrics-{id(counters)}-{monotonic_ns()}"
-    create_semaphore(name)
-    bell = Waiter(bytearray(DOORBELL_BYTES), name)
+    bell = Waiter(bytearray(DOORBELL_BYTES))
     histograms = counters.histograms
     bell.record(counters.words["doorbell"], histograms["parked_ns"], histograms["awake_ns"])
     began_ns = monotonic_ns()
@@ -209,7 +205,6 @@ def test_a_bell_keeps_its_counts_where_others_read_them(counters: Counters) -> N
         assert awake.sum + parked.sum <= monotonic_ns() - began_ns
     finally:
         bell.close()
-        unlink_semaphore(name)
 
 
 def test_ends_and_bells_keep_recording_after_the_counters_are_closed(

@@ -16,7 +16,6 @@ from leftfold.shm import (
     Segment,
     SegmentExists,
     SegmentMissing,
-    create_semaphore,
     leftovers,
     remove_leftovers,
 )
@@ -102,18 +101,11 @@ def test_a_segment_cannot_be_closed_while_a_view_of_it_exists(name: str) -> None
 def test_leftovers_are_listed_by_prefix_and_removed(name: str) -> None:
     Segment.create(f"{name}-a", 64).close()
     Segment.create(f"{name}-b", 64).close()
-    create_semaphore(f"{name}-c")
-    create_semaphore(f"{name}x")
+    Segment.create(f"{name}x", 64).close()
 
-    assert leftovers(f"{name}-") == [f"{name}-a", f"{name}-b", f"sem.{name}-c"]
-    assert remove_leftovers(f"{name}-") == [f"{name}-a", f"{name}-b", f"sem.{name}-c"]
-    assert leftovers(name) == [f"sem.{name}x"]
-
-
-def test_a_semaphore_is_created_once(name: str) -> None:
-    create_semaphore(name)
-    with pytest.raises(SegmentExists):
-        create_semaphore(name)
+    assert leftovers(f"{name}-") == [f"{name}-a", f"{name}-b"]
+    assert remove_leftovers(f"{name}-") == [f"{name}-a", f"{name}-b"]
+    assert leftovers(name) == [f"{name}x"]
 
 
 FILL = """

@@ -392,7 +392,7 @@ def test_the_options_of_run_are_grouped(capsys):
     assert call(["run", "--help"]) == 0
     shown = capsys.readouterr().out
     assert re.findall(r"╭─ (\w+)", shown)[:3] == ["General", "Serving", "Cluster"]
-    assert "Parameters" not in shown and "--accept-clock-step" in shown.rpartition("╭")[2]
+    assert "Parameters" not in shown
 
 
 @pytest.mark.parametrize(("command", "code"), [("set", 3), ("log", 0)])

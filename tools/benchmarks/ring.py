@@ -35,11 +35,9 @@ from ...shm import (
     Producer,
     Segment,
     Waiter,
-    create_semaphore,
     format_ring,
     remove_leftovers,
     ring_bytes,
-    unlink_semaphore,
 )
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import Advance
@@ -93,26 +91,22 @@ class RingPlace:
         self.name = f"/leftfold-bench-{os.getpid()}"
         self.segment = Segment.create(self.name, RING_OFFSET + ring_bytes(CAPACITY))
         format_ring(self.segment.memory[RING_OFFSET:], CAPACITY)
-        for end in ("p", "c"):
-            create_semaphore(f"{self.name}-{end}")
 
     def remove(self) -> None:
-        """Unlink the segment and its semaphores."""
+        """Unlink the segment."""
         self.segment.unlink()
-        for end in ("p", "c"):
-            unlink_semaphore(f"{self.name}-{end}")
 
 
-def bells(segment: Segment, name: str) -> tuple[Waiter, Waiter]:
+def bells(segment: Segment) -> tuple[Waiter, Waiter]:
     """Open the producer's and the consumer's doorbells."""
-    producer = Waiter(segment.memory[:DOORBELL_BYTES], f"{name}-p")
-    return producer, Waiter(segment.memory[DOORBELL_BYTES:RING_OFFSET], f"{name}-c")
+    producer = Waiter(segment.memory[:DOORBELL_BYTES])
+    return producer, Waiter(segment.memory[DOORBELL_BYTES:RING_OFFSET])
 
 
 def send_through_ring(name: str, count: int, ready: Event, go: Event) -> None:
     """Run the sender's process."""
     segment = Segment.attach(name)
-    own, peer = bells(segment, name)
+    own, peer = bells(segment)
     producer = Producer(segment.memory[RING_OFFSET:], own, peer)
     ends = (producer,)
     messages = messages_of(count)
@@ -128,7 +122,7 @@ def measure_ring(count: int) -> float:
     """Return messages per second through a ring."""
     ring = RingPlace()
     try:
-        peer, own = bells(ring.segment, ring.name)
+        peer, own = bells(ring.segment)
         consumer = Consumer(ring.segment.memory[RING_OFFSET:], own, peer)
         ends = (consumer,)
 

@@ -68,7 +68,6 @@ DATA = Parameter(group=Group("Backups and retention", sort_key=5))
 LIMITS = Parameter(group=Group("Limits", sort_key=6))
 RECOVERY = Parameter(group=Group("Recovery", sort_key=7))
 DEBUG = Parameter(group=Group("Debugging", sort_key=8))
-OBSOLETE = Parameter(group=Group("Obsolete", sort_key=9))
 
 
 def run(
@@ -132,7 +131,6 @@ def run(
     follower_logs: Annotated[bool, DEBUG] = False,
     raft_trace: Annotated[str, DEBUG] = "",
     fast_path: Annotated[bool, Parameter(negative="--no-fast-path"), DEBUG] = True,
-    accept_clock_step: Annotated[bool, OBSOLETE] = False,
     listed: Annotated[bool, Parameter(show=False, negative="--unlisted")] = True,
     lazy_rings: Annotated[bool, Parameter(show=False)] = False,
     debug_logs: Annotated[bool, Parameter(show=False)] = False,
@@ -171,9 +169,6 @@ def run(
     retry
         If this replica is parked (stopped at a command that crashes it), retry that command. Use
         this after fixing a cause outside the app's code.
-    accept_clock_step
-        Has no effect: a replica starts no matter how old its log is. Kept so that existing scripts
-        still work.
     accept_build
         Replay another build's log entries with the current code. You need this if that build's
         source is not in the log, and no snapshot covers its entries. Before the replica starts,
@@ -313,7 +308,6 @@ def run(
     debug_logs
         Show what handlers log at any level, unless the app configures logging.
     """
-    del accept_clock_step
     if end_with is not None:
         die_with_parent(end_with)
     raise_file_limit()

@@ -132,13 +132,12 @@ def upgrade(
         raise OperatorError("--allow-differences is an option of --check.")
     if sample is not None and check is None:
         raise OperatorError("--sample is an option of --check.")
+    if check is not None and address is not None:
+        raise OperatorError(
+            "--check reads a replica's files, so it cannot use --connect. To check the cluster at "
+            f"{address}, run it on one of its machines, with --dir."
+        )
     if check is not None:
-        if address is not None:  # No error, since scripts for earlier releases may pass both.
-            print(
-                "leftfold: warning: --check reads a replica's files, and ignores --connect. To "
-                f"check the cluster at {address}, run it on one of its machines, with --dir.",
-                file=sys.stderr,
-            )
         result = _check(check, directory, last, sample, schema, json=json)
         passes = result.is_safe if allow_differences else result.passes
         return 0 if passes else 1
@@ -151,12 +150,12 @@ def upgrade(
         operation = "back" if back else "now"
         leader, members = _switch(addresses, leader, members, operation, drop_values, drop_actors)
     status = ask(leader, CONTROL_STATUS)
-    report = _report(members, is_rolled_back=back, is_refused=bool(status.get("build_refusal")))
+    report = _report(members)
     report["need_earlier_build"] = _need_earlier_build(leader, members)
     report["refusal"] = status.get("build_refusal") or None
     report["dropped"] = status.get("build_dropped") or None
     if back or now:
-        report["warnings"] = status.get("build_warnings", [])  # An earlier release has none.
+        report["warnings"] = status["build_warnings"]
     if wait is not None:
         report["is_active"] = not failure
     if json:
@@ -233,7 +232,7 @@ def _switch(
         _, members = find_leader(addresses)
     if members["build"] == before["build"]:
         reason = reason or ask(leader, CONTROL_STATUS).get("build_refusal")
-        reason = reason or "the replicas' output says why"  # A leader of an earlier release.
+        reason = reason or "the replicas' output says why"
         if error_texts.would_drop_values(reason):
             given = "".join(f" --drop-actors {name}" for name in drop_actors or ())
             raise OperatorError(
@@ -273,7 +272,7 @@ def _prepare(
             except OperatorError:
                 leader, members = find_leader(addresses)
                 if members["term"] == before["term"]:
-                    break  # It is of an earlier release, or will refuse the switch too and say why.
+                    break  # It will refuse the switch too and say why.
             if members.get("is_over"):
                 break
             percents = {each["id"]: each["percent"] for each in _preparing(members)}
@@ -292,7 +291,7 @@ def _has_other_build(members: dict[str, Any], before: dict[str, Any]) -> bool:
 
 
 def _preparing(members: dict[str, Any]) -> list[dict[str, Any]]:
-    """How far each replica is. A leader of an earlier release prepares nothing."""
+    """How far each replica is."""
     return [
         {"id": member["id"], **member["preparation"]}
         for member in members["members"]
@@ -325,10 +324,10 @@ def _is_refusal_settled(members: dict[str, Any]) -> bool:
     """Whether all reachable voters have returned from a refused build to the active one.
 
     A build keeps its name when only its data files or its cluster version change, so the offers
-    say nothing about such a refusal. A leader of an earlier release does not name the refused build.
+    say nothing about such a refusal.
     """
     active = members["build"]
-    is_other_build = members.get("refused_build", active) != active
+    is_other_build = members["refused_build"] != active
     return is_other_build and set(_offers(members).values()) <= {active, ""}
 
 
@@ -346,19 +345,15 @@ def _need_earlier_build(leader: Address, members: dict[str, Any]) -> list[int]:
     return [member["id"] for member in members["members"] if member["id"] not in independent]
 
 
-def _report(
-    members: dict[str, Any], *, is_rolled_back: bool = False, is_refused: bool = False
-) -> dict[str, Any]:
+def _report(members: dict[str, Any]) -> dict[str, Any]:
     offers, preparing = _offers(members), _preparing(members)
-    is_switching = members.get("is_switching", False)
-    if "withdrawn_build" in members:  # A leader of an earlier release does not name these builds.
-        others = set(offers.values()) - {members["build"], ""}
-        is_refused = members["refused_build"] in others
-        is_rolled_back = not is_refused and members["withdrawn_build"] in others
+    others = set(offers.values()) - {members["build"], ""}
+    is_refused = members["refused_build"] in others
+    is_rolled_back = not is_refused and members["withdrawn_build"] in others
     step = next_step(
         members["build"],
         offers,
-        is_switching=is_switching,
+        is_switching=members["is_switching"],
         is_rolled_back=is_rolled_back,
         is_refused=is_refused,
     )

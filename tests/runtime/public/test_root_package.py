@@ -40,7 +40,7 @@ def test_an_unknown_name_raises_a_plain_import_error() -> None:
 
 
 @pytest.mark.sampled
-def test_importing_the_root_package_imports_nothing_but_its_tables_of_names() -> None:
+def test_importing_the_root_package_imports_nothing_but_its_table_of_names() -> None:
     program = (
         "import sys, leftfold; print(*sorted(n for n in sys.modules if n.startswith('leftfold')));"
         "from leftfold import App; print('leftfold.runtime' in sys.modules)"
@@ -49,7 +49,7 @@ def test_importing_the_root_package_imports_nothing_but_its_tables_of_names() ->
         [sys.executable, "-c", program], capture_output=True, text=True, check=True
     )
 
-    assert result.stdout == "leftfold leftfold.former_paths leftfold.names\nFalse\n"
+    assert result.stdout == "leftfold leftfold.names\nFalse\n"
 
 
 @pytest.mark.parametrize("name", SECTIONS)

@@ -30,10 +30,8 @@ from leftfold.shm import (
     Consumer,
     Producer,
     Waiter,
-    create_semaphore,
     format_ring,
     ring_bytes,
-    unlink_semaphore,
 )
 
 DRAIN = struct.pack("<IHH", 8, 38, 0)
@@ -146,17 +144,14 @@ class RunningGateway:
         self.status: list[int] = []
         self.frozen = threading.Event()
         self._stopped = threading.Event()
-        name = f"/leftfold-test-{os.getpid()}-{id(self):x}"
-        create_semaphore(name)
         event_fd = os.eventfd(0, os.EFD_NONBLOCK)
         cells = bytearray(DOORBELL_BYTES), bytearray(DOORBELL_BYTES)
         # Each side has its own handle of each doorbell, as two processes would.
-        bell, to_logic = Waiter(cells[0], event_fd=event_fd), Waiter(cells[1], semaphore=name)
+        bell, to_logic = Waiter(cells[0], event_fd=event_fd), Waiter(cells[1])
         self._bell, to_gateway = (
-            Waiter(cells[1], semaphore=name),
+            Waiter(cells[1]),
             Waiter(cells[0], event_fd=event_fd),
         )
-        unlink_semaphore(name)
         self._event_fd = event_fd
         ingress, egress, send = map(_ring, (ingress_bytes, egress_bytes, 1 << 16))
         self.gateway = Gateway(

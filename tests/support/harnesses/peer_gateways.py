@@ -28,8 +28,6 @@ from leftfold.shm import (
     Consumer,
     Producer,
     Waiter,
-    create_semaphore,
-    unlink_semaphore,
 )
 
 CAPACITY = 1 << 16
@@ -43,16 +41,13 @@ class PeerGateway:
     """One gateway in a thread, and the test's ends of its rings."""
 
     def __init__(self, replica: int, listener: socket.socket) -> None:
-        name = f"/leftfold-test-{os.getpid()}-{id(self):x}"
-        create_semaphore(name)
         self._event_fd = os.eventfd(0, os.EFD_NONBLOCK)
         cells = bytearray(DOORBELL_BYTES), bytearray(DOORBELL_BYTES)
-        bell, to_rest = Waiter(cells[0], event_fd=self._event_fd), Waiter(cells[1], name)
+        bell, to_rest = Waiter(cells[0], event_fd=self._event_fd), Waiter(cells[1])
         rest, to_gateway = (
-            Waiter(cells[1], name),
+            Waiter(cells[1]),
             Waiter(cells[0], event_fd=self._event_fd),
         )
-        unlink_semaphore(name)
         memory = {
             ring_name: ring(CAPACITY)
             for ring_name in ("ingress", "egress", "send", "receive", "bulk_send", "bulk_receive")

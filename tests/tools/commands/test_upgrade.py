@@ -153,8 +153,8 @@ def test_check_names_the_directory_that_it_picked(
     assert capsys.readouterr().err == ""
     command.upgrade(check=NAME, json=True)
     assert json.loads(capsys.readouterr().out)["directory"] == "leftfold-data"
-    command.upgrade(check=NAME, json=True, address="127.0.0.1:1")
-    assert "ignores --connect" in capsys.readouterr().err
+    with pytest.raises(OperatorError, match="cannot use --connect"):
+        command.upgrade(check=NAME, address="127.0.0.1:1")
 
 
 @pytest.mark.sampled
@@ -688,7 +688,7 @@ def _output_for(offers: str, withdrawn: str, refused: str, monkeypatch: pytest.M
     """What the command prints while build `a` is active. Each letter of `offers` is a voter's."""
     voters = [{"id": id, "kind": "voter", "offers": name} for id, name in enumerate(offers, 1)]
     members = {"build": "a", "rules": 11, "members": voters}
-    members |= {"withdrawn_build": withdrawn, "refused_build": refused}
+    members |= {"withdrawn_build": withdrawn, "refused_build": refused, "is_switching": False}
     monkeypatch.setattr(command, "find_leader", lambda _: (None, members))
     monkeypatch.setattr(command, "statuses", lambda *_: {})
     monkeypatch.setattr(command, "ask", lambda *_: {"build_refusal": refused and "it is wrong"})

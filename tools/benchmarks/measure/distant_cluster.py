@@ -11,7 +11,7 @@ from pathlib import Path
 
 from attrs import define, field
 
-from ....runtime.blocking_client import BlockingClient
+from ....runtime.client.blocking_client import BlockingClient
 from ....runtime.errors import OperatorError
 from ....runtime.replica.topology import CONSENSUS
 from ....runtime.supervisor.supervisor import read_status

@@ -259,7 +259,6 @@ def test_run_lists_the_differences_before_it_is_ready(shop: Shop, tmp_path: Path
     doubled = shop.sources("new", SHOP.replace("RATE = 1", "RATE = 2"))
     run = [sys.executable, "-P", "-m", "leftfold.tools", "run", NAME, "--port", "0"]
     run += ["--dir", str(shop.log.directory), "--accept-build", "--old-sources", str(shop.old)]
-    run += ["--accept-clock-step"]  # This log was written long before this build.
     output = tmp_path / "output"
     with output.open("wb") as file:
         running = subprocess.Popen(run, cwd=doubled, stdout=file, stderr=file)
