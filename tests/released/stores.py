@@ -5,16 +5,15 @@ To record a release, install its wheel into an environment, and run with that en
     python tests/released/stores.py tests/released/COMMIT
 
 That writes the data, the expected answers, the public API and the code. The tests in this folder
-pick up every recorded release. Add its replicated strings too (test_replicated_strings.py), and
-name it as LATEST in stored_cases.py. The data holds the path of this folder, so record from a copy
-at a neutral path, such as /tmp/release. Never edit an app that has been recorded: the logs name its
-build.
+pick up the data of every recorded release. Add its replicated strings too (test_replicated_strings.py),
+name it as LATEST in stored_cases.py, and delete the previous release's API and code. The data holds
+the path of this folder, so record from a copy at a neutral path, such as /tmp/release. Never edit an
+app that has been recorded: the logs name its build.
 """
 
 import contextlib
 import json
 import lzma
-import os
 import shutil
 import subprocess
 import sys
@@ -50,18 +49,6 @@ from leftfold.tools.commands.restore import restore
 Answers = dict[str, Any]
 ENDS = ("killed", "stopped", "backup")
 KEYS = [f"piece {number} é" for number in range(7)]
-PIDFD_OPEN = """
-import ctypes, os
-
-def pidfd_open(pid, flags=0):
-    descriptor = ctypes.CDLL(None, use_errno=True).syscall(434, pid, flags)
-    if descriptor < 0:
-        raise OSError(ctypes.get_errno(), os.strerror(ctypes.get_errno()))
-    return descriptor
-
-os.pidfd_open = pidfd_open
-"""
-"""The first two releases need this function, which some builds of Python lack, such as conda's."""
 
 
 @frozen
@@ -179,8 +166,6 @@ def unpack_code(release: str, directory: Path) -> Path:
     """Unpack a release's package into `directory`, which is then fit for PYTHONPATH."""
     with tarfile.open(HERE / release / "leftfold.tar.xz") as tar:
         tar.extractall(directory, filter="data")
-    if not hasattr(os, "pidfd_open"):
-        (directory / "sitecustomize.py").write_text(PIDFD_OPEN)
     return directory
 
 

@@ -29,7 +29,12 @@ Parameters = list[list[Any]] | None
 def surface() -> dict[str, Any]:
     """What a new release records: the public names, and the members that the API page lists. Modules
     are relative to `leftfold`, and "" is the package itself."""
-    return _surface({name.partition(".")[2]: names_of(name) for name in SECTIONS}, public_members)
+    modules = {}
+    for module in SECTIONS:
+        loaded = importlib.import_module(module)
+        entries = {name: _entry(getattr(loaded, name)) for name in names_of(module)}
+        modules[module.partition(".")[2]] = entries
+    return {"modules": modules, "commands": _commands()}
 
 
 def as_json(recorded: dict[str, Any]) -> str:
@@ -44,26 +49,12 @@ def _lines(values: dict[str, Any], write=str) -> str:
     return "{\n" + ",\n".join(lines) + "\n}"
 
 
-def counterpart_of(recorded: dict[str, Any]) -> dict[str, Any]:
-    """What this leftfold has of a recorded surface. Up to 0.6.0, those include internal names."""
-    return _surface(recorded["modules"], lambda cls: {*dir(cls), *public_members(cls)})
-
-
-def _surface(names_by_module, members_of) -> dict[str, Any]:
-    modules = {}
-    for module, names in names_by_module.items():
-        loaded = importlib.import_module(f"leftfold.{module}".rstrip("."))
-        values = {name: getattr(loaded, name) for name in names if hasattr(loaded, name)}
-        modules[module] = {name: _entry(value, members_of) for name, value in values.items()}
-    return {"modules": modules, "commands": _commands()}
-
-
-def _entry(value, members_of) -> dict[str, Any]:
+def _entry(value) -> dict[str, Any]:
     entry: dict[str, Any] = {"parameters": _parameters(value)}
     if inspect.isclass(value) and issubclass(value, Enum):
         entry["is_enum"] = True
     if inspect.isclass(value):
-        names = [name for name in members_of(value) if not name.startswith("_")]
+        names = [name for name in public_members(value) if not name.startswith("_")]
         entry["members"] = {name: _parameters(getattr(value, name, None)) for name in names}
     return entry
 

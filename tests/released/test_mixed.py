@@ -1,4 +1,4 @@
-"""Replicas and clients of each release in tests/released interoperate with the current ones."""
+"""Replicas and clients of the latest release interoperate with the current ones."""
 
 import json
 import os
@@ -12,15 +12,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from campaign_length import in_sample
 from processes.cluster import Cluster
 from processes.replica import DEADLINE_S, RunningReplica, wait_until
 from stored_cases import LATEST
-from stores import HERE, RELEASES, unpack_code
+from stores import HERE, unpack_code
 
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.protocol.release import UNNUMBERED, VERSION
+from leftfold.runtime.protocol.release import VERSION
 from leftfold.runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
 from leftfold.tools.cli import call
 
@@ -172,20 +171,11 @@ class Mixed(Cluster):
         return self.replicas[id]
 
 
-@pytest.fixture(params=RELEASES)
-def release(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """An unpacked release. Tests share it, so that its modules are compiled only once."""
-    directory = tmp_path_factory.getbasetemp() / f"release-{request.param}"
-    return directory if directory.exists() else unpack_code(request.param, directory)
-
-
-BETWEEN = set(RELEASES) - {"c87f290", LATEST}
-first_and_last = pytest.mark.parametrize(
-    "release",
-    [pytest.param(name, marks=pytest.mark.long if name in BETWEEN else ()) for name in RELEASES],
-    indirect=True,
-)
-"""For whole clusters, which take long: the releases in between are left to `make long`."""
+@pytest.fixture
+def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The latest release, unpacked. Tests share it, so that its modules are compiled only once."""
+    directory = tmp_path_factory.getbasetemp() / "release"
+    return directory if directory.exists() else unpack_code(LATEST, directory)
 
 
 @pytest.fixture
@@ -198,15 +188,7 @@ def cleanup() -> Iterator[list[Any]]:
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize(
-    ("old", "release"),
-    [
-        *(("client", name) for name in RELEASES),
-        ("replica", LATEST),
-        *in_sample(*(("replica", name) for name in RELEASES if name != LATEST)),
-    ],
-    indirect=["release"],
-)
+@pytest.mark.parametrize("old", ["client", "replica"])
 def test_a_client_and_a_replica_of_two_releases_work_together(
     old: str, release: Path, tmp_path: Path, cleanup: list[Any]
 ) -> None:
@@ -222,7 +204,6 @@ def test_a_client_and_a_replica_of_two_releases_work_together(
 
 
 @pytest.mark.sampled
-@first_and_last
 def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
     release: Path, tmp_path: Path, cleanup: list[Any], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -233,9 +214,8 @@ def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
         running.start(id, release if id == 1 else None)
     running.wait_ready()
     python = platform.python_version()
-    old = {"id": 1, "release": UNNUMBERED, "python": "{}.{}".format(*sys.version_info)}
-    if (numbered := release / "leftfold/runtime/protocol/release.py").exists():
-        old |= {"release": runpy.run_path(str(numbered))["VERSION"], "python": python}
+    number = runpy.run_path(str(release / "leftfold/runtime/protocol/release.py"))["VERSION"]
+    old = {"id": 1, "release": number, "python": python}
     expected = [old, *({"id": id, "release": VERSION, "python": python} for id in (2, 3))]
 
     def printed(*command: object) -> str:
@@ -282,7 +262,6 @@ def test_a_leader_whose_logic_is_frozen_hands_over_to_a_replica_of_a_release(
 
 
 @pytest.mark.campaign
-@first_and_last
 def test_a_rolling_restart_upgrades_three_replicas_of_a_release(
     release: Path, tmp_path: Path, cleanup: list[Any]
 ) -> None:
@@ -325,7 +304,6 @@ def test_a_rolling_restart_upgrades_three_replicas_of_a_release(
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("release", ["acac6e5"], indirect=True)
 def test_a_replica_can_go_back_while_a_voter_has_the_previous_release(
     release: Path, tmp_path: Path, cleanup: list[Any]
 ) -> None:

@@ -12,7 +12,8 @@ from fix_engines.clock import wait_for_open_venue
 from fix_engines.peers import SocketPeer
 from fix_stores import HARBOR, ORDER, VENUE
 from processes.replica import DEADLINE_S, wait_until
-from stores import HERE, releases_with, unpack_code
+from stored_cases import LATEST
+from stores import HERE, unpack_code
 from test_mixed import environment
 
 NAMED = """
@@ -21,8 +22,6 @@ from leftfold.actors.fx import Credit, Member, Pair, Rfq
 
 app = App(actors=[Member, Pair, Credit, Rfq], build="7")
 """
-WITH_OLDER_FIX = ("2b45309", "b84313b")
-"""The releases whose FIX actors differ most from today's."""
 
 
 @pytest.fixture
@@ -59,8 +58,7 @@ def upgrade(directory, *options):
 
 @pytest.mark.long
 @pytest.mark.parametrize("app", [VENUE, "named:app"])
-@pytest.mark.parametrize("release", releases_with("venue"))
-def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, start, tmp_path):
+def test_acceptors_of_either_release_serve_through_an_upgrade(app, start, tmp_path):
     def trade(id):
         for side, member in enumerate(members, 1):
             member.send("0", "112=TEST|")
@@ -68,15 +66,13 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, star
             assert member.next(11, 39) == (id, "0")
         return [member.next(39, 527) for member in members]
 
-    def fills(is_old_venue):
-        """The two reports of the next trade. The venue of 0.2.0 does not number its trades."""
-        if is_old_venue and release == "2b45309":
-            return [("2", None)] * 2
+    def fills():
+        """The two reports of the next trade."""
         return [("2", f"EURUSD-{next(numbers)}")] * 2
 
     numbers = itertools.count(1)
     (tmp_path / "named.py").write_text(NAMED)
-    old = unpack_code(release, tmp_path / "release")
+    old = unpack_code(LATEST, tmp_path / "release")
     wait_for_open_venue()
     with contextlib.ExitStack() as stack:
         replica, port = start(old, "run", app, "--dir", "data", "--port", 0)
@@ -87,13 +83,13 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, star
             for port, name in zip(ports, ("ANN", "BOB"), strict=True)
         ]
         assert all(member.log_on("789=1|")[35] == "A" for member in members)
-        assert trade("before") == fills(is_old_venue=True)
+        assert trade("before") == fills()
 
         replica.terminate()
         replica.wait(DEADLINE_S)
         start(None, "run", app, "--dir", "data", "--port", port)
 
-        assert trade("after") == fills(is_old_venue=False)
+        assert trade("after") == fills()
         members[1].leave()
         members[1] = stack.enter_context(SocketPeer(ports[1], name="BOB", number=members[1].number))
         assert members[1].log_on()[35] == "A"
@@ -104,18 +100,17 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(release, app, star
 
         rollback = upgrade(tmp_path, "--back", "--drop-values")
         assert rollback.returncode == 0, rollback.stderr
-        assert trade("back") == fills(is_old_venue=True)
+        assert trade("back") == fills()
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("release", WITH_OLDER_FIX)
-def test_a_session_stays_logged_on_through_a_rollback(release, start, tmp_path):
+def test_a_session_stays_logged_on_through_a_rollback(start, tmp_path):
     def book(id):
         line.send("D", f"11={id}|38=1|")
         assert line.next(35, 11) == ("8", id)
 
     shutil.copy(HERE / "harbor.py", tmp_path)
-    old = unpack_code(release, tmp_path / "release")
+    old = unpack_code(LATEST, tmp_path / "release")
     replica, port = start(old, "run", HARBOR, "--dir", "data", "--port", 0)
     options = ("--connect", f"127.0.0.1:{port}", "--port", 0, "--grace-s", 120)
     with SocketPeer(start(None, "fix", HARBOR, *options)[1], name="LINE") as line:
@@ -129,7 +124,6 @@ def test_a_session_stays_logged_on_through_a_rollback(release, start, tmp_path):
         for id, *options in (("back", "--back", "--drop-values"), ("again", "--now")):
             done = upgrade(tmp_path, *options)
             assert done.returncode == 0, done.stderr
-            assert ("lacks later security fixes" in done.stderr) == (id == "back")
             book(id)
 
         line.send("2", "7=2|16=0|")

@@ -1,4 +1,4 @@
-"""A rolling upgrade from 0.9.0, and each way back, lose and repeat no timer."""
+"""A rolling upgrade from the latest release, and each way back, lose and repeat no timer."""
 
 from contextlib import ExitStack
 from datetime import timedelta
@@ -7,13 +7,13 @@ import pytest
 from metronome import LISTENERS, Metronome
 from processes.command import leftfold
 from processes.replica import wait_until
+from stored_cases import LATEST
 from stores import HERE, unpack_code
 from test_mixed import Mixed
 
 from leftfold import BlockingClient
-from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.rules import NEWEST, OLDEST_LIVE
 
-OLD_VERSION = 14
 ALARMS_PER_STEP = 20
 
 
@@ -77,7 +77,7 @@ class Performance:
 
 @pytest.fixture
 def old(tmp_path):
-    return unpack_code("a7964fb", tmp_path / "release")
+    return unpack_code(LATEST, tmp_path / "release")
 
 
 @pytest.fixture
@@ -101,7 +101,7 @@ def test_replicas_go_back_to_the_old_leftfold_before_the_cluster_version_rises(p
     for id in (1, 2):
         performance.restart(id, None)
         performance.lead(id)
-    assert performance.versions() == {OLD_VERSION}
+    assert performance.versions() == {OLDEST_LIVE}
 
     for id in (1, 2):
         performance.restart(id, old)
@@ -112,7 +112,7 @@ def test_replicas_go_back_to_the_old_leftfold_before_the_cluster_version_rises(p
 
 @pytest.mark.campaign
 def test_an_upgrade_with_a_release_and_the_rollback_of_that(performance, tmp_path):
-    """The release sets `wait_for_timers_s`. The rollback returns to a build that 0.9.0 has logged."""
+    """The release sets `wait_for_timers_s`. The old leftfold has logged the build before it."""
     cluster = performance.cluster
     source = (HERE / "metronome.py").read_text().replace('"first"', '"second"')
     cluster.folder = tmp_path / "second"

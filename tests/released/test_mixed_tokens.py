@@ -9,12 +9,10 @@ from http.client import HTTPConnection
 import pytest
 from fix_engines.peers import SocketPeer
 from processes.replica import DEADLINE_S, wait_until
+from stored_cases import LATEST
 from stores import unpack_code
 from test_mixed import environment
 
-from leftfold import BlockingClient
-from leftfold.actors.ledger import Balance, PayIn
-from leftfold.actors.limits import Limits
 from leftfold.tools.replicas.local_cluster import free_ports
 
 APP = """
@@ -56,7 +54,7 @@ def test_the_servers_of_an_upgraded_replica_reach_an_older_leader(tmp_path, monk
     def is_led_by_the_older():
         return re.search(r"^1 .* leader", run("members"), re.MULTILINE)
 
-    old = unpack_code("b84313b", tmp_path / "release")
+    old = unpack_code(LATEST, tmp_path / "release")
     (tmp_path / "shop.py").write_text(APP)
     (tmp_path / "servers.toml").write_text("[web]\nport = 0\n[fix]\nport = 0")
     monkeypatch.chdir(tmp_path)
@@ -71,7 +69,6 @@ def test_the_servers_of_an_upgraded_replica_reach_an_older_leader(tmp_path, monk
         start(None, 2, "--config=servers.toml")
         web_port = port_after("For browsers on")
         fix_port = port_after("For FIX on")
-        monkeypatch.setenv("LEFTFOLD_TRUST_OLDER_MEMBERS", "1")  # Only for the commands.
         if not is_led_by_the_older():
             run("transfer", "1")
 
@@ -81,28 +78,3 @@ def test_the_servers_of_an_upgraded_replica_reach_an_older_leader(tmp_path, monk
         with SocketPeer(fix_port, name="ANN") as member:
             assert member.log_on()[35] == "A"
         assert is_led_by_the_older()
-
-
-@pytest.mark.long
-def test_the_commands_of_a_client_role_confirm_their_answers_before_version_13(tmp_path):
-    (tmp_path / "tokens").write_text("name=shop role=client token=shop!\noperator!")
-    peers = dict(enumerate(free_ports("127.0.0.1", 4), 1))
-    ports = {1: peers.pop(3), 2: peers.pop(4)}
-    command = [*LEFTFOLD, "run", "bank:app", "--token-file=tokens", f"--cluster={'1' * 32}"]
-    command += [f"--member={id}=127.0.0.1:{port}" for id, port in peers.items()]
-    (tmp_path / "bank.py").write_text("from leftfold.actors.ledger import app")
-    releases = {1: (unpack_code("09feb5d", tmp_path / "release"), 5_000), 2: (None, 1_000)}
-    with ExitStack() as stack:
-        for id, (code, election_ms) in releases.items():
-            own = [f"--dir=data-{id}", f"--port={ports[id]}", f"--election-ms={election_ms}"]
-            own.append(f"--peer-address=127.0.0.1:{peers[id]}")
-            process = subprocess.Popen([*command, *own], cwd=tmp_path, env=environment(code))
-            stack.enter_context(process)
-            stack.callback(process.terminate)
-
-        with BlockingClient(port=ports[2], token="shop!", connect_s=DEADLINE_S) as client:
-            subprocess.run([*LEFTFOLD, "transfer", "2", "--dir=data-2"], cwd=tmp_path, check=False)
-            members = subprocess.check_output([*LEFTFOLD, "members", "--dir=data-2"], cwd=tmp_path)
-            assert re.search(rb"^2 .* leader", members, re.MULTILINE)
-            count = 2 * Limits().session_window
-            assert client.ask_many([("ann", PayIn(1))] * count)[-1] == Balance(count)

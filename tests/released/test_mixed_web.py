@@ -1,4 +1,4 @@
-"""Pages stay open while their web servers and replicas are upgraded from an earlier release."""
+"""Pages stay open while their web servers and replicas are upgraded from the latest release."""
 
 import contextlib
 import json
@@ -11,6 +11,7 @@ import pytest
 from logbook import Logbook
 from processes.replica import DEADLINE_S, wait_until
 from processes.web_server import web_server
+from stored_cases import LATEST
 from stores import HERE, unpack_code
 from test_mixed import Mixed, environment
 
@@ -104,10 +105,9 @@ class Site:
 
 @pytest.mark.campaign
 @pytest.mark.long
-@pytest.mark.parametrize("release", ["09feb5d", "1a4afdb", "a7964fb"])
-def test_open_pages_of_users_and_guests_lose_and_repeat_no_command_or_event(tmp_path, release):
+def test_open_pages_of_users_and_guests_lose_and_repeat_no_command_or_event(tmp_path):
     """Pages move between old and new web servers in both directions, under both cluster versions."""
-    old = unpack_code(release, tmp_path / "release")
+    old = unpack_code(LATEST, tmp_path / "release")
     with contextlib.ExitStack() as cleanup:
         site = Site(tmp_path, old, cleanup)
         site.replace_web_server(None)

@@ -1,4 +1,4 @@
-"""Workers and replicas of 0.8.0 work with the current ones, and its stored effects get their groups."""
+"""Workers and replicas of the latest release work with the current ones."""
 
 import json
 import os
@@ -9,17 +9,18 @@ import pytest
 from processes.command import leftfold
 from processes.replica import wait_until
 from services.external_services import Process, free_ports
+from stored_cases import LATEST
 from stores import unpack_code
 
 APP = """
 import time
 from leftfold import Actor, App, Effect, Retry, RetryAfter, command, effect, effect_attempt, runs
 
-@effect(retry=Retry(first_s=0.01), {mail})
+@effect(retry=Retry(first_s=0.01), group="team", per_second=10)
 class Mail(Effect[None]):
     team: str
 
-@effect(lease_s=60, {export})
+@effect(lease_s=60, heartbeat_timeout_s=3)
 class Export(Effect[None]):
     pass
 
@@ -40,7 +41,7 @@ class Team(Actor[str]):
     @command
     def ping(self) -> None:
         for number in range(300):
-            self.context.start(Ping(f"https://host-{{number % 2}}.test/{{number % 150}}"))
+            self.context.start(Ping(f"https://host-{number % 2}.test/{number % 150}"))
 
 @runs(Ping)
 def ping(ping, key):
@@ -49,20 +50,16 @@ def ping(ping, key):
 @runs(Mail)
 def send(mail, key):
     if mail.team == "refused" and effect_attempt() == 1:
-        raise RetryAfter(0.01, {pause})
-    print(f"sent {{mail.team}} {{time.monotonic()}};")  # In one piece, since threads print at once.
+        raise RetryAfter(0.01, pause="class")
+    print(f"sent {mail.team} {time.monotonic()};")  # In one piece, since threads print at once.
 
 @runs(Export)
 def export(export, key):
-    print(f"export {{effect_attempt()}};")
+    print(f"export {effect_attempt()};")
     time.sleep(4.5)
 
 app = App(actors=[Team], strict_releases=True)
 """
-OLD_APP = APP.format(mail="", export="", pause="")
-NEW_APP = APP.format(
-    mail='group="team", per_second=10', export="heartbeat_timeout_s=3", pause='pause="class"'
-)
 
 
 @pytest.mark.long
@@ -70,7 +67,7 @@ def test_workers_of_either_release_serve_through_an_upgrade(tmp_path):
     def program(is_old, *arguments):
         folder, name = tmp_path / ("old" if is_old else "new"), arguments[0]
         folder.mkdir(exist_ok=True)
-        (folder / "teams.py").write_text(OLD_APP if is_old else NEW_APP)
+        (folder / "teams.py").write_text(APP)
         command = [sys.executable, "-m", "leftfold.tools", name, "teams:app", *arguments[1:]]
         variables = os.environ | ({"PYTHONPATH": str(release)} if is_old else {})
         return Process(command, folder / f"{name}.log", cwd=folder, env=variables)
@@ -84,7 +81,7 @@ def test_workers_of_either_release_serve_through_an_upgrade(tmp_path):
     def pending():
         return json.loads(leftfold("effects", "--json", *connect).stdout)["effects"]
 
-    release = unpack_code("1a4afdb", tmp_path / "release")
+    release = unpack_code(LATEST, tmp_path / "release")
     [port] = free_ports("127.0.0.1", 1)
     connect, run = (
         ("--connect", f"127.0.0.1:{port}"),
@@ -116,5 +113,5 @@ def test_workers_of_either_release_serve_through_an_upgrade(tmp_path):
     sent = re.findall(r"sent (acme|other) ([\d.]+)", output)
     assert [team for team, _ in sent].index("other") < 8, "it takes its turn"
     assert float(sent[-1][1]) - float(sent[0][1]) > 1, "the rate holds"
-    assert output.count("pinged;") == 300, "it takes a host's receivers for one group"
-    assert len(sent) == 21 and output.count("export ") == 1, "the whole lease is granted"
+    assert output.count("pinged;") == 300
+    assert len(sent) == 21 and output.count("export ") == 1, "the lease is renewed"

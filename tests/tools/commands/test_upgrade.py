@@ -23,6 +23,7 @@ from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.client.blocking_client import BlockingClient
+from leftfold.runtime.errors import OperatorError
 from leftfold.tools.commands import upgrade as command
 from leftfold.tools.commands.upgrade import next_step
 from leftfold.tools.history.comparing.answer_groups import AnswerGroups
@@ -335,8 +336,18 @@ def test_a_build_whose_migration_still_runs_is_not_called_refused() -> None:
     assert "Build b is being activated" in next_step("a", {1: "b", 2: "b"}, is_switching=True)
 
 
+LISTED = {
+    "build": "a",
+    "rules": 15,
+    "is_switching": False,
+    "refused_build": "",
+    "withdrawn_build": "",
+}
+"""A leader's list of members, without the members."""
+
+
 def test_a_failed_preparation_points_to_the_check() -> None:
-    members = {"build": "a", "rules": 8, "members": [], "preparation_failure": "a timer is gone"}
+    members = LISTED | {"members": [], "preparation_failure": "a timer is gone"}
 
     assert "`leftfold upgrade --check`" in command._report(members)["next"]
 
@@ -344,7 +355,7 @@ def test_a_failed_preparation_points_to_the_check() -> None:
 def test_a_stopped_preparation_names_the_ways_out() -> None:
     voter = {"id": 1, "kind": "voter", "offers": "b", "preparation": {"stage": "stopped"}}
 
-    step = command._report({"build": "a", "rules": 8, "members": [voter]})["next"]
+    step = command._report(LISTED | {"members": [voter]})["next"]
 
     assert "other code" in step and "`leftfold upgrade --now`" in step
 
@@ -356,7 +367,7 @@ def test_each_replica_shows_how_far_it_has_prepared(capsys: pytest.CaptureFixtur
         for id, (stage, done) in enumerate(stages, 1)
     ]
     voters.append({"id": 5, "kind": "voter", "offers": "b"})
-    report = command._report({"build": "a", "rules": 8, "members": voters})
+    report = command._report(LISTED | {"members": voters})
 
     command._print(report | {"need_earlier_build": [], "refusal": None})
 
