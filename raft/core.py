@@ -458,16 +458,14 @@ class Raft:
             case InstallSnapshotReply():
                 self._on_install_snapshot_reply(message)
 
-    def start_term(self, time_ns: int, body: bytes = b"", *more: bytes) -> int:
+    def start_term(self, time_ns: int, body: bytes = b"") -> int:
         """Append the new leader's first entry (§8) on Ready.term_to_start; return its index.
 
         No limit applies: entries from earlier terms cannot commit without this one (§5.4.2). The
-        core does not read the body. Each item of `more` becomes a further entry.
+        core does not read the body.
         """
         assert self.role is LEADER and not self._term_start_index
         self._term_start_index = self._append_own(TERM_START, body, time_ns)
-        for extra_body in more:
-            self._append_own(TERM_START, extra_body, time_ns)
         return self._term_start_index
 
     def follow_up(self, kind: int, body: bytes, time_ns: int, note: int = 0) -> int:

@@ -472,6 +472,9 @@ class Rules:
     due times (machine/due_timers.py), and its body may be `TimersOnly`. A timer that a timer sets for
     its own due time or earlier is due now, and an effect is given up in its turn, even if
     its backoff has ended late. Before, an entry fixed its list of timers first."""
+    rollbacks_never_lower_version = Rule(16)
+    """Every rollback keeps the cluster version. Before, one to a build that had last run under
+    version 11 or earlier returned to that version."""
 
 
 def __getattr__(name: str) -> int:
@@ -482,12 +485,22 @@ def __getattr__(name: str) -> int:
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}", name=name)
 
 
+DEFINITIONS_CHANGED_IN = (7, 16)
+"""The versions with rules that are asked while classes are defined."""
+
+
+def define_classes_alike(version: int, other: int) -> bool:
+    """Whether the same sources make the same App under both versions."""
+    return all((version >= since) == (other >= since) for since in DEFINITIONS_CHANGED_IN)
+
+
 class Definitions:
     """How the classes that are being defined are read."""
 
     are_checked = True
     """Whether those that older releases accepted may be refused now."""
     rules = Rules(NEWEST)
+    """Those of the version for which their build was written, which a rollback does not raise."""
     python: int | None = None
     """The minor version on which their build first ran, if a log says so."""
 

@@ -2,7 +2,8 @@
 
 Logic is started with one build of the application, which this replica *offers*; the log says which
 build is *active*. Where these differ, the modules of the active build are imported from the sources
-that the log keeps (source_archive.py).
+that the log keeps (source_archive.py). So are those of the same code, if its classes had another
+meaning under the log's cluster version.
 
 Both builds have modules of the same names. `sys.modules` holds those of one build at a time, the
 one that was loaded last, so that an `import` inside a handler finds its own build's modules. Each
@@ -30,7 +31,7 @@ from ...actors._native import STACK_CALLS_MIN
 from ...actors.app import App
 from ...actors.protocol.build_parts import NAMES_BYTES, PART_BYTES_MAX, PARTS_MAX, part_bytes_for
 from ...actors.protocol.build_record import BuildRecord
-from ...actors.protocol.rules import FIRST, NEWEST
+from ...actors.protocol.rules import FIRST, NEWEST, define_classes_alike
 from ...actors.settings import AppSettings, use_settings
 from ..errors import BuildUnavailable, OperatorError
 from ..protocol.build_names import Build
@@ -174,22 +175,24 @@ class BuildLoader:
                 f"only versions 1 to {NEWEST}: start the release that the other replicas run, or "
                 "a later one."
             )
-        tracebacks = SourceArchive.unpack(record.sources).tracebacks if record.sources else {}
-        if self._loaded is not None and self._loaded.can_run(build, tracebacks):
+        if not record.sources:
+            return self._load_without_sources(build)
+        archive = SourceArchive.unpack(record.sources)
+        version = min(record.rules, archive.extras.written_for)
+        if self._loaded is not None and self._loaded.can_run(build, archive, version):
             return self._loaded.app
         last = self._last
         self._unload()
-        is_offered = Build.read(self.offered.names).can_run(build)
-        if not record.sources or (is_offered and tracebacks in ({}, self._tracebacks)):
+        if self._offered_can_run(build, archive, version):
             self._use_recorded_context(record)
             return self.app
-        if last is not None and last.can_run(build, tracebacks):
+        if last is not None and last.can_run(build, archive, version):
             self._enter(last.finder)
             _restore_modules(last.modules)
             self._loaded = last
             return last.app
         try:
-            app = self._import(build, SourceArchive.unpack(record.sources), record.rules)
+            app = self._import(build, archive, version)
         except ImportError as error:
             self._unload()
             raise BuildUnavailable(
@@ -201,9 +204,22 @@ class BuildLoader:
         self._loaded = ImportedBuild(build, app, self._finder)
         return app
 
+    def _load_without_sources(self, build: Build) -> App:
+        if self._loaded is not None and self._loaded.build.can_run(build):
+            return self._loaded.app
+        self._unload()
+        return self.app
+
+    def _offered_can_run(self, logged: Build, archive: SourceArchive, version: int) -> bool:
+        return (
+            Build.read(self.offered.names).can_run(logged)
+            and archive.tracebacks in ({}, self._tracebacks)
+            and define_classes_alike(version, NEWEST)
+        )
+
     def _use_recorded_context(self, record: BuildRecord) -> None:
         """A library may have changed the `decimal` context that the offered code first had."""
-        if record.sources and Build.read(record.names).is_same_as(Build.read(self.offered.names)):
+        if Build.read(record.names).is_same_as(Build.read(self.offered.names)):
             recorded = SourceArchive.unpack(record.sources).extras.decimal
             if recorded is not None and recorded != self._decimal:
                 self._decimal = recorded
@@ -361,6 +377,11 @@ class ImportedBuild:
     modules: dict[str, ModuleType] = field(factory=dict[str, ModuleType], init=False)
     """Its modules, while another build is loaded."""
 
-    def can_run(self, logged: Build, tracebacks: dict[str, str]) -> bool:
-        """Whether this is the code that a log has named, down to its tracebacks."""
-        return self.build.can_run(logged) and tracebacks == self.finder.archive.tracebacks
+    def can_run(self, logged: Build, archive: SourceArchive, version: int) -> bool:
+        """Whether this is the code that a log has named, down to its tracebacks, and its classes
+        mean what they do under that cluster version."""
+        return (
+            self.build.can_run(logged)
+            and archive.tracebacks == self.finder.archive.tracebacks
+            and define_classes_alike(version, self.finder.rules)
+        )

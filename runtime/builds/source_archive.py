@@ -25,6 +25,7 @@ from attrs import evolve, field, frozen
 from ...actors.app import App
 from ...actors.clock.zones import installed_rules
 from ...actors.protocol.build_record import Environment
+from ...actors.protocol.rules import NEWEST
 from ..errors import OperatorError
 from .code_hash import SHIPPED, Code, code_hash, schedule_versions
 from .data_files import DataFiles, find_data_files
@@ -79,6 +80,9 @@ class Extras(Environment):
     decimal: DecimalContext | None = None
     paths: dict[str, str] = field(factory=dict[str, str])
     """The file of each module, if the code may show that in a traceback."""
+    written_for: int = 15
+    """The newest cluster version of the leftfold that checked and packed the sources. Releases up to
+    0.10.0 did not record it."""
 
     @property
     def files_hash(self) -> str:
@@ -139,6 +143,7 @@ class SourceArchive:
             zones=installed_rules() if SCHEDULES.search(text) else {},
             decimal=DecimalContext.current(),
             paths=paths if SHOWS_PATHS.search(text) else {},
+            written_for=NEWEST,
         )
         local_files = find_data_files(code.sources, directory, imported.files)
         return cls(name, modules, dict(settings_of(app).values), extras, local_files)

@@ -66,6 +66,7 @@ from .standstill import Standstill
 from .state_repair import StateRepair
 from .stragglers import SnapshotProgress, Stragglers
 from .upgrades import Upgrades
+from .version_floor import VersionFloor
 from .watchdog import Watchdog
 from .windows import Windows
 
@@ -170,6 +171,7 @@ class Assembly:
         self.peers = self._peers(self.raft, self.journal, self.snapshots, self.tick_ns)
         self.log_clock = LogClock(self.peers.clocks, self.report)
         self.upgrades = self._upgrades(self.raft, self.offered, self.peers)
+        self.floor = VersionFloor(self.upgrades, self.report)
         self.admin_replies = AdminReplies(self.send)
         known = dict.fromkeys(self.recovered.skips, self.recovered.last)
         known |= dict.fromkeys(self.config.skip, 0)
@@ -257,7 +259,14 @@ class Assembly:
         self.peers.preparations = self.preparations
         times = ReadTimes(self.raft, self.feed, self.log_clock, self.peers, self.compaction)
         self.queries = Queries(
-            self.raft, self.feed, self.peers, self.compaction, times, self.send, self.counters
+            self.raft,
+            self.feed,
+            self.peers,
+            self.compaction,
+            times,
+            self.floor,
+            self.send,
+            self.counters,
         )
         self.ingress = Ingress(
             self.startup.consumers["ingress"],
@@ -298,6 +307,7 @@ class Assembly:
             self.compaction,
             self.memory,
             self.upgrades,
+            self.floor,
             self.counters,
         )
         idle_digest = IdleDigest(self.raft, self.config.idle_digest_ms * NS_PER_MS)
@@ -381,6 +391,7 @@ class Assembly:
             self.peers,
             self.compaction,
             self.upgrades,
+            self.floor,
             self.preparations,
             self.admin_replies,
             self.log_clock,

@@ -15,14 +15,18 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from ...actors.protocol.rules import Rules
 from ...actors.protocol.slot_layout import EntryKind
 from ...raft import CONFIGURATION, NOTHING, TERM_START, Raft, Ready, Role
 from ...shm import Counters
 from ..errors import OperatorError
 from ..metrics.definitions import publish_fill
 from ..protocol import slots
-from ..protocol.build_slots import BUILD_PREPARATION, unpack_active_build
+from ..protocol.build_slots import (
+    BUILD_ACTIVE,
+    BUILD_OUTDATED,
+    BUILD_PREPARATION,
+    unpack_active_build,
+)
 from ..protocol.digests import unpack_digests
 from ..protocol.forgetting_slots import unpack_forgetting
 from ..protocol.memory_slots import unpack_memory
@@ -331,17 +335,8 @@ class Consensus:
                 self.queries.leads = self.lifecycle.leader
             elif kind == slots.FORGETTING:
                 self.forgetting.take(unpack_forgetting(slot))
-            elif kind == slots.BUILD and tag == BUILD_PREPARATION:
-                self.build_entries.preparations.answered(unpack_progress(slot))
             elif kind == slots.BUILD:
-                self.upgrades.active = unpack_active_build(slot)
-                self.divergence.rules = self.upgrades.active.rules
-                self.frame_limit.follow(self.divergence.rules, is_serving=self.lifecycle.serving)
-                self._update_link_policy()
-                active = self.upgrades.active
-                # A snapshot ends the dependence on the code that applied the entries before.
-                if active.is_first or active.since > self.snapshots.last_requested:
-                    self.snapshots.want(slots.BY_SCHEDULE)
+                self._take_build(tag, slot)
             else:
                 assert kind == slots.SNAPSHOT_STATE, f"applied carried a slot of type {kind}"
                 self.compaction.snapshot_ended(slots.unpack_snapshot_state(slot))
@@ -350,6 +345,20 @@ class Consensus:
         self.counters.counters["applied_index"].set(self.feed.applied_index)
         self.proposer.proposals.applied(self.feed.applied_index, now_ns)
         return 1
+
+    def _take_build(self, tag: int, slot: memoryview) -> None:
+        if tag == BUILD_PREPARATION:
+            self.build_entries.preparations.answered(unpack_progress(slot))
+        elif tag == BUILD_ACTIVE:
+            active = self.upgrades.active = unpack_active_build(slot)
+            self.frame_limit.follow(active.rules, is_serving=self.lifecycle.serving)
+            self._update_link_policy()
+            # A snapshot ends the dependence on the code that applied the entries before.
+            if active.is_first or active.since > self.snapshots.last_requested:
+                self.snapshots.want(slots.BY_SCHEDULE)
+        else:
+            part = bytes(slot[slots.HEADER_BYTES :])
+            self.proposer.floor.take_part(part, is_last=tag == BUILD_OUTDATED)
 
     def applied(self, index: int, digest: int, deadline_ns: int | None) -> None:
         """Logic reports the last entry that it has applied, and when it next needs the time."""
@@ -421,9 +430,7 @@ class Consensus:
         """Write a sweep, and request a snapshot, if the period of forgetting calls for them."""
         proposer, log_time = self.proposer, self.proposer.log_clock.time
         propose = partial(self.time_entries.propose_sweep, now_ns=now_ns)
-        is_current = self.upgrades.proposed <= self.feed.applied_index
-        is_known = is_current and Rules(self.upgrades.active.rules).old_data_forgotten
-        if is_known and log_time is not None and proposer.is_open():
+        if log_time is not None and proposer.is_open() and proposer.floor.is_reached:
             self.forgetting.sweep(log_time.at(now_ns), propose)
         self.forgetting.poll(may_snapshot=self.lifecycle.serving and not self.lifecycle.draining)
 
@@ -579,12 +586,8 @@ class Consensus:
                 self.queries.leads = False
                 self.repair.begin(now_ns)
                 return
-            if (
-                self.lifecycle.leader
-                and self.upgrades.awaits_screening
-                and not self.lifecycle.draining
-            ):
-                self.term.activate_screened_build(now_ns)
+            may_write = self.lifecycle.leader and not self.lifecycle.draining
+            if may_write and self.term.finish_start(now_ns):
                 return
             self.lifecycle.serving = self.repair.is_verified = True
             self.feed.is_catching_up = False

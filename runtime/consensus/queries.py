@@ -18,6 +18,7 @@ from .compaction.log_compaction import LogCompaction
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
 from .read_times import ReadTimes
+from .version_floor import VersionFloor
 
 
 @define(eq=False)
@@ -29,6 +30,7 @@ class Queries:
     peers: PeerMessages
     compaction: LogCompaction
     times: ReadTimes
+    floor: VersionFloor
     send: Producer
     counters: Counters
     leads: bool = field(default=False, init=False)
@@ -46,7 +48,7 @@ class Queries:
 
     def take(self, run: bytes, now_ns: int) -> None:
         """Take a run of queries and subscriptions from `ingress`."""
-        if self.leads:
+        if self.leads and self.floor.is_reached:
             self.times.before_reads(now_ns)
             self._ask_raft(run)
             return
@@ -93,6 +95,9 @@ class Queries:
 
     def refusal(self) -> Refusal | None:
         """The refusal for commands now; None if they are accepted."""
+        if self.leads and not self.floor.is_reached:
+            obstacle = self.floor.obstacle
+            return Refusal.of(slots.REFUSED_NOT_READY, obstacle, self.send.slot_bytes_max)
         if self.leads:
             return self.compaction.refusal
         hint = self.peers.leader_serves

@@ -97,7 +97,7 @@ class Startup:
             self._parts += slot[slots.HEADER_BYTES :]
             done += 1
             if slots.HEADER.unpack_from(slot)[2] == BUILD_OFFERED:
-                self.build = BuildRecord.read(self._parts) or BuildRecord(self._parts.decode(), 0)
+                self.build = BuildRecord.read(self._parts)
         if done and self.recovered is not None and self.build is not None:
             self.consensus = self._make(self.recovered, self.build)
         return done

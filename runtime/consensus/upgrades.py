@@ -20,13 +20,8 @@ from typing import Any
 from attrs import define, evolve, field
 
 from ...actors.protocol.build_parts import PART_BYTES_MAX, split_build
-from ...actors.protocol.build_record import (
-    BuildRecord,
-    dropping_values,
-    entropy_bytes_under,
-    refusing,
-)
-from ...actors.protocol.rules import Rules
+from ...actors.protocol.build_record import BuildRecord, entropy_bytes_under, refusing
+from ...actors.protocol.rules import OLDEST_LIVE
 from ...raft import Raft
 from ..protocol.build_names import Build
 from ..protocol.build_offer import BuildOffer
@@ -64,14 +59,12 @@ class Upgrades:
 
     def record(self, rules: int) -> bytes:
         """The record of the offered build, with these rules."""
-        sources = self.offered.sources if self._can_keep_sources(rules) else b""
-        history_id = self.history_id if Rules(rules).histories_identified else b""
-        entropy = self.random_bytes(entropy_bytes_under(rules)) if history_id else b""
-        record = evolve(self.offered, rules=rules, sources=sources)
-        return evolve(record, history_id=history_id, entropy=entropy).encode()
+        return self.entry_for(evolve(self.offered, rules=rules))
 
-    def _can_keep_sources(self, rules: int) -> bool:
-        return len(self.offered.sources) <= self.part_bytes or Rules(rules).builds_in_parts
+    def entry_for(self, record: BuildRecord) -> bytes:
+        """The body of an entry that activates a build."""
+        entropy = self.random_bytes(entropy_bytes_under(record.rules)) if self.history_id else b""
+        return evolve(record, history_id=self.history_id, entropy=entropy).encode()
 
     def split(self, body: bytes) -> tuple[list[bytes], bytes]:
         """The bodies of the BUILD_PART entries that this body needs, and the one that follows them."""
@@ -83,6 +76,11 @@ class Upgrades:
         own = BuildOffer(Build.read(offered.names), offered.rules, bool(offered.sources))
         known = {**self.offers, self.raft.id: own}
         return {id: known.get(id, BuildOffer()) for id in sorted(self.raft.membership.electors)}
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether `active` is up to date."""
+        return self.proposed <= self.raft.applied_index
 
     def at_term_start(self, *, is_alone: bool) -> bytes | None:
         """The body of the entry that starts a term, if that activates the offered build."""
@@ -103,7 +101,7 @@ class Upgrades:
 
     def due(self, now_ns: int) -> bytes | None:
         """The body of the UPGRADE entry that the leader has to propose now, or None."""
-        if self.proposed > self.raft.applied_index:
+        if not self.is_settled:
             return None
         rules = self.common_version()
         if rules is None:
@@ -114,15 +112,15 @@ class Upgrades:
 
     def noting_failure(self, failure: str = "") -> bytes | None:
         """The body of an UPGRADE entry that records why the offered build could not be prepared,
-        or logic's objection to it; None if there is neither, or if a voter would not understand it."""
+        or logic's objection to it; None if there is neither, or if the voters offer other builds."""
         failure = self.active.objection or failure
-        if failure and Rules(self.common_version() or 0).refusals_remembered:
+        if failure and self.common_version() is not None:
             return refusing(self.offered.names, failure)
         return None
 
     def refusal(self, *, back: bool) -> str:
         """Why an operator cannot change the build now; empty if the change is allowed."""
-        if self.proposed > self.raft.applied_index:
+        if not self.is_settled:
             return "Another build may be taking effect just now: try again in a moment."
         if back and not self.active.has_previous and self.active.withdrawn:
             return (
@@ -135,10 +133,16 @@ class Upgrades:
                 "The log does not have the sources of an earlier build: start all replicas with "
                 "the old code."
             )
+        if back and self.active.previous_rules < OLDEST_LIVE:
+            return (
+                f"A rollback would return to cluster version {self.active.previous_rules}, and "
+                f"this leftfold serves only version {OLDEST_LIVE} or later: start all replicas "
+                "with the old code."
+            )
         if back:
             return self.active.no_way_back
         if self.common_version() is None:
-            return f"The voters do not offer the same build: {self._differences()}."
+            return f"The voters do not offer the same build: {self.differences()}."
         if self.active.objection:
             return f"The new build is refused: {self.active.objection}."
         return ""
@@ -150,34 +154,18 @@ class Upgrades:
         )
         if not (back and are_names):
             return "Only a rollback can drop actors, and it needs the names of their classes."
-        if not Rules(self.active.rules).stored_values_checked:
-            return "Dropping actors needs cluster version 9: upgrade leftfold on all voters."
         return ""
 
     def now(self) -> bytes:
         """The body of an UPGRADE entry with the offered build, which all voters offer."""
         return self.record(self.common_version() or self.offered.rules)
 
-    def dropping_values(self, body: bytes) -> bytes:
-        """The body of an UPGRADE entry, with the operator's consent to lose stored values. Under
-        older rules none is needed, and not every voter could read it."""
-        record = BuildRecord.read(body)
-        rules = Rules(self.active.rules if record is None else record.rules)
-        return dropping_values(body) if rules.values_kept else body
-
     def common_version(self) -> int | None:
         """The newest cluster version that all voters support, if they offer the same build."""
         offers, own = self.offers_of_voters(), Build.read(self.offered.names)
-        if any(
-            not offer.rules or not offer.build.strictly_matches(own) for offer in offers.values()
-        ):
+        if not all(offer.build.strictly_matches(own) for offer in offers.values()):
             return None
-        rules = min(offer.rules for offer in offers.values())
-        if not self._can_keep_sources(rules) and all(
-            offer.has_sources for offer in offers.values()
-        ):
-            return None  # Without its sources, the next upgrade would need a stop of all replicas.
-        return rules
+        return min(offer.rules for offer in offers.values())
 
     def _report_differences(self, now_ns: int) -> None:
         """Report once if voters keep offering a build other than the active one."""
@@ -185,9 +173,7 @@ class Upgrades:
         builds = [offer.build for offer in offers if offer.build]
         current = Build.read(self.active.names) or builds[0]
         if all(build.strictly_matches(current) for build in builds):
-            self._different_since_ns = (
-                0  # A voter is unreachable, or older than the builds in the log.
-            )
+            self._different_since_ns = 0  # A voter is unreachable.
         elif not self._different_since_ns:
             self._different_since_ns = now_ns
         elif not self._is_reported and now_ns - self._different_since_ns >= DIFFERENT_NS:
@@ -198,13 +184,11 @@ class Upgrades:
                 fate = f"is active, and {withdrawn} was rolled back or not activated"
             else:
                 fate = "stays active until all voters are started with the same new one"
-            self.report({"notice": f"Build {current} of the app {fate}: {self._differences()}."})
+            self.report({"notice": f"Build {current} of the app {fate}: {self.differences()}."})
 
-    def _differences(self) -> str:
+    def differences(self) -> str:
+        """What each voter offers, in words."""
         offers = self.offers_of_voters()
-        for id, offer in offers.items():
-            if offer.rules and not self._can_keep_sources(offer.rules):
-                return f"replica {id} needs a newer leftfold for a build of this size"
         return ", ".join(
             f"replica {id} {f'has build {offer.build}' if offer.build else 'is unreachable'}"
             for id, offer in offers.items()

@@ -36,6 +36,7 @@ from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.recording.activities import Activity
 from ...actors.machine_state.effect_index import REGROUPED_MAX
 from ...actors.machine_state.state import State
+from ...actors.protocol.rules import OLDEST_LIVE
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.snapshot.comparison import Group
 from ...shm import Consumer, Counters, Producer, Waiter, monotonic_ns
@@ -43,7 +44,7 @@ from ..errors import BuildUnavailable, OperatorError
 from ..protocol import slots
 from ..protocol.answer_parts import PART_BYTES
 from ..protocol.build_names import Build
-from ..protocol.build_slots import ActiveBuild, pack_active_build, pack_offered_build
+from ..protocol.build_slots import BUILD_OUTDATED, ActiveBuild, pack_active_build, pack_record
 from ..protocol.client_frames import Activation
 from ..protocol.digests import (
     NO_STATE_DIGEST,
@@ -189,7 +190,7 @@ class Logic:
         part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
         self.reads = Reads(self.query_guard, self.long_polls, part_bytes, self.clock_ns)
         self.watched = (self.apply,)
-        for part in pack_offered_build(self.builds.offered.encode(), self.applied.capacity // 8):
+        for part in pack_record(self.builds.offered.encode(), self.applied.capacity // 8):
             self._write(self.applied, part)
 
     def work(self) -> int:
@@ -429,6 +430,10 @@ class Logic:
             self._write(self.applied, verdict.pack(self.applied.capacity // 8))
 
     def _announce(self, build: ActiveBuild) -> None:
+        if build.rules < OLDEST_LIVE:
+            record = self.machine.state.build
+            for part in pack_record(record, self.applied.capacity // 8, BUILD_OUTDATED):
+                self._write(self.applied, part)
         self._write(self.applied, pack_active_build(build))
 
     def _keep_former_state(self, former: State) -> None:

@@ -10,10 +10,11 @@ from attrs import asdict, evolve, field, frozen
 
 from .slots import BUILD, HEADER_BYTES, pack_text
 
-BUILD_OFFERED, BUILD_PART, BUILD_ACTIVE, BUILD_PREPARATION = range(4)
+BUILD_OFFERED, BUILD_PART, BUILD_ACTIVE, BUILD_PREPARATION, BUILD_OUTDATED = range(5)
 """The tags of BUILD. BUILD_OFFERED carries the record of the build that this replica was started
 with (build_record.py), after any BUILD_PARTs of a long one. BUILD_ACTIVE names the active
-build. For BUILD_PREPARATION, see preparation.py."""
+build. If its cluster version is too old to serve, BUILD_OUTDATED comes first and carries its record
+in the same way. For BUILD_PREPARATION, see preparation.py."""
 
 TEXT_MAX = 1_000
 """Longer strings are truncated: an app's error can hold anything, and the ring is small."""
@@ -25,11 +26,11 @@ def pack_build(build: str | bytes, tag: int = BUILD_OFFERED) -> bytes:
     return pack_text(BUILD, tag, build)
 
 
-def pack_offered_build(record: bytes, bytes_max: int) -> list[bytes]:
-    """The record of the offered build, in slots of at most `bytes_max` bytes."""
+def pack_record(record: bytes, bytes_max: int, tag: int = BUILD_OFFERED) -> list[bytes]:
+    """The record of a build, in slots of at most `bytes_max` bytes."""
     size = bytes_max - HEADER_BYTES
     parts = [record[at : at + size] for at in range(0, len(record), size)] or [b""]
-    return [*(pack_build(part, BUILD_PART) for part in parts[:-1]), pack_build(parts[-1])]
+    return [*(pack_build(part, BUILD_PART) for part in parts[:-1]), pack_build(parts[-1], tag)]
 
 
 def _ids(ids: Iterable[int]) -> tuple[int, ...]:
@@ -59,6 +60,8 @@ class ActiveBuild:
     """Why the build that this replica offers should not follow it; empty if nothing is known."""
     no_way_back: str = ""
     """Why the previous build can no longer be imported here; empty if it can."""
+    previous_rules: int = field(default=0, kw_only=True)
+    """The cluster version after a rollback."""
     is_first: bool = False
     """Whether this is the first build that the log names, after entries whose build it does not
     keep. A snapshot must cover those before other code can start here."""

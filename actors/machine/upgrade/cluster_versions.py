@@ -1,7 +1,7 @@
 """How the state is adapted to the cluster version of a build that takes over.
 
-A build record names a cluster version, so an activation may raise that version, and a rollback may
-lower it. `ADAPTATIONS` lists all that this does to the state. Its rows run in order, and that order
+A build record names a cluster version, so an activation may raise that version. In logs from before
+version 16, a rollback may also lower it. `ADAPTATIONS` lists all that this does to the state. Its rows run in order, and that order
 is replicated: add new rows at the end of their stage.
 """
 
@@ -19,15 +19,15 @@ from ...machine_state.forgetting import Forgetting
 from ...machine_state.jobs import Jobs
 from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
-from ...protocol.rules import Rules
+from ...protocol.rules import FIRST, Rules
 from .. import adoption, lifetimes, quarantines
 from ..jobs import timer_jobs
 from .converting.stored_messages import UNREADABLE_VERSION
 from .inspecting.code_reading import applied_by
 
 CODE_COMPATIBLE_SINCE = 12
-"""Code that has run under this cluster version needs no change for any later one. This decides
-replicated state, so another value needs a new rule."""
+"""Under versions 13 to 15, a rollback keeps the cluster version only for code that has run under
+this one. This decides replicated state."""
 
 
 @frozen
@@ -260,9 +260,9 @@ def _forget_overrun(switch: Switch) -> None:
 
 
 def _raise_version_of_previous_build(switch: Switch) -> None:
-    # An older build keeps its own version, since later rules may refuse what its code does.
     previous = BuildRecord.read(switch.state.previous_build)
-    if previous is not None and CODE_COMPATIBLE_SINCE <= previous.rules < switch.rules.version:
+    oldest = FIRST if switch.rules.rollbacks_never_lower_version else CODE_COMPATIBLE_SINCE
+    if previous is not None and oldest <= previous.rules < switch.rules.version:
         switch.state.previous_build = evolve(previous, rules=switch.rules.version).encode()
 
 

@@ -13,7 +13,7 @@ from typing import Any
 
 from attrs import asdict, define, field, frozen
 
-from ....actors.protocol.build_record import dropping_actors
+from ....actors.protocol.build_record import dropping_actors, dropping_values
 from ....raft import Change, Progress, Raft, Refused, Role
 from ...errors import OperatorError
 from ...protocol import slots
@@ -38,6 +38,7 @@ from ..peer_messages import PeerMessages
 from ..preparations import Preparations
 from ..standstill import wait_for_batch
 from ..upgrades import Upgrades
+from ..version_floor import VersionFloor
 from .admin_replies import AdminReplies, status
 from .skips import Skips
 
@@ -63,6 +64,7 @@ class AdminRequests:
     peers: PeerMessages
     compaction: LogCompaction
     upgrades: Upgrades
+    floor: VersionFloor
     preparations: Preparations
     admin_replies: AdminReplies
     log_clock: LogClock
@@ -106,6 +108,7 @@ class AdminRequests:
         refusal, active = self.compaction.refusal, self.upgrades.active
         refusing = "" if refusal is None else refusal.text.decode(errors="replace")
         refusing = refusing or ("" if self.memory is None else self.memory.refusal)
+        refusing = refusing or self.floor.obstacle
         offered = Build.read(self.upgrades.offered.names)
         return status(self.raft, self.snapshots, refusing) | {
             "id": self.identity.replica_id,
@@ -136,7 +139,7 @@ class AdminRequests:
         back = operation == "back"
         body = b"" if back else self.upgrades.now()
         if request.get("drop_values") is True:
-            body = self.upgrades.dropping_values(body)
+            body = dropping_values(body)
         if classes := request.get("drop_actors"):
             if reason := self.upgrades.refusal_to_drop(classes, back=back):
                 self._refuse(control, reason)
@@ -153,8 +156,7 @@ class AdminRequests:
         return body
 
     def prepare(self, control: slots.Control, now_ns: int) -> None:
-        """Have the replicas prepare for `back` or `now`, and say how far they are. The request has no
-        `operation`, so a leader of an earlier release refuses it."""
+        """Have the replicas prepare for `back` or `now`, and say how far they are."""
         goal = Goal.BACK if self._body(control)["prepare"] == "back" else Goal.NOW
         if self.raft.role is not Role.LEADER:
             self._refuse(control, self._not_leader())

@@ -9,8 +9,7 @@ writes a CHECK entry into the log: there every replica computes a digest of its 
 child, and the same rule decides (state.py). This also finds a fault that has affected no output.
 
 A leader that diverges first transfers leadership. If there is no majority but all voters are up,
-one replica that differs from the leader stops. Older cluster versions do not use settlement.py, and
-without a majority all replicas stop. The leader goes last, because its notices may be lost.
+one replica that differs from the leader stops. The leader goes last, because its notices may be lost.
 """
 
 from collections.abc import Callable
@@ -18,7 +17,6 @@ from typing import Any
 
 from attrs import define, evolve, field
 
-from ....actors.protocol.rules import Rules
 from ....raft import Raft, Role
 from ....shm import Producer
 from ...errors import OperatorError
@@ -55,8 +53,6 @@ class DivergenceMonitor:
     apply: Producer
     report: Callable[[dict[str, Any]], None]
     schedule: CheckSchedule = field(factory=CheckSchedule)
-    rules: int = field(default=0, init=False)
-    """The active cluster version."""
     settlement: Settlement = field(init=False)
     divergent: Verdict | None = field(default=None, init=False)
     """The verdict that this leader differs from the majority. It stops once it has stepped down, or
@@ -96,10 +92,7 @@ class DivergenceMonitor:
             self._forward_request()
             self.urgent = self.peers.ordinals_wanted != 0
             return
-        if Rules(self.rules).differences_settled:
-            verdict = self._settle(now_ns)
-        else:
-            verdict = self.output_checks.poll() or self.state_checks.poll()
+        verdict = self._settle(now_ns)
         self.urgent = verdict is not None or self.settlement.is_busy
         self.suspect = verdict is not None and self.raft.id in verdict.divergent
         if not self.suspect:  # A replica that was silent may since have confirmed this one.

@@ -157,7 +157,7 @@ class LeaderLoop:
         lead.timer_due_ns = min(due_ns, TIME_MAX)
         lead.digest, lead.time_entry = feed.digest, time_entries.newest
         timers_first = consensus.timers_first
-        lead.timers = timers_first.outlook if timers_first.is_ordered else ffi.NULL
+        lead.timers = timers_first.outlook if timers_first.outlook.has_timers else ffi.NULL
         self._copy_jobs()
         lead.has_subscribers = feed.has_subscribers
         lead.tick_due_ns, lead.tick_ns = consensus.next_tick_ns, consensus.tick_ns
@@ -244,7 +244,7 @@ class LeaderLoop:
             and not consensus.divergence.suspect
             and consensus.skips.are_told
             and consensus.snapshots.wanted is None
-            and consensus.compaction.refusal is None
+            and consensus.queries.refusal() is None
             and not consensus.memory.refusal
             and not consensus.queries.times.awaited_ns
             and not consensus.queries.times.announced.reason

@@ -9,12 +9,12 @@ from collections.abc import Callable
 from attrs import define
 
 from ....actors.determinism.secure_random import KEY_BYTES
-from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
 from ...protocol.build_names import Build
 from ..lifecycle import Lifecycle
 from ..preparations import Preparations
 from ..upgrades import Upgrades
+from ..version_floor import VersionFloor
 from .proposer import Proposer
 from .time_entries import TimeEntries
 
@@ -36,10 +36,13 @@ class BuildEntries:
         """Activate the build that all voters offer, once the state is prepared for it."""
         proposer, upgrades, preparations = self.proposer, self.upgrades, self.preparations
         preparations.poll(now_ns)
+        if proposer.is_open() and self.reach_floor(now_ns):
+            return
         if preparations.serves_operator(now_ns):
             return
         may_propose = not self.lifecycle.is_alone and proposer.is_open()
         body = upgrades.due(now_ns) if may_propose else None
+        self.floor.watch(is_stuck=proposer.is_open() and body is None and upgrades.is_settled)
         if body is None:
             preparations.forget()
         elif refusal := upgrades.noting_failure(preparations.failure):
@@ -50,6 +53,21 @@ class BuildEntries:
             first_entry_bytes = min(len(body), self.entry_bytes_max)
             if proposer.has_room_for(first_entry_bytes):
                 self.upgrade(body, now_ns)
+
+    @property
+    def floor(self) -> VersionFloor:
+        """Whether the active cluster version may serve."""
+        return self.proposer.floor
+
+    def reach_floor(self, now_ns: int) -> bool:
+        """Raise the active build's cluster version, if it is too old to serve. Returns whether an
+        entry was proposed. No limit applies, since no request is admitted meanwhile."""
+        body = self.floor.next_attempt() if self.upgrades.is_settled else None
+        if body is None:
+            return False
+        index = self.follow_up(EntryKind.UPGRADE, body, now_ns)
+        self.upgrades.proposed = self.add_entropy(now_ns) or index
+        return True
 
     def upgrade(self, body: bytes, now_ns: int) -> None:
         """Propose an UPGRADE entry. The caller has checked that there is room."""
@@ -69,16 +87,10 @@ class BuildEntries:
     def add_entropy(self, now_ns: int, *, for_uuids: bool = False) -> int:
         """Refresh the secret keys, if the app uses `context.secure_rng`. Returns the entry's index,
         or 0. `for_uuids`: the term has begun without a record, and so without its entropy."""
-        # The active cluster version is unknown until the log is applied. All accept the entry.
-        may_draw_uuids = for_uuids and Rules(self.upgrades.offered.rules).uuids_secret
-        if not (self.build.needs_entropy or may_draw_uuids):
+        if not (self.build.needs_entropy or for_uuids):
             return 0
         return self.time_entries.propose_entropy(self.random_bytes(KEY_BYTES), now_ns)
 
-    def names(self) -> list[bytes]:
-        """The bodies of the entries that start a term, if they activate no new build."""
-        names = [self.build.text.encode()]
-        if len(self.build.names) > 1:
-            # The first release takes the last string that it reads as the build's name.
-            names.append(self.build.first_text().encode())
-        return names
+    def names(self) -> bytes:
+        """The body of the entry that starts a term, if that activates no new build."""
+        return self.build.text.encode()

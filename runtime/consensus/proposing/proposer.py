@@ -6,7 +6,6 @@ decide what to propose, and check first that they may.
 
 from attrs import define, field
 
-from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
 from ....raft import Raft
 from ....shm import Counters
@@ -19,6 +18,7 @@ from ..log_clock import LogClock
 from ..logic_feed import LogicFeed
 from ..proposals import Proposals
 from ..upgrades import Upgrades
+from ..version_floor import VersionFloor
 
 
 @define(eq=False)
@@ -33,6 +33,7 @@ class Proposer:
     compaction: LogCompaction
     memory: MemoryRoom
     upgrades: Upgrades
+    floor: VersionFloor
     counters: Counters
     proposals: Proposals = field(init=False)
 
@@ -67,12 +68,8 @@ class Proposer:
 
     @property
     def records_outputs(self) -> bool:
-        """Whether new entries record the digest of the outputs. It must have been verified, and
-        replicas of the first release refuse such entries."""
-        has_peers = bool(self.journal.repeated)
-        return self.lifecycle.serving and (
-            not has_peers or Rules(self.upgrades.active.rules).outputs_recorded
-        )
+        """Whether new entries record the digest of the outputs. It must have been verified."""
+        return self.lifecycle.serving
 
     def time_ns(self, now_ns: int) -> int:
         """The log time of an entry that a leader proposes now."""

@@ -55,13 +55,10 @@ class Term:
         self.time_entries.reschedule()
         now_ns = self.clock.monotonic_ns()
         record = self._build_to_activate()
-        bodies = builds.names() if record is None else [record]
-        parts, _ = self.upgrades.split(bodies[0])
-        if parts:  # A term cannot begin with a part.
-            bodies = [builds.build.text.encode()]
-        last = self.raft.start_term(log_time.at(now_ns), *bodies) + len(bodies) - 1
-        for body in bodies:
-            self.feed.proposed(len(body))
+        parts, _ = self.upgrades.split(record or b"")
+        body = builds.names() if record is None or parts else record  # It cannot be a part.
+        last = self.raft.start_term(log_time.at(now_ns), body)
+        self.feed.proposed(len(body))
         if record is not None and parts:
             last = builds.follow_up(EntryKind.TERM_START, record, now_ns)
         lacks_record = record is None and not self.upgrades.awaits_screening
@@ -72,10 +69,11 @@ class Term:
         self.upgrades.proposed = last  # An earlier leader may have changed the build.
         self.lifecycle.leader = self.queries.leads = True
         self.time_entries.term_started()
+        builds.floor.term_started()
 
     def _build_to_activate(self) -> bytes | None:
         """The record that starts the term, if any. A build that logic may object to is left for
-        `activate_screened_build`."""
+        `finish_start`."""
         upgrades, lifecycle = self.upgrades, self.lifecycle
         record = None
         if lifecycle.is_alone or not lifecycle.serving:  # No client waits for the conversion.
@@ -85,8 +83,17 @@ class Term:
         upgrades.awaits_screening = record is not None and may_be_objected and not lifecycle.serving
         return None if upgrades.awaits_screening or upgrades.active.objection else record
 
-    def activate_screened_build(self, now_ns: int) -> None:
-        """Finish the start of the term, now that logic has had its chance to object to the build."""
+    def finish_start(self, now_ns: int) -> bool:
+        """Write what had to wait until logic had applied the log. Returns whether there was any."""
+        if self.upgrades.awaits_screening:
+            self._activate_screened_build(now_ns)
+        elif not self.build_entries.reach_floor(now_ns):
+            return False
+        self.serve_from = self.upgrades.proposed
+        return True
+
+    def _activate_screened_build(self, now_ns: int) -> None:
+        """Logic has now had its chance to object to the build."""
         upgrades, builds = self.upgrades, self.build_entries
         upgrades.awaits_screening = False
         record = upgrades.at_term_start(is_alone=self.lifecycle.is_alone)
@@ -97,7 +104,7 @@ class Term:
             index = builds.follow_up(EntryKind.TERM_START, record, now_ns)
             lacks_record = False
         index = builds.add_entropy(now_ns, for_uuids=lacks_record) or index
-        upgrades.proposed = self.serve_from = index
+        upgrades.proposed = index
 
     def keep_time(self, now_ns: int) -> None:
         """Compare the clocks, and keep a leader's log time in step with the wall clock."""
@@ -110,8 +117,8 @@ class Term:
         self.log_clock.follow()
         self.time_entries.reschedule()
         if must_jump:
-            for body in self.build_entries.names():
-                self.upgrades.proposed = self.proposer.propose(EntryKind.TERM_START, body, now_ns)
+            names = self.build_entries.names()
+            self.upgrades.proposed = self.proposer.propose(EntryKind.TERM_START, names, now_ns)
 
     def end(self) -> None:
         """Stop the log time, and refuse what clients must send to the next leader."""

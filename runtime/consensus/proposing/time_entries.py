@@ -12,7 +12,6 @@ from enum import Enum, auto
 
 from attrs import define, field
 
-from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
 from ....actors.protocol.time_bodies import Entropy, Paced, Sweep, TimeBody, TimersOnly, Unpaced
 from ...protocol.timer_slots import Paces
@@ -105,31 +104,24 @@ class TimeEntries:
         return self.newest <= self.feed.applied_index and self._is_open(now_ns)
 
     def _is_open(self, now_ns: int) -> bool:
-        return self.proposer.is_open() and not self.admission.is_clients_turn(now_ns)
+        may_run_code = self.proposer.is_open() and self.proposer.floor.is_reached
+        return may_run_code and not self.admission.is_clients_turn(now_ns)
 
     def propose(self, reason: Reason, now_ns: int) -> int:
         """Propose an entry for timers, if that is possible. Returns how many were proposed."""
         if not self.is_armed(now_ns):
             return 0
-        upgrades = self.proposer.upgrades
-        if upgrades.proposed > self.feed.applied_index:
-            # The cluster version may be about to fall to one that would take the pace for entropy.
-            self.newest = upgrades.proposed
-            return 0
-        body = self._usual_body(Rules(upgrades.active.rules), now_ns).encode()
+        body = self._usual_body(now_ns).encode()
         if not self.proposer.has_room_for(len(body)):
             return 0
         self.newest = self._append(reason, body, now_ns)
         self._is_clock_stopped = self.admission.waits_for_timers
         return 1
 
-    def _usual_body(self, rules: Rules, now_ns: int) -> TimeBody:
-        if self.admission.waits_for_timers and rules.timers_ordered:
+    def _usual_body(self, now_ns: int) -> TimeBody:
+        if self.admission.waits_for_timers:
             return TimersOnly(self.paces.usual, stops_session_clock=self._is_clock_stopped)
-        if not rules.timers_paced:
-            return Unpaced()
-        wait_ns = self.admission.longest_wait_ns(now_ns) if rules.wills_wait_for_queue else 0
-        return Paced(self.paces.usual, wait_ns)
+        return Paced(self.paces.usual, self.admission.longest_wait_ns(now_ns))
 
     def record_last_digest(self, now_ns: int, covered: int) -> None:
         """Once the log is idle, add an entry that records the digest of the last replies. No replay
@@ -143,10 +135,7 @@ class TimeEntries:
 
     def propose_ahead(self, now_ns: int, *, must_fire_all: bool) -> None:
         """Fire the due timers before the requests that follow. Unless it must fire all, the entry
-        leaves a backlog alone, which would otherwise get an entry's time for each batch.
-
-        A rollback of the cluster version may be in flight. The body then counts as entropy, which
-        is harmless, whereas waiting for each release would let requests overtake."""
+        leaves a backlog alone, which would otherwise get an entry's time for each batch."""
         if must_fire_all:
             body = TimersOnly(self.paces.widest, WIDEST_ROOMS)
         else:
@@ -156,10 +145,7 @@ class TimeEntries:
     def stop_session_clock(self, now_ns: int) -> bool:
         """Keep the commands that pass while others wait for timers from advancing the session
         clock. Returns whether that took an entry."""
-        if (
-            not self._is_clock_stopped
-            or not Rules(self.proposer.upgrades.active.rules).timers_ordered
-        ):
+        if not self._is_clock_stopped:
             return False
         body = TimersOnly(rooms=0, stops_session_clock=True)
         self._append(Reason.REQUESTS, body.encode(), now_ns)

@@ -16,7 +16,6 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
-from ....actors.protocol.rules import Rules
 from ....shm import Counters
 from ..._native import lib
 from ...replica.config import NS_PER_MS, NS_PER_S
@@ -65,12 +64,6 @@ class TimersFirst:
     _usual_lateness_ns: int = field(default=0, init=False)
     """How late timers look only because commits are slow."""
 
-    @property
-    def is_ordered(self) -> bool:
-        """Whether the app has timers, and the cluster version puts them first."""
-        version = self.proposer.upgrades.active.rules
-        return bool(self.outlook.has_timers) and Rules(version).timers_ordered
-
     # Waiting for a backlog
 
     def poll(self, now_ns: int) -> None:
@@ -79,6 +72,7 @@ class TimersFirst:
         if term != self._term:
             self._term, self._start_until_ns, self.backlog = term, None, None
         can_write = lifecycle.leader and self.proposer.compaction.refusal is None
+        can_write = can_write and self.proposer.floor.is_reached
         if not (can_write and self.outlook.has_timers):
             self.backlog = None
             self.admission.waits_for_timers = False
@@ -104,7 +98,7 @@ class TimersFirst:
             self._usual_lateness_ns = max(0, late_ns)
         fill_ns = min(max(self.outlook.fill_ns or LATE_NS_MAX, LATE_NS_MIN), LATE_NS_MAX)
         is_late = late_ns > fill_ns + 2 * self._usual_lateness_ns
-        if (is_full or is_late) and self.is_ordered:
+        if is_full or is_late:
             self.backlog = self.backlog or _Backlog(now_ns, self.proposer.raft.log.last + 1)
             return
         if self._has_run_out:
@@ -145,7 +139,9 @@ class TimersFirst:
             return bool(split.count) and self.time_entries.stop_session_clock(now_ns)
         if not self.outlook.has_timers or not self.proposer.is_open():
             return False
-        if self.proposer.time_ns(now_ns) < self.outlook.due_ns or not self.is_ordered:
+        if not self.proposer.floor.is_reached:  # The requests are being refused.
+            return False
+        if self.proposer.time_ns(now_ns) < self.outlook.due_ns:
             return False
         # The fast path does not tell commands apart either (`would_overtake_timer`).
         queries = split.queries

@@ -32,11 +32,12 @@ def proposer_of(raft: Raft, log_time: LogTime) -> Proposer:
     lifecycle.leader = lifecycle.serving = True
     stand_ins: dict[str, Any] = {
         "log_clock": SimpleNamespace(time=log_time),
-        "journal": SimpleNamespace(room=lambda: 1 << 20, repeated=b"hard state"),
-        "feed": SimpleNamespace(proposed=lambda size: None, fed=1, applied_index=4),
+        "journal": SimpleNamespace(room=lambda: 1 << 20),
+        "feed": SimpleNamespace(proposed=lambda size: None, fed=1, applied_index=4, digest=0),
         "compaction": SimpleNamespace(due=lambda: BY_SCHEDULE, refusal=None),
         "memory": None,
-        "upgrades": SimpleNamespace(active=SimpleNamespace(rules=1)),
+        "upgrades": None,
+        "floor": SimpleNamespace(is_reached=True),
         "counters": SimpleNamespace(counters={"entries": SimpleNamespace(add=lambda: None)}),
     }
     return Proposer(raft, lifecycle, **stand_ins)

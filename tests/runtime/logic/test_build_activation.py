@@ -106,7 +106,9 @@ def test_consensus_learns_the_offered_build_and_then_the_active_one(started) -> 
     assert reported[len(parts) - 1][0] == BUILD_OFFERED
     assert active == [
         ActiveBuild("first", NEWEST, has_sources=True),
-        ActiveBuild("second", NEWEST, has_previous=True, has_sources=True, since=3),
+        ActiveBuild(
+            "second", NEWEST, has_previous=True, previous_rules=NEWEST, has_sources=True, since=3
+        ),
     ]
     assert rings.reports == [{"notice": "From entry 3 on, build second of the app is active."}]
 
@@ -139,7 +141,9 @@ def test_a_build_without_sources_cannot_be_rolled_back_to(started) -> None:
     )
     active = unpack_active_build(build_slots(rings)[-1][1])
 
-    assert active == ActiveBuild("second", NEWEST, has_previous=False, has_sources=True, since=2)
+    assert active == ActiveBuild(
+        "second", NEWEST, has_previous=False, previous_rules=NEWEST, has_sources=True, since=2
+    )
 
 
 def test_restarting_with_a_rolled_back_build_reports_how_to_activate_it(started) -> None:
@@ -292,7 +296,7 @@ def test_restoring_a_snapshot_activates_its_build_and_frees_the_old_state(starte
     assert rings.logic.machine.app is counters.third
     (reported,) = build_slots(rings)
     assert unpack_active_build(reported[1]) == ActiveBuild(
-        "third", NEWEST, has_previous=True, has_sources=True
+        "third", NEWEST, has_previous=True, previous_rules=NEWEST, has_sources=True
     )
 
 

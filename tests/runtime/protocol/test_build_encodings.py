@@ -15,7 +15,7 @@ from leftfold.runtime.protocol.build_slots import (
     BUILD_PART,
     ActiveBuild,
     pack_active_build,
-    pack_offered_build,
+    pack_record,
     unpack_active_build,
 )
 
@@ -82,7 +82,7 @@ def test_an_old_replica_offers_only_its_names() -> None:
 def test_a_long_record_goes_to_consensus_in_parts() -> None:
     for size in (0, 91, 92, 93, 1_000):
         record = BuildRecord("one", 2, bytes(size)).encode()
-        parts = pack_offered_build(record, 104)
+        parts = pack_record(record, 104)
         decoded = [next(slots.slots_of(memoryview(part))) for part in parts]
 
         assert b"".join(bytes(slot[slots.HEADER_BYTES :]) for _, _, slot in decoded) == record

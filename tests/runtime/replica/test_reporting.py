@@ -163,7 +163,7 @@ def test_the_supervisor_survives_a_bad_report_but_not_a_failure_to_start(tmp_pat
 def test_consensus_refuses_a_status_that_it_cannot_make():
     replies = AdminReplies(SimpleNamespace(slot_bytes_max=128))
     feed = SimpleNamespace(fed=0)
-    requests = AdminRequests(None, None, None, feed, None, None, None, None, replies, None)
+    requests = AdminRequests(None, None, None, feed, None, None, None, None, None, replies, None)
     requests.execute(slots.Control(slots.CONTROL_STATUS, bytes(16), 1, b""), digest=0, now_ns=0)
 
     (answer,) = replies.waiting

@@ -14,6 +14,8 @@ from operator import attrgetter
 import attrs
 from simulated_raft.samples import state_of
 
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.raft import (
     AppendEntries,
     AppendEntriesReply,
@@ -27,7 +29,7 @@ from leftfold.runtime.consensus.startup import Startup
 from leftfold.runtime.metrics import definitions as metrics
 from leftfold.runtime.metrics import entry_times as trail
 from leftfold.runtime.protocol import raft_messages, slots
-from leftfold.runtime.protocol.build_slots import pack_build
+from leftfold.runtime.protocol.build_slots import ActiveBuild, pack_build
 from leftfold.runtime.protocol.digests import Digests
 from leftfold.runtime.replica.config import ReplicaConfig, TransportLimits
 from leftfold.runtime.replica.identity import new_identity
@@ -146,9 +148,10 @@ class ConsensusProcess:
         ahead_ns = self.time.wall_ns() + 3600 * 10**9 if self.inboxes else 0
         empty = slots.Recovered(0, 0, 0, 1, 0, ahead_ns, 0, (), ())
         self.put("read", slots.pack_recovered(attrs.evolve(empty, **recovered)))
-        self.put("applied", pack_build("build"))
+        self.put("applied", pack_build(BuildRecord("build", NEWEST).encode()))
         assert self.startup.work() == 2
         self.shell = self.startup.consensus
+        self.shell.upgrades.active = ActiveBuild("build", NEWEST)
         self.fast_path = FastPath(self.shell, self.bell, 0, skipped_max=0) if self.in_c else None
         if self.fast_path is not None:
             self._install_scripted_calls(self.fast_path.leader_loop)

@@ -9,10 +9,12 @@ from typing import Any
 import attrs
 from simulated_raft.samples import state_of
 
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.consensus.startup import Startup
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.runtime.protocol import slots
-from leftfold.runtime.protocol.build_slots import pack_build
+from leftfold.runtime.protocol.build_slots import ActiveBuild, pack_build
 from leftfold.runtime.replica.config import ReplicaConfig, TransportLimits
 from leftfold.runtime.replica.identity import member_identity
 from leftfold.runtime.replica.topology import CONSENSUS, rings_of
@@ -114,8 +116,9 @@ class ConsensusRings:
         parts = slots.recovered_parts(slots.pack_recovered(recovered), 128)
         assert self.put("read", b"".join(parts))
         assert startup.work() == len(parts) and not startup.is_done()
-        assert self.put("applied", pack_build(BUILD))
+        assert self.put("applied", pack_build(BuildRecord(BUILD, NEWEST).encode()))
         assert startup.work() == 1 and startup.is_done()
+        startup.consensus.upgrades.active = ActiveBuild(BUILD, NEWEST)
 
     def put(self, ring: str, run: bytes) -> bool:
         """Write to one of its input rings."""

@@ -16,6 +16,7 @@ from unittest import mock
 
 from attrs import evolve, frozen
 
+from leftfold.actors.protocol.rules import NEWEST, OLDEST_LIVE, Rules
 from leftfold.runtime.builds import source_archive
 from leftfold.runtime.builds.build_loader import BuildLoader
 from leftfold.runtime.builds.code_hash import SHIPPED, Code
@@ -39,7 +40,8 @@ class Build:
     rules: int | None = None
 
     def with_rules(self, rules):
-        """The same app, in a release of leftfold whose newest cluster version is `rules`."""
+        """The same app, in a release of leftfold whose newest cluster version is `rules`.
+        Below the floor, such a replica is only a source of old data: see `write_as_of`."""
         return evolve(self, rules=rules)
 
     def __getattr__(self, name):
@@ -72,6 +74,15 @@ def _real_loader(build, entry_bytes_max):
         return BuildLoader.of(build.app, build.name, build.directory, entry_bytes_max, tried=False)
 
 
+def write_as_of(rules, consensus):
+    """Have a consensus process serve under an old cluster version, as an old release did."""
+    upgrades = consensus.upgrades
+    consensus.proposer.floor.version = rules
+    upgrades.offered = evolve(upgrades.offered, rules=rules)
+    if not Rules(rules).histories_identified:
+        upgrades.history_id = b""
+
+
 class Loader:
     """Stands in for BuildLoader. `known` has the loader of each build that the cluster has run."""
 
@@ -79,7 +90,7 @@ class Loader:
         real = _real_loader(build.with_rules(None), entry_bytes_max)
         known[real.offered.names] = real
         self.app, self.unkept, self.omitted = real.app, real.unkept, real.omitted
-        self.offered = evolve(real.offered, rules=build.rules or real.offered.rules)
+        self.offered = evolve(real.offered, rules=max(build.rules or NEWEST, OLDEST_LIVE))
         self.code = Code()  # These apps import the simulator, which needs no warning.
         self._known = known
 

@@ -12,6 +12,7 @@ from collections import deque
 
 from attrs import define
 
+from leftfold.actors.protocol.rules import OLDEST_LIVE
 from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.consensus.fast_path.switch import FastPath
 from leftfold.runtime.consensus.startup import start_consensus
@@ -28,6 +29,7 @@ from leftfold.shm._native import ffi as shm_ffi
 from leftfold.shm._native import lib as shm_lib
 
 from . import interpreter, rings
+from .builds import write_as_of
 from .checks import Violation
 from .loop import MS, US
 
@@ -163,6 +165,8 @@ class ConsensusProcess(Process):
     def _begin(self):
         calls = self.replica.cluster.c_calls.address
         self.consensus = self.startup.consensus
+        if (self.replica.build.rules or OLDEST_LIVE) < OLDEST_LIVE:
+            write_as_of(self.replica.build.rules, self.consensus)
         self.fast_path = FastPath(self.consensus, self.bell, 0)
         self.fast_path.leader_loop.replace_calls(calls, groups_commits=True)
         self.fast_path.follower_loop.replace_calls(calls)

@@ -27,6 +27,7 @@ class Operator:
             ignored,
             ignored,
             ignored,
+            ignored,
             self,
             ignored,
         )

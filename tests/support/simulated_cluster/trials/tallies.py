@@ -8,7 +8,7 @@ from functools import partial
 
 from attrs import evolve
 
-from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.rules import OLDEST_LIVE
 from leftfold.runtime.replica.config import KIB, TransportLimits
 
 from ..clockwork import Clockwork, with_clockwork
@@ -37,7 +37,7 @@ class Tallies(Trial):
         self.build_with = partial(with_clockwork, wait_s=rng.choice((None, None, 0.3, 60)))
         self.build = self.build_with(0)
         if limits is not TINY_LIMITS and rng.random() < 0.3:
-            self.build = self.build.with_rules(NEWEST - rng.randint(1, 2))
+            self.build = self.build.with_rules(OLDEST_LIVE)
         self.settings = {"limits": limits, "forget_after_s": rng.choice((None, None, None, 8))}
         self.may_expire = rng.random() < self.expiry_share
         if self.may_expire:
