@@ -12,7 +12,7 @@ actors need the undo log, so machine/transaction_context.py implements them. Log
 
 from abc import abstractmethod
 from collections.abc import Callable, Iterable
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, timezone
 from hashlib import blake2b
 from random import Random
 from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
@@ -57,7 +57,7 @@ from .limits import HOLDS_MAX, MESSAGE_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, Limit
 from .machine_state.jobs import Job, Origin, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
-from .machine_state.timer_causes import cause_of, delayed_cause, inherited_cause
+from .machine_state.timer_causes import cause_of, due_ns_of, inherited_cause
 from .machine_state.timers import Schedule, Timer
 from .machine_state.wills import OnBehalf
 from .message import Command, as_inherited, message_id
@@ -140,16 +140,17 @@ class SetTimer:
     """What the body holds, if it is an effect."""
     cause: bytes | UnsetType = attrs.field(default=UNSET, repr=False)
 
+    def as_timer(self) -> Timer:
+        """The timer as the state will hold it."""
+        call = self.actor_type, self.key, self.message_id, self.body
+        return Timer(self.id, self.deadline_ns, *call, self.cause)
+
     def commit(self, state: State) -> None:
         """Set the timer, unless its actor has been deleted."""
-        id, actor_type, key = self.id, self.actor_type, self.key
-        if key in state.actors[actor_type]:
-            timer = Timer(
-                id, self.deadline_ns, actor_type, key, self.message_id, self.body, self.cause
-            )
-            state.timers.restore(timer, self.effect)
+        if self.key in state.actors[self.actor_type]:
+            state.timers.restore(self.as_timer(), self.effect)
             if self.schedule is not None:
-                state.timers.schedules[id] = self.schedule
+                state.timers.schedules[self.id] = self.schedule
 
 
 @define(on_setattr=setters.NO_OP)
@@ -324,10 +325,27 @@ class Context:
 
     @property
     def due(self) -> datetime:
-        """In a timer method, the time for which this call was scheduled. Elsewhere, it equals
-        `now`."""
+        """The time for which the running timer was set, in UTC. A job that a timer has started keeps
+        that timer's. Elsewhere, it equals `now`."""
         cause = self._cause
-        return datetime_of(cause.deadline_ns if isinstance(cause, Timer) else self.time_ns)
+        if isinstance(cause, Timer):
+            return datetime_of(due_ns_of(cause))
+        if type(cause) is JobSteps and cause.job.schedule and self._rules.due_times_kept:
+            return datetime_of(cause.job.run_ns)
+        return self.now
+
+    @property
+    def local_due(self) -> datetime:
+        """`due` as the clocks show it in the `zone` of the schedule that is running, or whose run
+        has started this job. Take a date from it. Elsewhere, it is in UTC."""
+        if not self._rules.due_times_kept:
+            raise AttributeError(f"'{type(self).__name__}' object has no attribute 'local_due'")
+        cause, offset_s = self._cause, 0
+        if isinstance(cause, Timer):
+            offset_s = cause_of(cause).utc_offset_s
+        elif type(cause) is JobSteps:
+            offset_s = cause.job.utc_offset_s
+        return self.due.astimezone(timezone(timedelta(seconds=offset_s)))
 
     @property
     def key(self) -> Key:
@@ -547,8 +565,8 @@ class Context:
         `cancel_timer`.
 
         Pass `at` (an aware datetime) or `after` (a timedelta), or `at_ns` or `after_ns` in
-        nanoseconds. A time in the past is due immediately. In a timer method, a time up to its own
-        `due` counts as `now`.
+        nanoseconds. A time in the past is due immediately. If a timer method gives a time up to its
+        own `due`, the new timer keeps that time, but takes its turn after those that are due now.
         """
         if [at, after, at_ns, after_ns].count(None) != 3:
             raise ContextMisuse("set_timer takes exactly one of at, after, at_ns and after_ns")
@@ -568,13 +586,8 @@ class Context:
         id = self._put_timer(deadline_ns, route, route.message_id, message)
         if after_ns is None and self._is_repeated_by_restore() and self._rules.timer_causes_kept:
             self._pass_on_cause(cast(SetTimer, self._outputs[-1]))
-        running = self._cause
-        if (
-            type(running) is Timer
-            and deadline_ns <= running.deadline_ns
-            and self._rules.timers_ordered
-        ):
-            self._make_due_now(cast(SetTimer, self._outputs[-1]))
+        if type(running := self._cause) is Timer and self._rules.timers_ordered:
+            self._follow_timer(running, cast(SetTimer, self._outputs[-1]))
         if self._on_timer_set is not None:
             self._on_timer_set(id, at)
         return id
@@ -590,12 +603,21 @@ class Context:
         identity = self._identify_start((timer.actor_type, call, timer.message_id))
         timer.cause = inherited_cause(timer.actor_type, timer.key, hash_of(identity))
 
-    def _make_due_now(self, timer: SetTimer) -> None:
-        """Keep a timer that sets itself for its own due time from staying first for ever. Its
-        effects keep the keys of the time that was asked for, which a restored cluster asks for too."""
-        if timer.cause is not UNSET:
-            timer.cause = delayed_cause(timer.cause, self.time_ns - timer.deadline_ns)
+    def _follow_timer(self, running: Timer, timer: SetTimer) -> None:
+        """Keep a timer that sets itself for its own due time from staying first for ever."""
+        if timer.deadline_ns <= due_ns_of(running):
+            self._move_turn_to_now(timer)
+
+    def _move_turn_to_now(self, timer: SetTimer) -> None:
+        """The timer's effects keep the keys of the time that was asked for, which a restored cluster
+        asks for too."""
+        delay_ns = self.time_ns - timer.deadline_ns
         timer.deadline_ns = self.time_ns
+        cause = cause_of(timer.as_timer())
+        if self._rules.due_times_kept and delay_ns:
+            timer.cause = cause._replace(turn_delay_ns=delay_ns).encode()
+        elif timer.cause is not UNSET:
+            timer.cause = cause._replace(delay_ns=delay_ns).encode()
 
     def _timer_route(self, message: object) -> Route:
         self._check_handler("set_timer")
@@ -749,7 +771,8 @@ class Context:
             actor_type, key, message_id = origin
             if (actor_type, key) == cause.owner:  # A migration may have moved the timer here.
                 origin = original.actor_type, original.key, message_id
-            cause = original.id, cause.deadline_ns - original.delay_ns, original.body
+            original_due_ns = cause.deadline_ns - original.turn_delay_ns - original.delay_ns
+            cause = original.id, original_due_ns, original.body
         elif type(cause) is JobSteps:
             if cause.is_final and self._rules.jobs_accounted:
                 starts = cause.job.final_starts

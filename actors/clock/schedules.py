@@ -14,6 +14,7 @@ from .. import _native
 from ..errors import ActorsError, ContextMisuse
 from ..machine_state.pending_effects import NEVER_NS
 from ..machine_state.state import State
+from ..machine_state.timer_causes import with_utc_offset
 from ..machine_state.timers import Schedule, Timer
 from ..protocol.build_record import environment_of
 from ..protocol.rules import Rules
@@ -63,18 +64,28 @@ def new_schedule(
     return schedule, first_ns
 
 
-def take_run(state: State, timer: Timer, rules: Rules) -> None:
-    """Remove a timer that is due. If it is a schedule, set it again for its next run."""
+def take_run(state: State, timer: Timer, rules: Rules) -> Timer:
+    """Remove a timer that is due, and return it as its method sees it. If it is a schedule, set it
+    again for its next run."""
     timers = state.timers
     schedule = timers.schedules.get(timer.id)
     timers.take(timer.id)
     if schedule is None:
-        return
+        return timer
     after_ns = timer.deadline_ns if schedule.catch_up else state.time_ns
     next_ns = _next_run_ns(schedule, timer.deadline_ns, after_ns, state.build, rules)
     if next_ns is not None:
         timers.restore(evolve(timer, deadline_ns=next_ns))
         timers.schedules[timer.id] = schedule
+    if schedule.cron and schedule.zone != "UTC" and rules.due_times_kept:
+        return with_utc_offset(timer, _utc_offset_s(schedule.zone, timer.deadline_ns, state.build))
+    return timer
+
+
+def _utc_offset_s(zone: str, time_ns: int, build: bytes) -> int:
+    offset = datetime_of(time_ns).astimezone(_zone(zone, build)).utcoffset()
+    assert offset is not None
+    return offset // timedelta(seconds=1)
 
 
 def run_after(state: State, timer: Timer, rules: Rules) -> int | None:

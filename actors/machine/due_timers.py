@@ -3,7 +3,7 @@
 Guarantees: they fire in the order of their due times, however late the entry is. Each is taken only
 when the one before has run, so that order includes the next run of a schedule, and what a timer has
 just set. A timer that was set in this entry for the entry's own time waits for the next one, so no
-chain of timers can starve the others. Before cluster version 15, an entry fixed its list first.
+chain of timers can starve the others.
 
 The end of an effect's backoff or lease runs no method, and does not wait behind a backlog. Otherwise a
 schedule that is catching up would use up the retry period.
@@ -29,8 +29,6 @@ from .warnings.missed_runs import warn_of_missed_runs
 
 ENTRY_ROOM = 1 << 16
 """The room in a paced entry, in units so small that every timer takes at least one."""
-GROUP_MAX = 16
-"""Quick timers are taken this many at a time, for speed. Slow ones among them overfill the entry."""
 OUT_OF_TURN_MAX = 128
 """A full entry also ends this many leases and backoffs."""
 ONLY_ATTEMPTS = True
@@ -75,14 +73,11 @@ class DueTimers:
         first_ns = state.timers.by_id.next_deadline_ns()
         if first_ns is None or first_ns > state.time_ns:
             self._note_overrun(is_overrun=False)
-        elif self.rules.timers_ordered:
+        else:
             turn = Turn(
                 state.time_ns, state.timers.next_id, rooms * self.count_max, *sizes_at(pace)
             )
             self._fire_in_order(turn, rooms * ENTRY_ROOM)
-        else:
-            self.fired += self._take(self.count_max) if pace is None else self._take_paced(pace)
-            self._fire_all(self.fired)
 
     def has_backlog(self) -> bool:
         """Whether a timer is still due for which the last entry had no room."""
@@ -121,7 +116,7 @@ class DueTimers:
                 continue
             room -= turn.sizes.get(timer.message_id, turn.unlisted_size)
             fired.append(timer)
-            self._fire_one(count, timer)
+            self.run(count, timer)
         is_full = room <= 0 or len(fired) >= turn.count_max
         if is_full:
             self._end_leases_and_backoffs(turn)
@@ -141,7 +136,7 @@ class DueTimers:
             if timer.owner in self.state.quarantined:
                 continue  # It is woken with its actor.
             self.fired.append(timer)
-            self._fire_one(len(self.fired) - 1, timer)
+            self.run(len(self.fired) - 1, timer)
 
     def _release(self, held: list[Timer]) -> None:
         """Make these timers due again, unless they have been removed."""
@@ -158,44 +153,8 @@ class DueTimers:
         must_wait = timer.deadline_ns == turn.time_ns and timer.id >= turn.first_new_id
         return None if must_wait else timer
 
-    # Before cluster version 15
-
-    def _take(self, count_max: int) -> list[Timer]:
-        """Return the timers that this entry fires, in the order of their ordinals."""
-        state = self.state
-        if self.rules.differences_settled:
-            return state.timers.due(state.time_ns, count_max, waiting=state.quarantined)
-        return state.timers.due(state.time_ns, count_max)
-
-    def _take_paced(self, pace: Pace) -> list[Timer]:
-        """Like `_take`, but only until the entry is full at this pace."""
-        sizes, unlisted_size = sizes_at(pace)
-        due: list[Timer] = []
-        room = ENTRY_ROOM
-        wanted = 1
-        while wanted > 0 and (group := self._take(wanted)):
-            due += group
-            taken = [sizes.get(timer.message_id, unlisted_size) for timer in group]
-            room -= sum(taken)
-            wanted = min(room // taken[-1], GROUP_MAX, self.count_max - len(due))
-        return due
-
-    def _fire_all(self, due: list[Timer]) -> None:
-        """Run the timers that `_take` has returned. C runs as many of them as it can."""
-        may_use_c = not self.executor.is_observed
-        ordinal = 0
-        while ordinal < len(due):
-            if may_use_c and (end := self.executor.run_plain_timers(due, ordinal)) > ordinal:
-                ordinal = end
-                continue
-            # An earlier timer of this entry may have cancelled or changed this one.
-            if timer := self.state.timers.by_id.get(due[ordinal].id):
-                self._fire_one(ordinal, timer)
-            ordinal += 1
-
-    # One timer
-
-    def _fire_one(self, ordinal: int, timer: Timer) -> None:
+    def run(self, ordinal: int, timer: Timer) -> None:
+        """Remove one timer, and run it at this ordinal."""
         state = self.state
         executor = self.executor
         position = state.index, ordinal
@@ -206,10 +165,10 @@ class DueTimers:
             Effects(self.app, state, executor).fire(timer)
             return
         executor.observers.witness.timer(position, timer, timer.id in state.timers.schedules)
-        take_run(state, timer, self.rules)
+        run = take_run(state, timer, self.rules)
         if timer.id in state.timers.schedules:
             warn_of_missed_runs(self.app, state, timer.id, self.rules)
         if is_skipped:
             executor.observers.witness.failed(position, Status.SKIPPED, SKIPPED_TEXT.decode())
         else:
-            executor.run_timer(ordinal, timer)
+            executor.run_timer(ordinal, run)

@@ -16,6 +16,7 @@ from ..protocol.rules import Rules
 from ..protocol.time_bodies import TimeBody, TimersOnly
 from .due_timers import DueTimers
 from .execution import Executor
+from .replay_only.listed_timers import fire_listed
 from .requests.web_requests import WebRequests
 
 EXPIRIES_PER_TIMEOUT = 8
@@ -76,8 +77,10 @@ def _timers_deadline_ns(state: State) -> int | None:
 
 def _fire_timers(entry: TimeEntry) -> None:
     body, timers = entry.body, entry.timers
-    if not isinstance(body, TimersOnly):
-        timers.fire(body.pace if entry.rules.timers_paced else None)
+    if not entry.rules.timers_ordered:
+        fire_listed(timers, body.pace if entry.rules.timers_paced else None)
+    elif not isinstance(body, TimersOnly):
+        timers.fire(body.pace)
     elif body.rooms and not (body.skips_backlog and timers.has_backlog()):
         timers.fire(body.pace, body.rooms)
 

@@ -130,6 +130,7 @@ SINCE_9 = {"since": 9}
 field out while it has that value."""
 SINCE_15 = {"since": 15}
 """The same for a field that cluster version 14 lacks."""
+SINCE_16 = {"since": 16}
 
 
 @define
@@ -207,6 +208,8 @@ class StoredJob:
     """When that run of the schedule was due."""
     postponed_ids: list[int] = field(factory=list[int], metadata=SINCE_15)
     """The timers that wait for the end of this job (machine/jobs/timer_jobs.py)."""
+    utc_offset_s: int = field(default=0, metadata=SINCE_16)
+    """The offset of the schedule's zone at `run_ns`."""
 
     @property
     def backfill_rank(self) -> int:

@@ -14,6 +14,8 @@ an imported message has set. If such a timer is set for a point in time, it inhe
 has set it. One that is set with a delay does not. After a restore it is due at a time that the lost
 history never reached, so its payment may be a new one.
 
+The cause also has what `context.due` and `context.local_due` need besides the timer's deadline.
+
 All other timers are their own cause, and store nothing.
 """
 
@@ -38,6 +40,15 @@ class TimerCause(NamedTuple):
     delay_ns: int = 0
     """How much later than the original the timer is due. Unlike a deadline, this holds for every run
     of a schedule."""
+    turn_delay_ns: int = 0
+    """How much later than its due time the timer takes its turn, which is its deadline."""
+    utc_offset_s: int = 0
+    """For a run of a schedule, the offset of that schedule's zone at the due time."""
+
+    def encode(self) -> bytes:
+        """The bytes of `Timer.cause`. Cluster version 15 lacks the last two fields."""
+        is_short = not self.turn_delay_ns and not self.utc_offset_s
+        return encode(self[:-2] if is_short else tuple(self))
 
 
 def cause_of(timer: "Timer") -> TimerCause:
@@ -51,15 +62,22 @@ def with_cause(timer: "Timer", cause: TimerCause) -> "Timer":
     """Return the timer, made to stand for this original."""
     if cause == cause_of(timer):
         return timer
-    return evolve(timer, cause=encode(tuple(cause)))
+    return evolve(timer, cause=cause.encode())
 
 
 def inherited_cause(actor_type: int, key: bytes, identity: bytes) -> bytes:
     """Return the `Timer.cause` of a timer whose id and body are replaced by this hash. No timer has
     the id 0, so it differs from every other kind of cause."""
-    return encode(tuple(TimerCause(0, actor_type, key, identity)))
+    return TimerCause(0, actor_type, key, identity).encode()
 
 
-def delayed_cause(cause: bytes, delay_ns: int) -> bytes:
-    """Return the `Timer.cause` of a new timer that is due this much later than it was set for."""
-    return encode(tuple(TimerCause(*decode_untyped(cause))._replace(delay_ns=delay_ns)))
+def due_ns_of(timer: "Timer") -> int:
+    """Return the time for which the timer was set."""
+    if timer.cause is UNSET:
+        return timer.deadline_ns
+    return timer.deadline_ns - cause_of(timer).turn_delay_ns
+
+
+def with_utc_offset(run: "Timer", utc_offset_s: int) -> "Timer":
+    """Return the run of a schedule, with the offset of its zone."""
+    return with_cause(run, cause_of(run)._replace(utc_offset_s=utc_offset_s))

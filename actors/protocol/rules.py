@@ -472,6 +472,11 @@ class Rules:
     due times (machine/due_timers.py), and its body may be `TimersOnly`. A timer that a timer sets for
     its own due time or earlier is due now, and an effect is given up in its turn, even if
     its backoff has ended late. Before, an entry fixed its list of timers first."""
+
+    due_times_kept = Rule(16)
+    """A timer that a timer sets for its own due time or earlier keeps that time in `context.due`, a job
+    keeps the `due` of the timer that has started it, and there is `context.local_due`. Before, the
+    first saw the time of the entry that set it, and the second saw `now`."""
     rollbacks_never_lower_version = Rule(16)
     """Every rollback keeps the cluster version. Before, one to a build that had last run under
     version 11 or earlier returned to that version."""

@@ -141,7 +141,7 @@ class Paced(TimeBody):
 @frozen
 class TimersOnly(TimeBody):
     """Fires due timers ahead of requests. It ends no session and no presence, since their renewals
-    may be among those requests.
+    may be among those requests. Each of its constructors is one thing that a leader has to say.
 
         "ahead" | u8 rooms | u8 flags | any number of (u16 message id | u16 count)
     """
@@ -150,6 +150,8 @@ class TimersOnly(TimeBody):
     _HEAD: ClassVar = Struct("<5sBB")
     _STOPS_SESSION_CLOCK: ClassVar = 1
     _SKIPS_BACKLOG: ClassVar = 2
+    _WIDEST_ROOMS: ClassVar = 2
+    """The forecast of a backlog may be out of date by half an entry (timer_outlook.c)."""
 
     counts: Pace = field(factory=Pace)
     rooms: int = 1
@@ -159,6 +161,27 @@ class TimersOnly(TimeBody):
     skips_backlog: bool = False
     """Whether it fires nothing while a timer is due for which an earlier entry had no room. The
     leader cannot tell, since that entry may not be applied yet."""
+
+    @classmethod
+    def all_due(cls, widest: Pace) -> Self:
+        """Ahead of requests that must not overtake the due timers, which fit into one entry."""
+        return cls(widest, cls._WIDEST_ROOMS)
+
+    @classmethod
+    def unless_backlog(cls, pace: Pace) -> Self:
+        """Ahead of requests that take turns with a backlog, which would otherwise get an entry's
+        time for each batch of them."""
+        return cls(pace, skips_backlog=True)
+
+    @classmethod
+    def during_wait(cls, pace: Pace, *, is_first: bool) -> Self:
+        """While requests wait for a backlog. The time before the first such entry was no wait."""
+        return cls(pace, stops_session_clock=not is_first)
+
+    @classmethod
+    def clock_stop(cls) -> Self:
+        """Ahead of the commands that pass during that wait. It fires nothing."""
+        return cls(rooms=0, stops_session_clock=True)
 
     @property
     def pace(self) -> Pace:

@@ -12,6 +12,7 @@ from ...codec.records import field_names
 from ...errors import ContextMisuse, LimitExceeded, Rejected
 from ...indexes.lookups import Lookup
 from ...limits import DEBTS_MAX, JOBS_MAX
+from ...machine_state import timer_causes
 from ...machine_state.jobs import MISSES_SHOWN, RUN_KEYS, Miss, StoredCall, StoredJob, runs_of
 from ...machine_state.state import State
 from ...machine_state.timers import Timer
@@ -84,10 +85,12 @@ class JobStarter:
     def _mark_run(self, job: StoredJob) -> None:
         if timer := self.running_timer:
             job.schedule = timer_jobs.schedule_of(timer)
-            job.run_ns = timer.deadline_ns
+            job.run_ns = timer_causes.due_ns_of(timer)
+            job.utc_offset_s = timer_causes.cause_of(timer).utc_offset_s
         elif parent := self.running_job:
             job.schedule = parent.schedule
             job.run_ns = parent.run_ns
+            job.utc_offset_s = parent.utc_offset_s
 
     def _mark_if_backfill(self, job: StoredJob) -> None:
         migration_ids = [route.message_id for route in self.app.migrations.values()]

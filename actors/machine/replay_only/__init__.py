@@ -1,6 +1,7 @@
 """The frozen behavior of earlier cluster versions.
 
 releases/         the verdicts of versions 7 to 9 on a change of build
+listed_timers.py  fires the timers of an entry of versions 1 to 14
 
 The rest is the executor for versions 1 to 5, which have no rollback. Its messages are replicated
 state: do not reword them.

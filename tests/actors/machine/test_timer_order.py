@@ -10,7 +10,7 @@ from leftfold.actors.machine.due_timers import ENTRY_ROOM
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state.pending_effects import EFFECT, NEVER_NS
 from leftfold.actors.machine_state.state import Quarantine
-from leftfold.actors.machine_state.timer_causes import cause_of
+from leftfold.actors.machine_state.timer_causes import cause_of, due_ns_of
 from leftfold.actors.machine_state.timers import Timer, TimerTable
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST, TIMERS_ORDERED
@@ -84,16 +84,18 @@ def test_an_older_entry_fires_only_the_timers_that_were_due_when_it_began():
 
 
 @pytest.mark.parametrize("strict", [True, False])
-@pytest.mark.parametrize("step_s", [0, -5])
-def test_a_timer_that_sets_itself_for_its_own_due_time_starves_nobody(strict, step_s):
-    fold = Folded(app, strict=strict)
+@pytest.mark.parametrize(
+    ("rules", "step_s", "due_s"), [(NEWEST, 0, 1), (NEWEST, -1, 0), (TIMERS_ORDERED, 0, 9)]
+)
+def test_a_timer_that_sets_itself_for_its_own_due_time_starves_nobody(strict, rules, step_s, due_s):
+    fold = Folded(app, strict=strict, rules=rules)
     fold.at(Diary, 1).plan(1, step_s)
     fold.at(Diary, 1).plan(7)
 
     late_entry(fold, 9)
     late_entry(fold, 1)
 
-    assert fold.actor(Diary, 1).seen == [("once", 1), ("once", 7), ("once", 9)]
+    assert fold.actor(Diary, 1).seen == [("once", 1), ("once", 7), ("once", due_s)]
 
 
 def test_such_a_timer_has_the_same_cause_however_late_it_was_set():
@@ -103,7 +105,7 @@ def test_such_a_timer_has_the_same_cause_however_late_it_was_set():
         late_entry(fold, late_s)
         (pending,) = fold.machine.state.timers.by_id.values()
         cause = cause_of(pending)
-        return cause.body, pending.deadline_ns - cause.delay_ns
+        return cause.body, due_ns_of(pending) - cause.delay_ns
 
     assert identity(1) == identity(500)
 
@@ -139,7 +141,7 @@ def test_an_entry_that_skips_a_backlog_fires_as_soon_as_that_has_ended():
 
 
 def test_an_older_cluster_version_stores_no_backlog():
-    fold = Folded(app)
+    fold = Folded(app, rules=TIMERS_ORDERED)
     fold.at(Diary, 1).repeat(1)
     late_entry(fold, 6, USUAL)
     assert b"overrun_ns" in b"".join(fold.machine.snapshot())

@@ -5,6 +5,7 @@ from unittest import mock
 from leftfold.actors.context import Context, JobSteps
 from leftfold.actors.machine.due_timers import DueTimers
 from leftfold.actors.machine.jobs import pacing
+from leftfold.actors.machine.replay_only.listed_timers import fire_listed
 from leftfold.actors.machine.upgrade.converting import stored_messages
 from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX, Jobs
 from leftfold.actors.protocol.rules import Rules
@@ -151,8 +152,7 @@ def entry_fixes_its_timers_first():
     """After an outage, a deposit matures before the missed runs of its schedule."""
 
     def fire(self, pace, rooms=1):
-        self.fired += self._take(self.count_max) if pace is None else self._take_paced(pace)
-        self._fire_all(self.fired)
+        fire_listed(self, pace)
 
     return mock.patch.object(DueTimers, "fire", fire)
 

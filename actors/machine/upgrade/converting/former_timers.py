@@ -9,6 +9,7 @@ from collections.abc import Collection, Iterable
 from attrs import Factory, define, frozen
 
 from ....machine_state.state import State
+from ....machine_state.timer_causes import cause_of
 from ....machine_state.timers import Parked, Schedule, Timer
 from .stored_messages import timers_with
 
@@ -24,7 +25,8 @@ class PendingTimer:
     @property
     def due_ns(self) -> int:
         """When the timer is due, or was due before it was parked."""
-        return (self.parked or self.timer).deadline_ns
+        deadline_ns = (self.parked or self.timer).deadline_ns
+        return deadline_ns - cause_of(self.timer).turn_delay_ns
 
 
 @define(eq=False)

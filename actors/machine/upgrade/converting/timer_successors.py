@@ -107,7 +107,7 @@ class TimerSuccessors:
                 yield from zip(old_timers, new_timers, strict=True)
 
     def _pass_on(self, old: PendingTimer, successors: list[Timer]) -> None:
-        original = cause_of(old.timer)
+        original = cause_of(old.timer)._replace(turn_delay_ns=0, utc_offset_s=0)
         original_due_ns = old.due_ns - original.delay_ns
         same_calls = self._same_calls(old, successors)
         for number, new in enumerate(successors):
