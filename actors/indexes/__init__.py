@@ -19,7 +19,6 @@ advice.py        the remedy for a lookup that examines too many actors
 scans.py         tells a profiler of such lookups
 plans.py         plans a lookup once for each form
 readers.py       describes a plan to reader.c and reader_ranges.c, which run its usual lookups
-former_shortcuts.py  lookups of cluster versions 7 to 9, for a field with a name like `x__gt`
 criteria.py      the conditions and the order of a lookup; conditions.c tests the common values
 index_paths.py   the ranges of an index that some conditions select
 domains.py       warns of a lookup by a value that its field cannot hold

@@ -16,6 +16,7 @@ from attrs import define
 from .. import _native
 from ..errors import ContextMisuse, LimitExceeded
 from ..fields.text_keys import text_of_key
+from ..machine.replay_only.former_shortcuts import FormerShortcuts
 from ..machine_state.state import State
 from ..notices.limit_warnings import near_limit
 from ..protocol.rules import Rules
@@ -37,7 +38,6 @@ from .criteria import (
     incomparable,
     matcher,
 )
-from .former_shortcuts import FormerShortcuts
 from .index_paths import Exhausted, Path, Range, path_of, smallest_of
 from .indexes import KEY, DeclaredIndex, kept
 from .keys import KeyOrder, order_of, rank_of_parts

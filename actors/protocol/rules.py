@@ -305,7 +305,7 @@ class Rules:
     A rollback to version 9 forgets which posts have come back."""
     fields_before_operators = Rule(10)
     """In a lookup, a field with a name like `x__gt` means that field. Before, most lookups took it for
-    a condition on `x` (indexes/former_shortcuts.py)."""
+    a condition on `x` (machine/replay_only/former_shortcuts.py)."""
     strict_releases = Rule(10)
     """A build with `App(strict_releases=True)` is judged by what it declares
     (machine/upgrade/judging/). Before, all builds were judged by machine/replay_only/releases/."""

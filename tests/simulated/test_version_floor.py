@@ -8,8 +8,12 @@ from leftfold.actors.protocol.rules import NEWEST, OLDEST_LIVE
 SOURCE = """
 from leftfold import App, Command, actor, handler, message
 
+@message(id=2)
+class Total:
+    number: int
+
 @message(id=1)
-class Add(Command[int]):
+class Add(Command[Total]):
     number: int
 
 @actor(id=1, key=str)
@@ -17,9 +21,9 @@ class Sum:
     total: {total} = {zero}
 
     @handler
-    def add(self, command: Add, context) -> int:
+    def add(self, command: Add, context) -> Total:
         self.total += command.number * {factor}
-        return self.total
+        return Total(self.total)
 
 app = App(actors=[Sum])
 """
@@ -35,7 +39,7 @@ def refused():
 
 
 def add(cluster, number):
-    return cluster.ask("a", summing().Add(number))
+    return cluster.ask("a", summing().Add(number)).number
 
 
 def versions(cluster):
@@ -108,7 +112,7 @@ def test_a_rollback_to_old_code_keeps_the_version():
         cluster.wait_until_ready()
         assert add(cluster, 1) == 15
 
-        cluster.roll_back()
+        cluster.control(cluster.leader(), "upgrade", operation="back")
 
         assert add(cluster, 1) == 16
         cluster.converge()
@@ -135,5 +139,6 @@ def test_crashes_during_the_first_entries_on_old_data_lose_nothing(seed):
         cluster.wait_until_ready()
 
         assert add(cluster, 1) == 6
+        reached = {OLDEST_LIVE if seed % 2 else NEWEST}
+        cluster.run_until(lambda: versions(cluster) == reached, "the version has risen")
         cluster.converge()
-        assert versions(cluster) == {OLDEST_LIVE if seed % 2 else NEWEST}

@@ -1,7 +1,11 @@
-"""The frozen behavior of earlier cluster versions.
+"""The frozen behavior of earlier cluster versions, for the entries that older releases wrote.
 
-releases/         the verdicts of versions 7 to 9 on a change of build
-listed_timers.py  fires the timers of an entry of versions 1 to 14
+No leader serves under these versions (runtime/consensus/version_floor.py). A difference of only a few
+lines is a branch on a rule instead, next to today's behavior.
+
+releases/            the verdicts of versions 7 to 9 on a change of build
+listed_timers.py     fires the timers of an entry of versions 1 to 14
+former_shortcuts.py  lookups of versions 7 to 9, for a field with a name like `x__gt`
 
 The rest is the executor for versions 1 to 5, which have no rollback. Its messages are replicated
 state: do not reword them.

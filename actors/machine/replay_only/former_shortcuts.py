@@ -10,10 +10,10 @@ from typing import Any
 
 from attrs import frozen
 
-from .. import _native
-from .criteria import comparable
-from .indexes import DeclaredIndex
-from .sortable import END, prefix_end
+from ... import _native
+from ...indexes.criteria import comparable
+from ...indexes.indexes import DeclaredIndex
+from ...indexes.sortable import END, prefix_end
 
 
 @frozen
