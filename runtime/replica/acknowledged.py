@@ -55,6 +55,12 @@ class Acknowledged:
         """Whether the word is for this entry, but has a different digest."""
         return self.digest_of(index) not in (0, digest)
 
+    def index_up_to(self, last: int) -> int:
+        """The word's entry, in a log that ends at `last`; 0 if there is none in it."""
+        if not self.word or self.reaches(last + 1):
+            return 0
+        return last - ((last - (self.word >> 32)) & _LOW)
+
     def reaches(self, index: int) -> bool:
         """Whether the word is for this entry or a later one."""
         return self.word != 0 and ((self.word >> 32) - index) & _LOW <= _LOW // 2

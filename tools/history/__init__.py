@@ -1,6 +1,7 @@
 """Reading the log and the snapshots of a replica, running or not, and replaying them to any position.
 
 log_reader.py        the log of a directory: its range and its entries
+log_tail.py          adds what a running replica has written since
 open_files.py        files kept open, so that a running replica cannot remove them meanwhile
 start_point.py       the nearest snapshot from which a replay can begin
 fold.py              the machine at a position of the log

@@ -89,6 +89,13 @@ class History:
         return self.log_index.last if self.end is None else self.end
 
     @property
+    def committed(self) -> int:
+        """The last entry that is known to be committed. It includes all that this replica has
+        acknowledged. Either source may lag: the journal stores the commit index only along with
+        later entries, and `acknowledged` stands still during a replay."""
+        return min(self.last, max(self.log_index.commit, self.acknowledged.index_up_to(self.last)))
+
+    @property
     def earliest(self) -> int | None:
         """The first index whose state can be reconstructed; 0 is the state before the log, None
         means that there is none.
@@ -110,6 +117,14 @@ class History:
     def skips(self) -> list[tuple[int, int]]:
         """The commands that an operator skipped."""
         return [(index, ordinal) for _, index, ordinal in self.log_index.skips]
+
+    def add_record(self, body: memoryview, segment_id: int, offset: int) -> None:
+        """Index the next record of the log. Raises CorruptJournal."""
+        try:
+            self.log_index.fold(body, segment_id, offset)
+        except Inconsistent as error:
+            raise CorruptJournal(self.segments[segment_id].path, offset, str(error)) from None
+        self.build_indexes.update(_build_indexes(body))
 
     def entries(self, first: int, last: int) -> Iterator[tuple[EntryHeader, memoryview]]:
         """(header, body) of the entries from `first` to `last`, as far as they exist."""
@@ -267,11 +282,7 @@ def _index_segment(history: History, header: SegmentHeader, sealed: int | None) 
         scan = Scan(content, header.seed, sealed)
         for record in scan:
             if record.offset >= indexed and record.body:
-                try:
-                    history.log_index.fold(record.body, header.segment_id, record.offset)
-                except Inconsistent as error:
-                    raise CorruptJournal(file.path, record.offset, str(error)) from None
-                history.build_indexes.update(_build_indexes(record.body))
+                history.add_record(record.body, header.segment_id, record.offset)
                 indexed = record.end
         if scan.verdict != CORRUPT:
             break

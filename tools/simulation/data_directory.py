@@ -25,6 +25,7 @@ def write_directory(
     journal = Journal.open(directory / "journal", identity, segment_bytes=SEGMENT_BYTES)
     try:
         batch = bytearray(slots.pack_hard_state(TERM, 0, 0))
+        index = 0
         for index, (time_ns, kind, body) in enumerate(entries, 1):
             header = slots.pack_entry_header(index, TERM, time_ns, kind, len(body))
             if len(batch) + len(body) > BATCH_BYTES:
@@ -32,6 +33,7 @@ def write_directory(
                 journal.sync()
                 batch.clear()
             batch += padded(header + body)
+        batch += slots.pack_hard_state(TERM, 0, index)  # All of it is committed.
         journal.write(bytes(batch))
         journal.sync()
     finally:
