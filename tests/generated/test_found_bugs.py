@@ -16,6 +16,7 @@ from leftfold.actors.codec.unions import expanded
 from leftfold.runtime.client.codec import EventFilter
 from leftfold.runtime.protocol.client_frames import EventFrame
 from leftfold.tools.console import values
+from leftfold.tools.sql.actor_rows import load_table
 from leftfold.tools.sql.actor_tables import actor_tables
 from leftfold.tools.sql.columns import Converter
 
@@ -113,7 +114,7 @@ def test_sql_lists_fields_without_a_default_where_they_are_declared():
 
     converter = Converter()
     (table,) = actor_tables(App(actors=[Lot]), converter.names()).values()
-    assert table.load({}, converter).column_names == ["key", "cents", "owner"]
+    assert load_table(table, {}, converter).column_names == ["key", "cents", "owner"]
 
 
 def test_the_keys_of_a_typed_dict_are_described_in_their_declared_order():

@@ -4,10 +4,12 @@ runner.py        `run_sql` and `export_sql`: start a worker, and enforce its lim
 worker.py        the process that replays the log and runs one statement in DuckDB
 statement.py     which tables and columns a statement needs
 actor_tables.py  a table for each actor type, and one for each of its dicts
+actor_rows.py    the rows of those tables
 log_tables.py    the tables `commands` and `events`
 timer_table.py   the table `timers`
 message_json.py  their messages as JSON
 names.py         names that DuckDB can tell apart
+declared_types.py what a field's type means for its column
 columns.py       Python values as Arrow arrays
 numbers.py       the same for integers and Decimals, whose type depends on their size
 stored_places.py keeps the places of the Decimals that a statement only lists

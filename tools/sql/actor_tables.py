@@ -5,9 +5,7 @@ object, is left out of that and becomes the table ACTOR_FIELD. That has the acto
 `item_key`, and the fields of each record or else the `value`.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
-from itertools import chain, repeat
-from typing import Any
+from collections.abc import Iterator
 
 from attrs import frozen
 from msgspec import inspect as info
@@ -15,16 +13,14 @@ from msgspec.structs import replace
 
 from ...actors import App
 from ...actors.codec.records import field_names
-from ...actors.schema.routes import ActorType, decode_key
-from ...actors.table import Table
-from .columns import Converter, attribute, items_of, simplified
+from ...actors.schema.routes import ActorType
+from .declared_types import simplified
 from .names import Names
-from .numbers import Array, pa
 
 
 @frozen(eq=False)
 class ActorTable:
-    """A table that can be loaded."""
+    """The table of an actor type, or of one of its dicts."""
 
     actor: ActorType
     kind: info.Type
@@ -37,48 +33,6 @@ class ActorTable:
     def label(self) -> str:
         """How the application calls it."""
         return ".".join((self.actor.name, *self.path))
-
-    def load(self, actors: Mapping[bytes, Any], converter: Converter) -> Any:
-        """An Arrow table of these actors, with the columns that are needed."""
-        label, needs, names = self.label, converter.needs, converter.names()
-        kind = simplified(self.kind)
-        fields = kind.fields if isinstance(kind, info.DataclassType) else ()
-        column_names = names.fields([declared.name for declared in fields], label)
-        rows: Sequence[Any] = list(actors.values())
-        keys: Iterable[bytes] = actors
-        item_keys: list[Any] = []
-        if self.path:
-            for name in self.path:
-                rows = attribute(rows, name)
-            dicts = converter.checked(rows, (dict, Table), label)
-            keys = chain.from_iterable(
-                map(repeat, actors, (len(mapping or ()) for mapping in dicts))
-            )
-            item_keys, rows = items_of(dicts)
-        columns: dict[str, Array] = {}
-        if needs.column(name := names.prefixed("key", "the actor's key", is_ours=True)):
-            columns[name] = self._keys(list(keys), converter)
-        else:  # A table needs some column to have rows, and DuckDB suggests names that it knows.
-            columns[name] = pa.nulls(len(rows))
-        if self.item_key is not None:
-            name = names.prefixed("item_key", "the item's key", is_ours=True)
-            if needs.column(name):
-                columns[name] = converter.column(name, self.item_key, item_keys, f"{label}.{name}")
-        if self.path and not fields and needs.column("value"):
-            columns["value"] = converter.column("value", kind, rows, f"{label}.value")
-        for name, declared in zip(column_names, fields, strict=True):
-            if needs.column(name):
-                values = attribute(rows, declared.name)
-                columns[name] = converter.column(name, declared.type, values, f"{label}.{name}")
-            else:
-                columns[name] = pa.nulls(len(rows))
-        return pa.table(columns)
-
-    def _keys(self, encoded: list[bytes], converter: Converter) -> Array:
-        if self.actor.key is str:  # Arrow takes UTF-8 as it is.
-            return pa.array(encoded, pa.large_string())
-        keys = [decode_key(self.actor.key, key) for key in encoded]
-        return converter.array(info.type_info(self.actor.key), keys, self.actor.name)
 
 
 def actor_tables(app: App, names: Names) -> dict[str, ActorTable]:

@@ -8,12 +8,11 @@ reported.
 
 import math
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from datetime import datetime, timedelta
 from decimal import Decimal
 from itertools import accumulate, chain
-from operator import attrgetter
 from types import NoneType
 from typing import Any, cast, get_origin
 from uuid import UUID
@@ -21,12 +20,13 @@ from uuid import UUID
 from attrs import define, evolve, field
 from msgspec import inspect as info
 
-from ...actors.codec.containers import NamedTupleType, described, is_collection
+from ...actors.codec.containers import NamedTupleType
 from ...actors.codec.field_types import scalar_class
 from ...actors.codec.json_values import STATE, encode_json
 from ...actors.codec.set_order import in_order
 from ...actors.fields.constraints import all_members
-from ...actors.table import Table, table_hint
+from ...actors.table import Table
+from .declared_types import JSON, attribute, common_type, simplified
 from .names import Names
 from .numbers import DIGITS_MAX, Array, exact_decimals, floats, integers, pa, rounded_decimals
 from .runner import Column
@@ -34,41 +34,6 @@ from .statement import EVERYTHING, Needs
 from .stored_places import marked, places_differ
 
 NUMBERS = frozenset((int, float, Decimal))
-JSON = info.AnyType()
-"""Stands for a type that is stored as JSON."""
-
-
-def simplified(kind: info.Type) -> info.Type:
-    """Strip `| None` and annotations. A Table becomes a dict, and a Literal its values' type."""
-    if hint := table_hint(kind):
-        return info.type_info(hint)
-    match kind:
-        case info.Metadata():
-            return simplified(kind.type)
-        case info.CustomType() if is_collection(kind.cls):
-            return described(kind)
-        case info.NamedTupleType():
-            return info.DataclassType(kind.cls, kind.fields)
-        case info.UnionType():
-            members = [member for member in kind.types if not isinstance(member, info.NoneType)]
-            return simplified(members[0]) if len(members) == 1 else info.UnionType(tuple(members))
-        case info.LiteralType():
-            return _common_type(kind.values)
-        case _:
-            return kind
-
-
-def _common_type(values: Iterable[object]) -> info.Type:
-    types = set(map(type, values)) - {NoneType}
-    return info.type_info(types.pop()) if types in ({int}, {str}, {bool}) else JSON
-
-
-def attribute(objects: Sequence[Any], name: str) -> list[Any]:
-    """One attribute of each object; None where the object is None or lacks it."""
-    try:
-        return list(map(attrgetter(name), objects))
-    except AttributeError:
-        return [getattr(instance, name, None) for instance in objects]
 
 
 def strings(values: Sequence[str | None]) -> Array:
@@ -167,7 +132,7 @@ class Converter:
                 return self._mixed_numbers(self.checked(values, (*NUMBERS,), label), label)
             case info.EnumType():
                 members = self.checked(values, (kind.cls,), label)
-                inner = _common_type(member.value for member in kind.cls)
+                inner = common_type(member.value for member in kind.cls)
                 return self.array(inner, attribute(members, "value"), label)
             case info.SetType() | info.FrozenSetType():
                 sets = self.checked(values, (set, frozenset), label)

@@ -6,12 +6,14 @@ Converting state is the expensive part, so only those are loaded. When in doubt,
 import json
 import re
 from collections.abc import Iterator
-from typing import Any, cast
+from typing import TYPE_CHECKING, Any, cast
 
-import duckdb
 from attrs import evolve, frozen
 
 from ...runtime.errors import OperatorError
+
+if TYPE_CHECKING:
+    import duckdb
 
 READS = ("SELECT", "EXPLAIN", "MULTI")
 """DuckDB's statement types. DESCRIBE, SHOW and SUMMARIZE are SELECTs; PIVOT is a MULTI."""
@@ -61,7 +63,7 @@ class Needs:
 EVERYTHING = Needs(None, None)
 
 
-def analyze(database: duckdb.DuckDBPyConnection, statement: str) -> Needs:
+def analyze(database: "duckdb.DuckDBPyConnection", statement: str) -> Needs:
     """Raises OperatorError unless this is one read-only statement; duckdb.Error for bad syntax."""
     parsed = database.extract_statements(statement)
     if len(parsed) != 1:

@@ -35,6 +35,7 @@ from ..history.moment import NS_PER_S, parse_moment, position_at, reach_of, time
 from ..history.refused_builds import leave_out_refused
 from ..terminal.progress_bar import progress
 from . import formats, parquet
+from .actor_rows import load_table
 from .actor_tables import actor_tables
 from .columns import Converter
 from .log_tables import JSON, LOG_TABLES, LogTable, Recorder
@@ -178,13 +179,13 @@ class Loader:
             if table.actor.is_keyless and self.job.statement is None:
                 continue  # The owner of the app's functions has no state to list.
             if machine is not None and needs.table(name):
-                load = partial(table.load, machine.state.actors[table.actor.id])
+                load = partial(load_table, table, machine.state.actors[table.actor.id])
                 padded_before = len(converter.padded)
                 tables[name] = load(converter)
                 if len(converter.padded) > padded_before:
                     self._padded[name] = load
             else:
-                tables[name] = table.load({}, Converter())
+                tables[name] = load_table(table, {}, Converter())
         if machine is not None and (needs.table("timers") or needs.table("_timers")):
             filled["timers"] = LogTable(TIMERS, needs)
             add_timers(filled["timers"], machine)

@@ -1,0 +1,56 @@
+"""Fills the tables of actor_tables.py with actors, as Arrow arrays."""
+
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain, repeat
+from typing import Any
+
+from msgspec import inspect as info
+
+from ...actors.schema.routes import ActorType, decode_key
+from ...actors.table import Table
+from .actor_tables import ActorTable
+from .columns import Converter, items_of
+from .declared_types import attribute, simplified
+from .numbers import Array, pa
+
+
+def load_table(table: ActorTable, actors: Mapping[bytes, Any], converter: Converter) -> Any:
+    """An Arrow table of these actors, with the columns that are needed."""
+    label, needs, names = table.label, converter.needs, converter.names()
+    kind = simplified(table.kind)
+    fields = kind.fields if isinstance(kind, info.DataclassType) else ()
+    column_names = names.fields([declared.name for declared in fields], label)
+    rows: Sequence[Any] = list(actors.values())
+    keys: Iterable[bytes] = actors
+    item_keys: list[Any] = []
+    if table.path:
+        for name in table.path:
+            rows = attribute(rows, name)
+        dicts = converter.checked(rows, (dict, Table), label)
+        keys = chain.from_iterable(map(repeat, actors, (len(mapping or ()) for mapping in dicts)))
+        item_keys, rows = items_of(dicts)
+    columns: dict[str, Array] = {}
+    if needs.column(name := names.prefixed("key", "the actor's key", is_ours=True)):
+        columns[name] = _keys(table.actor, list(keys), converter)
+    else:  # A table needs some column to have rows, and DuckDB suggests names that it knows.
+        columns[name] = pa.nulls(len(rows))
+    if table.item_key is not None:
+        name = names.prefixed("item_key", "the item's key", is_ours=True)
+        if needs.column(name):
+            columns[name] = converter.column(name, table.item_key, item_keys, f"{label}.{name}")
+    if table.path and not fields and needs.column("value"):
+        columns["value"] = converter.column("value", kind, rows, f"{label}.value")
+    for name, declared in zip(column_names, fields, strict=True):
+        if needs.column(name):
+            values = attribute(rows, declared.name)
+            columns[name] = converter.column(name, declared.type, values, f"{label}.{name}")
+        else:
+            columns[name] = pa.nulls(len(rows))
+    return pa.table(columns)
+
+
+def _keys(actor: ActorType, encoded: list[bytes], converter: Converter) -> Array:
+    if actor.key is str:  # Arrow takes UTF-8 as it is.
+        return pa.array(encoded, pa.large_string())
+    keys = [decode_key(actor.key, key) for key in encoded]
+    return converter.array(info.type_info(actor.key), keys, actor.name)
