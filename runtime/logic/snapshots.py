@@ -78,6 +78,7 @@ class Snapshots:
         if reason is None:
             self.counters.histograms["fork_ns"].record(monotonic_ns() - began_ns)
             self.counters.counters["snapshots"].add()
+            self.counters.counters["snapshot_begun_index"].set(request.index)
         return reason
 
     def collect(self, tell_journal: Callable[[bytes], None]) -> Iterator[tuple[int, bytes, str]]:

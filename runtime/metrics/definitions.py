@@ -104,7 +104,7 @@ _SCHEMAS = {
             "entries",
             "applied_index",
             "waits_for_space",
-            "snapshots",
+            *("snapshots", "snapshot_begun_index"),
             "quarantined",
             *("broken_invariants", "unchecked_invariants"),
             *("web_pages", "web_live_queries"),
