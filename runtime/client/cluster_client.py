@@ -58,7 +58,7 @@ from .session import Session
 from .session_renewal import RESOLUTION_S, Idleness, LogReplaced
 from .session_resume import Resumption
 from .transport.blocking_socket import ScoutThreads
-from .transport.credentials import ClientTls, Credentials, accepts_older_members
+from .transport.credentials import ClientTls, Credentials
 from .transport.greeting import Greeting, Trust
 from .unserved import why_unserved
 
@@ -141,7 +141,7 @@ class ClusterClient:
     _tls: ClientTls = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
-        trust = Trust(accepts_older_members())
+        trust = Trust()
         addresses = Addresses([(self.host, self.port), *self.others], trust=trust)
         self._liveness = Liveness(self.patience_s)
         # A worker may read the file again, from another working directory.

@@ -60,7 +60,7 @@ class ThrottledPipeline(Pipeline):
         self.throttle.take(notice, now_s, self.replies - self._filler_replies)
 
     def disconnected(self) -> None:
-        """The connection is lost. The next replica may be of an older release."""
+        """The connection is lost. The next replica has reported no queue yet."""
         self._may_recall = False
         if not self.throttle.is_active:  # An interrupt may have cut the last `pace` short.
             self.limit = UNLIMITED

@@ -26,7 +26,6 @@ standstill.py         warns the operator when commits or elections are stalled
 preparations.py       has the replicas prepare their state for a new build
 upgrades.py           decides when a new build of the application takes effect
 version_floor.py      keeps a leader from serving under an old cluster version
-frame_limit.py        has the gateway announce large frames once the cluster version allows them
 state_repair.py       replaces state that failed the replay check, or stops the replica
 idle_digest.py        when an idle leader records the digest of its last replies
 member_addresses.py   updates the membership when a member returns at a new address

@@ -36,7 +36,6 @@ from .divergence.monitor import DivergenceMonitor
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
 from .drain import Drain
-from .frame_limit import AnnouncedFrameLimit
 from .idle_digest import IdleDigest
 from .journal_writes import JournalWrites
 from .leadership.disk_handover import DiskHandover
@@ -129,11 +128,6 @@ class Assembly:
             watchdog=self.watchdog,
             network_fit=self._network_fit(),
             member_addresses=self.member_addresses,
-            frame_limit=AnnouncedFrameLimit(
-                self.peers.send,
-                self.config.limits.frame_bytes_max,
-                bool(self.config.token_file or self.config.file_tokens),
-            ),
             admin_requests=self._admin_requests(),
             skips=self.skips,
             repair=self.peers.repair,
@@ -406,7 +400,6 @@ class Assembly:
 
     def _readiness(self) -> Readiness:
         return Readiness(
-            self.election_timeout,
             self.startup.identity,
             self.recovered.last,
             self.raft,

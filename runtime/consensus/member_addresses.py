@@ -19,7 +19,6 @@ from attrs import define, field
 from ...raft import Change, Raft, Refused, Role
 from .._native import lib
 from ..protocol.client_frames import Roster
-from ..protocol.member_proof import PROOFS_SINCE
 from .leadership.election_timeout import ElectionTimeout
 from .peer_messages import PeerMessages
 
@@ -60,9 +59,8 @@ class MemberAddresses:
         """Give the gateway the roster. Without room, the next poll does."""
         raft, serves, send = self.raft, self.peers.serves, self.peers.send
         members = {id: serves.get(id, "") for id in sorted(raft.membership.members)}
-        all_can_prove = all(offer.rules >= PROOFS_SINCE for offer in self.peers.offers.values())
         election_ms = self.election_timeout.current_ms
-        roster = Roster(raft.term, self._leader(), election_ms, members, all_can_prove)
+        roster = Roster(raft.term, self._leader(), election_ms, members)
         frame = roster.encode(min(lib.WIRE_ROSTER_BYTES_MAX, send.slot_bytes_max))
         send.write(frame + bytes(-len(frame) % 8))
 
@@ -86,7 +84,7 @@ class MemberAddresses:
             for id in raft.membership.members & reported.keys()
             if reported[id] and reported[id] != known.get(id)
         }
-        if not moved or not all(map(self.peers.may_list, moved.values())):
+        if not moved:
             return
         # The first change records the initial members' addresses in the log.
         addresses = {id: address.encode() for id, address in (known | moved).items()}

@@ -44,7 +44,7 @@ class MemberClocks:
     raft: Raft
     clock: Clock
     offers: Mapping[int, BuildOffer]
-    """What the linked replicas offer. Those that are too old to answer offer no rules."""
+    """What the linked replicas offer."""
     send: Callable[[Condition], None]
     report: Callable[[dict[str, Any]], None]
     sync_ns: int = field(default=0, init=False)
@@ -81,13 +81,12 @@ class MemberClocks:
         self._report_wrong_clocks()
 
     def ask(self, replica: int) -> None:
-        """Ask one replica, if it can answer."""
+        """Ask one replica, if it is linked."""
         missed = self._unanswered[replica] = self._unanswered.get(replica, 0) + 1
         if missed > UNANSWERED_MAX:
             self.ahead_ns.pop(replica, None)
             self.known.pop(replica, None)
-        offer = self.offers.get(replica)
-        if offer is not None and offer.rules:
+        if replica in self.offers:
             self.send(self._condition(replica, self.clock.monotonic_ns(), answers=False))
 
     def received(self, condition: Condition) -> None:

@@ -36,10 +36,9 @@ from ..protocol.condition import Condition
 from ..protocol.digests import AskOrdinals, Digests, Diverged, OrdinalDigests, StateDigest
 from ..protocol.preparation import PreparationMessage
 from ..protocol.read_index import ReadIndex
-from ..protocol.release import UNNUMBERED, Installation, Release
+from ..protocol.release import Installation
 from ..protocol.replay_verdict import AskSnapshot, SnapshotPart
 from ..protocol.transfer_slots import ReadChunk, pack_read_chunk, unpack_chunk
-from ..replica.host_address import host_of, is_numeric
 from .divergence.first_difference import FirstDifference
 from .divergence.outputs import OutputChecks
 from .divergence.state import StateChecks
@@ -48,7 +47,7 @@ from .leader_commit import LeaderCommit
 from .member_clocks import MemberClocks
 from .network import Network
 from .preparations import Preparations
-from .windows import FIRST_VERSION, Windows
+from .windows import Windows
 
 if TYPE_CHECKING:
     from .leadership.leader_placement import LeaderPlacement
@@ -134,10 +133,6 @@ class PeerMessages:
         }
         return initial | {id: address for id, address in recorded.items() if address}
 
-    def may_list(self, address: str) -> bool:
-        """Whether all linked replicas support this address; the first release needs an IP."""
-        return is_numeric(host_of(address)) or all(offer.rules for offer in self.offers.values())
-
     def announce_members(self, offer: BuildOffer | None = None) -> None:
         """Tell the gateway which replicas to connect to and what this one offers, if changed.
 
@@ -211,11 +206,6 @@ class PeerMessages:
         while self.unsent_bulk and self.bulk_send.write(self.unsent_bulk[0]):
             self.unsent_bulk.popleft()
 
-    def takes_wide_windows(self, replica: int) -> bool:
-        """Whether a bulk transfer to or from this replica may grow its window."""
-        offer = self.offers.get(replica)
-        return offer is not None and offer.rules >= FIRST_VERSION
-
     @staticmethod
     def _pieces(message: Message, slot_bytes_max: int) -> Iterator[bytes]:
         if not isinstance(message, AppendEntries) or not message.entries:
@@ -288,12 +278,8 @@ class PeerMessages:
                 if tag == slots.LINK_UP:
                     self.serves[replica] = serves
                     self.listens[replica] = address
-                    offer = self.offers[replica] = BuildOffer.read(offers)
-                    self.installations[replica] = (
-                        Installation.read(release)
-                        if release
-                        else Installation(Release(UNNUMBERED, offer.build.python))
-                    )
+                    self.offers[replica] = BuildOffer.read(offers)
+                    self.installations[replica] = Installation.read(release)
                     self.network.link_opened(replica)
                     self.placement.forget(replica)
                     self._gain_link()
@@ -381,7 +367,6 @@ class PeerMessages:
                 self._decline_again_ns = now_ns + DECLINE_NS
             # `bulk` tells Raft that the leader's log does not end here.
             message = evolve(message, entries=(), bulk=True)
-        self.leader_commit.heard(message, now_ns)
         bytes_before = self.windows.bulk_bytes_in_flight(message.source)
         try:
             self.raft.step(message)
@@ -389,11 +374,7 @@ class PeerMessages:
             if now_ns >= self._report_again_ns:
                 self._report_again_ns = now_ns + REPORT_NS
                 self.report({"warning": f"{violation} The message was ignored."})
-        if (
-            bytes_before
-            and _is_acknowledgement(message)
-            and self.takes_wide_windows(message.source)
-        ):
+        if bytes_before and _is_acknowledgement(message):
             self.windows.acknowledged(message.source, bytes_before, now_ns)
 
 

@@ -3,7 +3,7 @@
 While the leader wants to activate a build, it asks its own logic and its peers at each housekeeping
 how far they are, and asking is what starts them. It proposes the build once it and a majority are
 ready. None of this is replicated: a replica that is not ready reaches the same state, only later.
-A replica of an older release counts as ready, as does one without memory for a second copy.
+A replica without memory for a second copy counts as ready.
 
 If the new build cannot read the leader's state, the leader puts the reason into the log, and the build
 waits for `leftfold upgrade --now`. A replica that is no longer asked frees its copy.
@@ -25,8 +25,6 @@ from ..protocol.build_offer import BuildOffer
 from ..protocol.preparation import Goal, PreparationMessage, Progress, Stage, pack_request
 from .admission.memory_room import NEARLY_FULL, ROOMY, MemoryRoom
 
-FIRST_VERSION = 8
-"""The first cluster version whose replicas know the message."""
 UNASKED_NS = 10_000_000_000
 """How long a copy is kept without a request; enough for an election or a restart."""
 OPERATOR_NS = 3_000_000_000
@@ -126,20 +124,14 @@ class Preparations:
         if raft.id in ready and has_quorum:
             return True
 
-        for id in filter(self._can_prepare, self.offers):
+        for id in self.offers:
             self.send(PreparationMessage(raft.id, id, raft.term, rules, goal=goal))
         self._ask_logic(rules, goal, now_ns)
         return False
 
     def _counts_as_ready(self, replica: int) -> bool:
         """A replica that cannot prepare counts as ready, since waiting for it would not help."""
-        if replica != self.raft.id and not self._can_prepare(replica):
-            return True
         return self.progress.get(replica, Progress()).stage in (Stage.READY, Stage.NO_MEMORY)
-
-    def _can_prepare(self, peer: int) -> bool:
-        """Whether a peer is linked, and its release knows `PreparationMessage`."""
-        return peer in self.offers and self.offers[peer].rules >= FIRST_VERSION
 
     def for_operator(self, rules: int, now_ns: int, goal: Goal) -> tuple[bool, str]:
         """Whether an operator's command should stop waiting; and if so, why its switch would fail.
@@ -147,8 +139,7 @@ class Preparations:
         It does not wait for what may never end: `--now` is the way out of a rollout's preparation.
         """
         is_rolling_out = self._goal is Goal.ROLLOUT and not self.failure
-        has_older_peer = not all(map(self._can_prepare, self.offers))
-        if has_older_peer or (goal is Goal.NOW and is_rolling_out):
+        if goal is Goal.NOW and is_rolling_out:
             return True, ""
         self._operator_until_ns = now_ns + OPERATOR_NS
         own = self._own_progress(goal)
@@ -246,7 +237,7 @@ class Preparations:
         if raft.role is Role.LEADER:
             if goal is self._goal:
                 self.progress[raft.id] = progress
-        elif self._can_prepare(raft.leader_id):
+        elif raft.leader_id in self.offers:
             reply = PreparationMessage(
                 raft.id, raft.leader_id, raft.term, 0, progress.stage, progress.percent, goal
             )

@@ -48,7 +48,6 @@ from .compaction.log_compaction import LogCompaction
 from .compaction.snapshot_schedule import SnapshotSchedule
 from .divergence.monitor import DivergenceMonitor
 from .drain import Drain
-from .frame_limit import AnnouncedFrameLimit
 from .journal_writes import JournalWrites
 from .lifecycle import Lifecycle
 from .logic_feed import LogicFeed
@@ -126,7 +125,6 @@ class Consensus:
     watchdog: Watchdog
     network_fit: NetworkFit
     member_addresses: MemberAddresses
-    frame_limit: AnnouncedFrameLimit
     admin_requests: AdminRequests
     admin_replies: AdminReplies
     skips: Skips
@@ -224,7 +222,6 @@ class Consensus:
         interval_ns = self.tick_ns if self.divergence.urgent else HOUSEKEEPING_NS
         self.next_housekeeping_ns = now_ns + interval_ns
         self.build_entries.poll(now_ns)
-        self.frame_limit.follow(self.upgrades.active.rules, is_serving=lifecycle.serving)
         covered = self.snapshots.taken if lifecycle.is_alone else 0  # A peer may lack the snapshot.
         self.time_entries.record_last_digest(now_ns, covered)
         self._forget(now_ns)
@@ -351,7 +348,6 @@ class Consensus:
             self.build_entries.preparations.answered(unpack_progress(slot))
         elif tag == BUILD_ACTIVE:
             active = self.upgrades.active = unpack_active_build(slot)
-            self.frame_limit.follow(active.rules, is_serving=self.lifecycle.serving)
             self._update_link_policy()
             # A snapshot ends the dependence on the code that applied the entries before.
             if active.is_first or active.since > self.snapshots.last_requested:

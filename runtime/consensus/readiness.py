@@ -17,10 +17,8 @@ from attrs import define, field
 
 from ...raft import Raft, Role
 from ..protocol.replay_verdict import Finding
-from ..replica.config import NS_PER_MS
 from ..replica.identity import Identity
 from ..replica.running_command import INDEX, RunningCommand
-from .leadership.election_timeout import ElectionTimeout
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
 from .state_repair import StateRepair
@@ -42,7 +40,6 @@ BOOTSTRAP_NOTICE = (
 class Readiness:
     """Follows a replica from its start until it may serve."""
 
-    election_timeout: ElectionTimeout
     identity: Identity
     recovered_last: int
     """The end of the log at the start."""
@@ -76,9 +73,7 @@ class Readiness:
             return applied >= serve_from
         if not self._follows():
             return False
-        committed = self.peers.leader_commit.index(
-            now_ns, self.election_timeout.current_ms * NS_PER_MS
-        )
+        committed = self.peers.leader_commit.index(now_ns)
         if committed is None or applied < max(committed, self.feed.replay_through):
             return False
         if not self._checked_at:

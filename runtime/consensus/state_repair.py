@@ -15,7 +15,6 @@ from typing import Any
 
 from attrs import define, field
 
-from ...actors.protocol.rules import Rules
 from ...raft import Raft
 from ..errors import OperatorError
 from ..protocol import raft_messages, slots
@@ -134,9 +133,8 @@ class StateRepair:
             self._ask_after(part)
             return
         self._asked_bytes = 0
-        for peer, offer in self.peers.offers.items():
-            if Rules(offer.rules).outputs_recorded:
-                self.peers.send_own(AskSnapshot(raft.id, peer, raft.term, self.through, 0))
+        for peer in self.peers.offers:
+            self.peers.send_own(AskSnapshot(raft.id, peer, raft.term, self.through, 0))
 
     def _ask_after(self, part: SnapshotPart) -> None:
         """Keep a window of parts on their way. All but the last have the same size."""
@@ -163,8 +161,7 @@ class StateRepair:
         if not is_next or not part.chunk:
             return
         self._part, self._stored_ns = part, now_ns
-        if self.peers.takes_wide_windows(part.source):
-            self._window.delivered(len(part.chunk), now_ns, self.network.round_trip_ns(part.source))
+        self._window.delivered(len(part.chunk), now_ns, self.network.round_trip_ns(part.source))
         chunk = StoreChunk(part.index, 0, part.size, part.offset, part.chunk, self._is_complete)
         self.journal.write(pack_store_chunk(chunk))
         if not self._is_complete:

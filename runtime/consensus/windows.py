@@ -22,8 +22,6 @@ ENTRIES_MAX: int = lib.LEADER_FLIGHTS
 GAIN = 2
 """A window of twice what a round trip has delivered doubles until the link is full. From then on, it
 keeps at most one round trip's worth of data waiting."""
-FIRST_VERSION = 9
-"""Replicas that do not support this cluster version drop what exceeds the smallest window."""
 
 
 @frozen

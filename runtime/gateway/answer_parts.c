@@ -2,10 +2,9 @@
  *
  * The parts wait in a queue beside the connection's output, and enter it only as fast as the client reads. So other
  * replies and events overtake them. While the queue is long, a further answer is dropped, and its query is refused: the
- * client asks again. A client that has not said that it reads parts gets REPLY_TOO_LARGE.
+ * client asks again.
  */
 #include "connections.h"
-#include <stdio.h>
 #include <stdlib.h>
 
 enum { AHEAD_BYTES_MAX = 256 * 1024, ANSWER_BYTES_MAX = 9 << 20 };
@@ -77,19 +76,6 @@ static void refuse_for_now(struct gateway *gateway, struct connection *connectio
     enqueue(gateway, connection, refusal);
 }
 
-static void refuse_as_too_large(struct gateway *gateway, struct connection *connection, const uint8_t *answer)
-{
-    uint8_t refusal[WIRE_REPLY_BYTES + 128];
-    const uint16_t status_and_version[2] = {WIRE_STATUS_REPLY_TOO_LARGE, 0};
-    int length = snprintf((char *)refusal + WIRE_REPLY_BYTES, sizeof refusal - WIRE_REPLY_BYTES,
-                          "the answer has %u bytes, too many for this client: use one of leftfold 0.3 or later",
-                          wire_length(answer) - WIRE_REPLY_BYTES);
-    memcpy(refusal, answer, WIRE_REPLY_BYTES);
-    wire_header(refusal, WIRE_REPLY_BYTES + (uint32_t)length, WIRE_ANSWER, 0);
-    memcpy(refusal + WIRE_STATUS_AT, status_and_version, sizeof status_and_version);
-    connection->protocol->deliver(gateway, connection, refusal);
-}
-
 /* Choose the connection for all parts of an answer. Its session may move to another one before the last arrives. */
 static void begin_answer(struct gateway *gateway, const uint8_t *answer)
 {
@@ -99,8 +85,6 @@ static void begin_answer(struct gateway *gateway, const uint8_t *answer)
     gateway_time_answer(gateway, answer);
     if (!connection) {
         gateway->report.unrouted++;
-    } else if (!connection->reads_parts) {
-        refuse_as_too_large(gateway, connection, answer);
     } else if (connection->state == CONNECTION_OPEN && connection->parts_bytes >= full_bytes(gateway)) {
         refuse_for_now(gateway, connection, answer);
     } else {

@@ -152,7 +152,7 @@ enum verdict authorize(struct gateway *gateway, struct connection *connection, c
 
 void restrict_to_role(const struct gateway *gateway, const struct connection *connection, uint8_t *slot)
 {
-    if (gateway->omits_marks || !(connection_lacks(gateway, connection) & RIGHT_CALLERS))
+    if (!(connection_lacks(gateway, connection) & RIGHT_CALLERS))
         return;
     uint32_t marked = wire_u32(slot + WIRE_UNANSWERED_AT) | WIRE_WITHOUT_CALLER;
     memcpy(slot + WIRE_UNANSWERED_AT, &marked, sizeof marked);

@@ -221,16 +221,11 @@ struct connection {
     uint8_t stalled;                     /* the first slot of its leftover had no room */
     uint8_t forget, shut;
     uint8_t token;                       /* 1 + the index of the token that it presented, or 0 */
-    uint8_t reads_details;               /* it gets the class and the fields of a rejection */
-    uint8_t reads_parts;                 /* it gets large answers */
-    uint8_t reads_roster;                /* it gets each new ROSTER */
-    uint8_t reads_progress;              /* it gets PROGRESS while it has subscriptions */
+    uint8_t reads_notices;               /* it gets each new ROSTER, and PROGRESS while it has subscriptions */
     uint8_t reads_queued;                /* it gets QUEUED */
-    uint8_t reads_frame_limit;           /* it gets FRAME_LIMIT */
     uint8_t reads_build;                 /* it gets BUILD */
     uint8_t has_large_output;            /* a large frame was queued since `output` was last empty */
     uint8_t has_challenged;              /* its first HELLO held a challenge */
-    uint32_t known_frame_limit;          /* the highest that it was told */
     uint32_t reserved_bytes;             /* the length of the large frame in its leftover, or 0 */
     uint64_t reserved_ns;                /* when that frame began to arrive */
     uint32_t leftover_bytes;
@@ -276,7 +271,6 @@ struct gateway {
     uint64_t scratch_bytes;   /* its capacity */
     uint64_t read_ahead_bytes;  /* of all connections */
     uint64_t reserved_bytes;    /* likewise */
-    uint16_t omits_marks;     /* the cluster version is known to be too old for WIRE_WITHOUT_CALLER */
     uint64_t event_serial;
     struct event_position progress;  /* all events up to here have been delivered */
     uint64_t progress_ns;     /* when the subscribers were last told */
@@ -372,10 +366,6 @@ void connection_drop_ahead(struct gateway *gateway, struct connection *connectio
 /* large_frames.c */
 
 /* The limit that clients are told. */
-uint32_t gateway_frame_limit(const struct gateway *gateway);
-void gateway_announce_frame_limit(struct gateway *gateway, uint32_t limit);
-/* Send FRAME_LIMIT, if the client reads it and knows only a lower one. */
-void connection_send_frame_limit(struct gateway *gateway, struct connection *connection);
 /* Reserve room for the frame that begins the leftover, if it is large. Returns a wire_error. */
 int connection_reserve_frame(struct gateway *gateway, struct connection *connection, uint32_t length);
 void connection_end_reservation(struct gateway *gateway, struct connection *connection);

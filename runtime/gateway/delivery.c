@@ -115,7 +115,7 @@ void gateway_send_progress(struct gateway *gateway)
     for (uint32_t number = 0; number < gateway->used; number++) {
         struct connection *connection = &gateway->connections[number];
         /* A subscription that waits for its answer is not sent the events that pass meanwhile. */
-        if (connection->state != CONNECTION_OPEN || !connection->reads_progress ||
+        if (connection->state != CONNECTION_OPEN || !connection->reads_notices ||
             memcmp(&connection->progress, &gateway->progress, sizeof gateway->progress) == 0 ||
             !subscriptions_are_live(&gateway->subscriptions, number))
             continue;
@@ -159,7 +159,7 @@ static void publish_roster(struct gateway *gateway, const uint8_t *slot)
     memcpy(gateway->roster, slot, wire_length(slot));
     for (uint32_t number = 0; number < gateway->used; number++) {
         struct connection *connection = &gateway->connections[number];
-        if (connection->state == CONNECTION_OPEN && connection->reads_roster)
+        if (connection->state == CONNECTION_OPEN && connection->reads_notices)
             connection_send(gateway, connection, slot, wire_length(slot));
     }
 }
@@ -212,12 +212,6 @@ static int deliver_notice(struct gateway *gateway, const uint8_t *slot)
         publish_roster(gateway, slot);
         note_leader(gateway, wire_u64(gateway->roster + WIRE_ROSTER_LEADER_AT));
         break;
-    case WIRE_FRAME_LIMIT:
-        if (wire_length(slot) != WIRE_FRAME_LIMIT_BYTES)
-            return -1;
-        gateway->omits_marks = wire_u16(slot + WIRE_TAG_AT);
-        gateway_announce_frame_limit(gateway, wire_u32(slot + WIRE_HEADER_BYTES));
-        break;
     case WIRE_BUILD:
         if (wire_length(slot) != WIRE_ACTIVATION_BYTES)
             return -1;
@@ -265,7 +259,6 @@ int64_t gateway_deliver(struct gateway *gateway, const uint8_t *run, uint64_t by
                 return -1;
             break;
         case WIRE_ROSTER:
-        case WIRE_FRAME_LIMIT:
         case WIRE_BUILD:
             if (deliver_notice(gateway, slot) != 0)
                 return -1;

@@ -58,7 +58,6 @@ static int greet(struct gateway *gateway, struct connection *connection, const u
     if (gateway->limits.tokens_count && !connection->token)
         return take_challenge(gateway, connection, frame);
     connection->state = CONNECTION_OPEN;
-    connection->known_frame_limit = gateway_frame_limit(gateway);
     connection_send(gateway, connection, gateway->limits.welcome, WIRE_WELCOME_BYTES);
     return WIRE_FINE;
 }
@@ -71,26 +70,27 @@ static void send_secret(struct gateway *gateway, struct connection *connection)
     connection_send(gateway, connection, frame, sizeof gateway->limits.open_secret);
 }
 
-static void pong(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
+/* Answer a PING, whose tag says what the client wants from now on. Returns a wire_error. */
+static int pong(struct gateway *gateway, struct connection *connection, const uint8_t *frame)
 {
-    uint8_t answer[WIRE_PING_BYTES];
-    connection->reads_details |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_DETAILS) != 0;
-    connection->reads_parts |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PARTS) != 0;
-    connection->reads_progress |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_PROGRESS) != 0;
-    connection->reads_queued |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_QUEUED) != 0;
-    connection->reads_frame_limit |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_FRAME_LIMIT) != 0;
-    connection->reads_build |= (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_BUILD) != 0;
-    connection_send_frame_limit(gateway, connection);
-    if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_SECRET)
+    uint16_t tag = wire_u16(frame + WIRE_TAG_AT);
+    uint16_t notices = tag & WIRE_READS_NOTICES;
+    if (notices && notices != WIRE_READS_NOTICES)
+        return WIRE_WRONG_VERSION;
+    connection->reads_queued |= (tag & WIRE_READS_QUEUED) != 0;
+    connection->reads_build |= (tag & WIRE_READS_BUILD) != 0;
+    if (tag & WIRE_READS_SECRET)
         send_secret(gateway, connection);
-    if (wire_u16(frame + WIRE_TAG_AT) & WIRE_READS_ROSTER) {
-        connection->reads_roster = 1;
+    if (notices) {
+        connection->reads_notices = 1;
         if (wire_length(gateway->roster))
             connection_send(gateway, connection, gateway->roster, wire_length(gateway->roster));
     }
+    uint8_t answer[WIRE_PING_BYTES];
     memcpy(answer, frame, sizeof answer);
-    wire_header(answer, sizeof answer, WIRE_PONG, wire_u16(frame + WIRE_TAG_AT));
+    wire_header(answer, sizeof answer, WIRE_PONG, tag);
     connection_send(gateway, connection, answer, sizeof answer);
+    return WIRE_FINE;
 }
 
 static void unsubscribe(struct gateway *gateway, uint32_t number, const uint8_t *frame)
@@ -156,8 +156,8 @@ static int take_frame(struct gateway *gateway, struct connection *connection, co
     if (connection->state == CONNECTION_GREETING)
         return WIRE_FINE;
     if (type == WIRE_PING)
-        pong(gateway, connection, frame);
-    else if (type == WIRE_UNSUBSCRIBE)
+        return pong(gateway, connection, frame);
+    if (type == WIRE_UNSUBSCRIBE)
         unsubscribe(gateway, (uint32_t)(connection - gateway->connections), frame);
     else if (wire_padded(wire_length(frame)) > to->room - to->bytes)
         return -1;
@@ -204,11 +204,9 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
 
 static void deliver(struct gateway *gateway, struct connection *connection, const uint8_t *slot)
 {
-    uint32_t length = connection->reads_details ? wire_length(slot) : wire_without_details(slot);
+    uint32_t length = wire_length(slot);
     uint16_t tag = wire_u16(slot + WIRE_TAG_AT);
-    if (wire_type(slot) == WIRE_REFUSED && (tag & 0xff) == REFUSED_DEPOSED) {
-        tag = (uint16_t)((tag & 0xff00) | REFUSED_NOT_LEADER);
-    } else if (length == wire_length(slot)) {
+    if (wire_type(slot) != WIRE_REFUSED || (tag & 0xff) != REFUSED_DEPOSED) {
         connection->has_large_output |= length > SMALL_FRAME_BYTES_MAX;
         connection_send(gateway, connection, slot, length);
         return;
@@ -216,7 +214,7 @@ static void deliver(struct gateway *gateway, struct connection *connection, cons
     uint8_t changed[WIRE_REPLY_BYTES + UINT16_MAX];
     length = length < sizeof changed ? length : sizeof changed;
     memcpy(changed, slot, length);
-    wire_header(changed, length, wire_type(slot), tag);
+    wire_header(changed, length, WIRE_REFUSED, (uint16_t)((tag & 0xff00) | REFUSED_NOT_LEADER));
     connection_send(gateway, connection, changed, length);
 }
 

@@ -1,7 +1,4 @@
-/* large_frames: announces the limit for frames above SMALL_FRAME_BYTES_MAX, and bounds their memory. See connections.h.
- *
- * The gateway always accepts a large frame, since a client may resend one that another replica has allowed. But it tells
- * clients of the limit only when consensus says so (runtime/consensus/frame_limit.py).
+/* large_frames: bounds the memory of frames above SMALL_FRAME_BYTES_MAX. See connections.h.
  *
  * A large frame that has not arrived whole reserves its length in a budget that all connections share. A client that
  * finds no room is disconnected, and sends its request again. While room is scarce, a frame must arrive in time.
@@ -14,32 +11,6 @@ static const uint64_t ARRIVAL_NS_MAX = 10000000000;
 /* A few large replies or events would make any client a slow reader. So its output may be OUTPUT_FACTOR times as long,
  * while that of all connections is below SHARED_OUTPUT_BYTES. */
 enum { OUTPUT_FACTOR = 16, SHARED_OUTPUT_BYTES = 128 << 20 };
-
-enum { WELCOME_FRAME_LIMIT_AT = 24 };
-
-uint32_t gateway_frame_limit(const struct gateway *gateway)
-{
-    return wire_u32(gateway->limits.welcome + WELCOME_FRAME_LIMIT_AT);
-}
-
-void connection_send_frame_limit(struct gateway *gateway, struct connection *connection)
-{
-    uint32_t limit = gateway_frame_limit(gateway);
-    if (!connection->reads_frame_limit || connection->known_frame_limit >= limit)
-        return;
-    connection->known_frame_limit = limit;
-    uint8_t frame[WIRE_FRAME_LIMIT_BYTES] = {0};
-    wire_header(frame, sizeof frame, WIRE_FRAME_LIMIT, 0);
-    memcpy(frame + WIRE_HEADER_BYTES, &limit, sizeof limit);
-    connection_send(gateway, connection, frame, sizeof frame);
-}
-
-void gateway_announce_frame_limit(struct gateway *gateway, uint32_t limit)
-{
-    memcpy(gateway->limits.welcome + WELCOME_FRAME_LIMIT_AT, &limit, sizeof limit);
-    for (uint32_t number = 0; number < gateway->used; number++)
-        connection_send_frame_limit(gateway, &gateway->connections[number]);
-}
 
 int connection_reserve_frame(struct gateway *gateway, struct connection *connection, uint32_t length)
 {

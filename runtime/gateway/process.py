@@ -28,7 +28,6 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 from attrs import Factory, define, evolve, field, frozen
 
 from ...actors.notices.limit_warnings import NEAR_LIMIT
-from ...actors.protocol.slot_layout import SMALL_FRAME_BYTES_MAX
 from ...shm import Consumer, Counters, Histogram, Producer, Waiter
 from .._native import ffi, lib
 from ..metrics.definitions import GATEWAY_COUNTERS
@@ -464,7 +463,7 @@ def _native_limits(limits: GatewayLimits, identity: Identity) -> "CData":
         lib.WIRE_WELCOME,
         lib.WIRE_VERSION,
         identity.cluster_id,
-        min(limits.frame_bytes_max, SMALL_FRAME_BYTES_MAX),  # Until consensus raises it.
+        limits.frame_bytes_max,
         identity.window,
         identity.replica_id,
     )

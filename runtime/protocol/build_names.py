@@ -38,13 +38,9 @@ class Build:
         """The names as `read` parses them, one on each line."""
         return "\n".join(self.names)
 
-    def first_text(self, python: tuple[int, int] | None = None) -> str:
-        """The name that the first release expects, with this Python version in it if given."""
-        name = self.names[-1] if self.names else ""
-        match = FIRST.fullmatch(name)
-        if match is None or python is None:
-            return name
-        return f"{name[: match.start(2)]}{python[0]}.{python[1]}"
+    def first_text(self) -> str:
+        """The name that the first release has given it."""
+        return self.names[-1] if self.names else ""
 
     def __str__(self) -> str:
         return self.names[0] if self.names else "unknown"

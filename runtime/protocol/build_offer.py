@@ -2,7 +2,7 @@
 supports.
 
 The first line of the text is "rules N", or "rules N, sources" if the log can keep the build's
-sources. The build's names follow, one per line. Older replicas send only the names.
+sources. The build's names follow, one per line.
 """
 
 import re

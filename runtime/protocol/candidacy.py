@@ -1,14 +1,9 @@
 """The message by which a replica tells the others how well it would do as the leader.
 
-    links    Candidacy    each → each    with each reply to a Condition, and before a transfer
-
-Replicas of older releases close a connection that carries this message, so it is sent only to those
-that support cluster version FIRST_VERSION.
+links    Candidacy    each → each    with each reply to a Condition, and before a transfer
 """
 
 from attrs import frozen
-
-FIRST_VERSION = 9
 
 
 @frozen

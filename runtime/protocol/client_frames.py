@@ -36,22 +36,17 @@ from .member_proof import Secret
 
 PROTOCOL_VERSION = 1
 MAGIC = b"leftfold"
-READS_DETAILS = 0x8000
-"""The client can read the details of a rejection (actors/protocol/rejection.py)."""
-READS_PARTS = 0x4000
-"""The client can join the parts of a large answer (answer_parts.py)."""
-READS_ROSTER = 0x2000
-"""The client wants the Roster, now and whenever it changes."""
+READS_NOTICES = 0xEA00
+"""The client wants the Roster, Progress for its subscriptions, and FrameLimit. A client that sets only
+some of these bits is from before 0.8.0, and is refused."""
 READS_SECRET = 0x1000
 """The client wants the Secret for its token (member_proof.py)."""
-READS_PROGRESS = 0x800
-"""The client wants Progress for its subscriptions."""
+ALL_CAN_PROVE = 1
+"""The tag of a ROSTER. Without it, a client of 0.10.0 may send its token to unproven members."""
 DETACH = 1
 """The tag of an UNSUBSCRIBE that frees its session's route."""
 READS_QUEUED = 0x400
 """The client wants Queued while its requests wait for admission."""
-READS_FRAME_LIMIT = 0x200
-"""The client wants FrameLimit when the limit in its Welcome has risen."""
 READS_BUILD = 0x100
 """The client wants an Activation whenever another build becomes active."""
 ANY_CLUSTER = bytes(16)
@@ -64,7 +59,6 @@ TOKEN_BYTES_MAX = 64
 TOKEN_VARIABLE = "LEFTFOLD_TOKEN"
 """The environment variable with the token, for clients and replicas."""
 AUTHORITY_VARIABLE = "LEFTFOLD_TLS_AUTHORITY"
-OLDER_MEMBERS_VARIABLE = "LEFTFOLD_TRUST_OLDER_MEMBERS"
 CALLER_BYTES_MAX = 256
 KEY_BYTES_MAX = 1024
 """The longest key that a gateway takes; no more than a quarter of its longest frame."""
@@ -135,13 +129,9 @@ class Welcome:
 
 @define
 class FrameLimit:
-    """A new cluster version has changed the limit in Welcome. Older replicas send none."""
+    """The limit in Welcome has risen. Only a replica of 0.10.0 begins with a lower one."""
 
     frame_bytes_max: int
-
-    def encode(self, tag: int = 0) -> bytes:
-        """The frame, which is also the slot in which consensus tells the gateway."""
-        return FRAME_LIMIT.pack(FRAME_LIMIT.size, SlotType.FRAME_LIMIT, tag, self.frame_bytes_max)
 
 
 @define
@@ -241,8 +231,7 @@ class Lost:
 
 @define
 class Progress:
-    """The connection's live subscriptions have been sent all of their events up to this position.
-    Older replicas send none."""
+    """The connection's live subscriptions have been sent all of their events up to this position."""
 
     position: Position
 
@@ -250,7 +239,7 @@ class Progress:
 @define
 class Activation:
     """Another build may be active from this index on. The frame precedes all events and answers of
-    that build. Only web servers ask for it, so `decode` refuses it. Older replicas send none."""
+    that build. Only web servers ask for it, so `decode` refuses it."""
 
     index: int
 
@@ -264,7 +253,7 @@ class Activation:
 
 @define
 class Queued:
-    """The session's requests wait for admission, and can be recalled. Older replicas send none."""
+    """The session's requests wait for admission, and can be recalled."""
 
     session: bytes
     waited_ms: int
@@ -311,7 +300,7 @@ class Pong:
 
 @define
 class Roster:
-    """Who leads and who is a member, as far as one replica knows. Older replicas send none."""
+    """Who leads and who is a member, as far as one replica knows."""
 
     term: int
     leader: int
@@ -319,8 +308,6 @@ class Roster:
     election_ms: int
     members: dict[int, str]
     """Where each serves clients; empty for the sender, and for members that it has no link to."""
-    all_can_prove: bool = False
-    """Whether the sender and all that it is linked with are new enough to answer a challenge."""
 
     def encode(self, bytes_max: int) -> bytes:
         """The frame. Addresses that do not fit are left out."""
@@ -332,7 +319,7 @@ class Roster:
         text = b",".join(listed)
         fields = (self.term, self.leader, self.election_ms)
         length = ROSTER.size + len(text)
-        return ROSTER.pack(length, SlotType.ROSTER, self.all_can_prove, *fields) + text
+        return ROSTER.pack(length, SlotType.ROSTER, ALL_CAN_PROVE, *fields) + text
 
 
 Frame: TypeAlias = (
@@ -444,7 +431,7 @@ def decode(frame: bytes) -> Frame:
             _, _, _, term, leader, election_ms = ROSTER.unpack_from(frame)
             listed = (each.partition("=") for each in frame[ROSTER.size :].decode().split(","))
             members = {int(id): at for id, _, at in listed if id}
-            return Roster(term, leader, election_ms, members, bool(tag & 1))
+            return Roster(term, leader, election_ms, members)
         case _:
             return Pong(PING.unpack_from(frame)[3])
 
@@ -475,7 +462,7 @@ def _event(frame: bytes) -> EventFrame:
 
 def fitted_token(token: str) -> str:
     """Drop a final line break that makes a token too long. Any other token is left as it is: the
-    gateway ignores trailing whitespace, and one of an older release may require it."""
+    gateway ignores trailing whitespace, and members derive their secrets from the token as given."""
     return token.rstrip() if len(token.encode()) > TOKEN_BYTES_MAX else token
 
 
@@ -499,9 +486,8 @@ def greeting(
     reads_secret: bool = False,
     reads_queued: bool = False,
 ) -> bytes:
-    """HELLO, and then the features that this client supports. They are in the tag of a PING, which
-    older gateways ignore."""
-    features = READS_DETAILS | READS_PARTS | READS_ROSTER | READS_PROGRESS | READS_FRAME_LIMIT
+    """HELLO, and then the features that this client supports, in the tag of a PING."""
+    features = READS_NOTICES
     if reads_secret:
         features |= READS_SECRET
     if reads_queued:
@@ -510,7 +496,7 @@ def greeting(
 
 
 def follow_activations() -> bytes:
-    """Ask for every Activation from now on. Older gateways take it for an ordinary PING."""
+    """Ask for every Activation from now on."""
     return PING.pack(PING.size, SlotType.PING, READS_BUILD, 0)
 
 
@@ -590,14 +576,12 @@ def unsubscribe(session: bytes, number: int) -> bytes:
 
 
 def detach(session: bytes) -> bytes:
-    """Free the gateway's route from the session to this connection. The session itself stays. To an
-    older gateway, this ends a subscription that does not exist."""
+    """Free the gateway's route from the session to this connection. The session itself stays."""
     return UNSUBSCRIBE.pack(UNSUBSCRIBE.size, SlotType.UNSUBSCRIBE, DETACH, session, 0)
 
 
 def recall(kind: SlotType, session: bytes, first: int, last: int = LAST_REQUEST_MAX) -> bytes:
-    """Have the commands or queries with these numbers refused, if they still wait for admission.
-    An older gateway would hang up, so send it only on a connection that has brought Queued."""
+    """Have the commands or queries with these numbers refused, if they still wait for admission."""
     return RECALL.pack(RECALL.size, SlotType.RECALL, kind, session, first, last)
 
 

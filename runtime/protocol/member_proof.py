@@ -20,8 +20,6 @@ from collections.abc import Iterable
 
 from attrs import define, field, frozen
 
-PROOFS_SINCE = 9
-"""Replicas that support this cluster version exchange keys and answer challenges."""
 MARK = b"\xff"
 """Begins a challenge. No token does, since tokens are UTF-8."""
 KEY_BYTES = 32

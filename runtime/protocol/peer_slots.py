@@ -6,6 +6,7 @@ from collections.abc import Mapping
 
 from attrs import field, frozen
 
+from ...actors.protocol.rules import NEWEST
 from .slot_types import (
     HEADER_BYTES,
     LINK,
@@ -30,7 +31,7 @@ class Peers:
     any_build: bool = False
     addresses: Mapping[int, str] = field(factory=dict[int, str])
     """Where each member listens for other replicas: host:port. It may include this replica."""
-    rules: int = 0
+    rules: int = NEWEST
     """The newest cluster version that this replica supports (actors/protocol/rules.py)."""
     has_sources: bool = False
     """Whether the log can keep the sources of its build."""

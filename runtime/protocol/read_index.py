@@ -1,14 +1,9 @@
 """The message by which a replica that has started learns how far it must catch up.
 
-    links    ReadIndex    follower → leader, and back    a request or its reply
-
-Replicas of older releases close a connection that carries this message, so it is sent only to those
-that support cluster version FIRST_VERSION.
+links    ReadIndex    follower → leader, and back    a request or its reply
 """
 
 from attrs import frozen
-
-FIRST_VERSION = 8
 
 
 @frozen

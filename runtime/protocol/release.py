@@ -11,8 +11,8 @@ import sys
 from attrs import frozen
 
 VERSION = "0.11.0"
-UNNUMBERED = "0.1.0"
-"""What all releases before 0.2.0 call themselves. Their replicas do not report it."""
+OLDEST_LIVE_RELEASE = "0.10.0"
+"""The oldest release whose programs work with this one: that of the cluster version OLDEST_LIVE."""
 
 TEXT = re.compile(r"leftfold (\S{1,32}) on Python (\S{1,32})")
 LIBRARIES = re.compile(r" with libraries ([0-9a-f]{8})")
@@ -46,7 +46,7 @@ class Installation:
 
     release: Release = Release()
     libraries: str | None = None
-    """A checksum of the installed libraries and their versions; None before release 0.7."""
+    """A checksum of the installed libraries and their versions; None if it is not known."""
 
     @classmethod
     def read(cls, text: str) -> "Installation":

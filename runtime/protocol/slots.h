@@ -137,7 +137,6 @@ enum raft_message_tag {
 enum {
     WIRE_HEADER_BYTES = 8,
     WIRE_COMMAND_BYTES = 40,   /* also QUERY and CONTROL; the full size of OPEN and CLOSE */
-    WIRE_FRAME_LIMIT_BYTES = 16,
     WIRE_ACTIVATION_BYTES = 16,
     WIRE_REPLY_BYTES = 48,     /* also ANSWER */
     WIRE_EVENT_BYTES = 40,
@@ -180,16 +179,11 @@ enum {
     WIRE_VERSION_AT = 38,
     WIRE_STATUS_AT = 44,       /* in a REPLY or an ANSWER */
     WIRE_STATUS_REJECTED = 1,
-    WIRE_STATUS_REPLY_TOO_LARGE = 12,
     WIRE_STATUS_FORBIDDEN = 15,
     WIRE_DETAILS_FOLLOW = 0xff,  /* in a rejection, after the reason (actors/protocol/rejection.py) */
-    WIRE_READS_DETAILS = 0x8000, /* in the tag of a PING: the client wants them */
-    WIRE_READS_PARTS = 0x4000,   /* likewise: it can join the parts of a large answer */
-    WIRE_READS_ROSTER = 0x2000,  /* likewise: it wants the ROSTER, now and whenever it changes */
+    WIRE_READS_NOTICES = 0xea00, /* in the tag of a PING: the client wants the ROSTER and PROGRESS */
     WIRE_READS_SECRET = 0x1000,  /* likewise: it wants the SECRET for its token */
-    WIRE_READS_PROGRESS = 0x800, /* likewise: it wants PROGRESS for its subscriptions */
     WIRE_READS_QUEUED = 0x400,   /* likewise: it wants QUEUED while its requests wait for admission */
-    WIRE_READS_FRAME_LIMIT = 0x200, /* likewise: it wants FRAME_LIMIT when the limit in WELCOME has risen */
     WIRE_READS_BUILD = 0x100,    /* likewise: it wants BUILD when another build becomes active */
     WIRE_RECALL_LAST_AT = 32,
     WIRE_ROSTER_LEADER_AT = 16,

@@ -269,7 +269,7 @@ def _peers(
     if not config.peer_address:
         return None
     from ..gateway.listeners import listen, listen_address
-    from ..gateway.peers.handshake import NAMES_FOLLOW, RAFT_LINK, Hello
+    from ..gateway.peers.handshake import RAFT_LINK, Hello
     from ..gateway.peers.links import Peers
     from ..replica.host_address import address_text, host_of, is_numeric, is_unspecified
 
@@ -289,7 +289,7 @@ def _peers(
         cluster_id=identity.cluster_id,
         source=identity.replica_id,
         target=0,
-        instance=NAMES_FOLLOW << 32 | int.from_bytes(os.urandom(4), "little"),
+        instance=int.from_bytes(os.urandom(4), "little"),
         link=RAFT_LINK,
         address=config.peer_address,
         serves=address_text((serving, port)),

@@ -19,7 +19,6 @@ from ...actors.protocol.slot_layout import SlotType
 from ...actors.system_messages.access_requests import ReadAccessRules
 from ...actors.system_messages.web_requests import ReadChanges, WebLoad
 from ..client.reconnecting.reconnect import Addresses, parse
-from ..client.transport.credentials import accepts_older_members
 from ..client.transport.greeting import Trust
 from ..errors import OperatorError
 from ..metrics.server_metrics import ServerMetrics
@@ -89,7 +88,7 @@ class WebServer:
         self._delayed_poll: asyncio.TimerHandle | None = None
         self._warnings = Bucket(20, 1)
 
-        addresses = Addresses([*parse(config.connect)], trust=Trust(accepts_older_members()))
+        addresses = Addresses([*parse(config.connect)], trust=Trust())
         is_public = bool(config.trusted_proxies)
         link = self.link = ClusterLink(addresses, config.credentials, self, is_public=is_public)
         calls = self.calls = ClusterCalls(link.send)

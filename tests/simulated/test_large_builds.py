@@ -99,20 +99,6 @@ def test_a_leader_may_fail_between_two_parts():
         assert add(cluster) == 12
 
 
-@pytest.mark.sampled
-def test_a_large_build_waits_until_every_voter_can_keep_it():
-    with Cluster(meter(1, size=0).with_rules(8)) as cluster:
-        cluster.restart(cluster[1], meter(10).with_rules(8))
-        for id in 2, 3:
-            cluster.restart(cluster[id], meter(10))
-        cluster.run(1)
-        assert add(cluster) == 1
-
-        cluster.restart(cluster[1], meter(10))
-        wait_until_active(cluster)
-        assert add(cluster) == 11
-
-
 @pytest.mark.parametrize("retained", range(4))
 def test_a_snapshot_may_fall_between_two_parts(retained, monkeypatch):
     record = BuildRecord("large", NEWEST, b"first second third")

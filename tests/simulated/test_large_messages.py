@@ -6,10 +6,9 @@ import pytest
 from simulated_cluster import Cluster, build_of, tallies
 from simulated_cluster.regions import apart, term_of
 from simulated_cluster.trials.trial import REAL_LIMITS
-from simulated_cluster.web import web_server
 from simulated_cluster.workload import Workload
 
-from leftfold import BadRequest, ReplyTooLarge
+from leftfold.actors.protocol.rules import OLDEST_LIVE
 from leftfold.runtime.replica.config import KIB
 
 pytestmark = pytest.mark.campaign
@@ -83,79 +82,9 @@ def test_a_flood_causes_no_election_at_50_mbit(round_trip_ms):
         assert term_of(cluster) == term
 
 
-def upgrade_all_but_a_follower(cluster, build):
-    """Returns that follower, whose restart activates the version without disconnecting anyone."""
-    *first, last = cluster
-    for replica in first:
-        cluster.restart(replica, build)
-    if cluster.leader() is last:
-        cluster.transfer(first[0])
-    return last
-
-
-def test_a_connected_client_learns_of_the_limit_once_all_replicas_allow_it():
-    build = build_of(APP)
-    blob = build.Blob
-    with Cluster(build.with_rules(12), limits=REAL_LIMITS) as cluster:
-        last = upgrade_all_but_a_follower(cluster, build)
-        client = cluster.open_client(cluster.leader())
-        with pytest.raises(BadRequest, match="65536 are allowed"):
-            cluster.complete(client.ask(0, blob.echo(LARGE)))
-        cluster.restart(last, build)
-        cluster.run_until(lambda: all(replica.machine.rules >= 13 for replica in cluster))
-        assert cluster.complete(client.ask(0, blob.keep(b""))) == 0
-        assert cluster.complete(client.ask(0, blob.echo(LARGE))) == LARGE
-        assert cluster.complete(client.query(0, blob.measure(LARGE))) == len(LARGE)
-
-
-def test_an_open_page_is_welcomed_again_when_the_limit_rises():
-    build = build_of(APP)
-    with Cluster(build.with_rules(12), limits=REAL_LIMITS) as cluster:
-        last = upgrade_all_but_a_follower(cluster, build)
-        with web_server(cluster, build.app) as web:
-            [page] = web.pages(1)
-            welcomes = len(page.welcome_indexes)
-            cluster.restart(last, build)
-            cluster.run_until(lambda: len(page.welcome_indexes) > welcomes)
-            page.ask(build.Blob.keep(LARGE))
-            cluster.run_until(lambda: not page.unanswered)
-        assert cluster.ask(0, build.Blob.keep(b"")) == len(LARGE)
-
-
-@pytest.mark.sampled
-def test_a_rollback_to_a_build_of_version_12_keeps_the_cluster_version():
-    with Cluster(build_of(APP).with_rules(12), limits=REAL_LIMITS) as cluster:
-        blob = cluster.upgrade(build_of(APP + "RELEASE = 2")).Blob
-        cluster.control(cluster.leader(), "upgrade", operation="back")
-        cluster.run_until(lambda: all(replica.machine.state.withdrawn_build for replica in cluster))
-        cluster.snapshot(cluster.leader())
-        cluster.restart(cluster.leader())
-        assert cluster.ask(0, blob.echo(LARGE)) == LARGE
-        cluster.converge()
-
-
-@pytest.mark.sampled
-def test_what_is_pending_outlasts_a_rollback_of_the_cluster_version():
-    with Cluster(build_of(APP).with_rules(11), limits=REAL_LIMITS) as cluster:
-        blob = cluster.upgrade(build_of(APP + "RELEASE = 2")).Blob
-        client = cluster.open_client()
-        cluster.complete(client.ask(0, blob.keep_later(LARGE)))
-        cluster.control(cluster.leader(), "upgrade", operation="back")
-        cluster.run_until(lambda: all(replica.machine.rules == 11 for replica in cluster))
-        cluster.snapshot(cluster.leader())
-        cluster.restart(cluster.leader())
-        with pytest.raises(ReplyTooLarge):
-            cluster.complete(client.ask(0, blob.echo(LARGE)))
-        with pytest.raises(BadRequest, match="65536 are allowed"):
-            cluster.complete(cluster.open_client().ask(0, blob.echo(LARGE)))
-        cluster.run(10)
-        assert cluster.ask(0, blob.keep(b"")) == len(LARGE)
-        cluster.converge()
-
-
 @pytest.mark.sampled
 def test_large_commands_run_once_through_an_upgrade_and_failovers():
-    with Cluster(tallies().with_rules(12), limits=REAL_LIMITS) as cluster:
+    with Cluster(tallies().with_rules(OLDEST_LIVE), limits=REAL_LIMITS) as cluster:
         workload = Workload(cluster, pause_s=0.1, padding_bytes=1)
         workload.wait_until_served()
         cluster.upgrade(tallies())

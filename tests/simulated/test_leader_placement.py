@@ -120,11 +120,9 @@ def test_a_preferred_member_that_keeps_losing_the_lead_gets_it_ever_more_rarely(
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize(
-    "obstacle", ["a slow disk", "a full disk", "full memory", "an older release"]
-)
+@pytest.mark.parametrize("obstacle", ["a slow disk", "a full disk", "full memory"])
 def test_the_lead_does_not_go_to_a_member_that_could_not_keep_it(obstacle):
-    build = tallies().with_rules(8) if obstacle == "an older release" else tallies()
+    build = tallies()
     with apart(1, build) as cluster:
         unfit = cluster.followers()[0]
         term = term_of(cluster)

@@ -23,7 +23,6 @@ from leftfold import (
 )
 from leftfold.runtime.client import session_renewal
 from leftfold.runtime.consensus.admission import headroom
-from leftfold.runtime.protocol import client_frames as frames
 
 
 @pytest.fixture
@@ -31,12 +30,6 @@ def alone():
     with Cluster(SALE, size=1) as cluster, mock.patch.object(session_renewal, "QUIET_S", 300):
         cluster.ask(0, Desk.greet())
         yield cluster
-
-
-@pytest.fixture(params=["new clients", "released clients"])
-def any_clients(request, monkeypatch):
-    if request.param == "released clients":
-        monkeypatch.setattr(frames, "READS_QUEUED", 0)
 
 
 def sales(count, cost_ns):
@@ -119,7 +112,7 @@ def test_nothing_is_refused_at_four_fifths_of_the_capacity(alone):
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("caller", [None, "alice"])
-def test_a_bulk_client_keeps_its_order_and_delays_nobody(alone, any_clients, caller):
+def test_a_bulk_client_keeps_its_order_and_delays_nobody(alone, caller):
     bulk, other = alone.open_client(), alone.open_client()
     alone.complete(bulk.ask_many([(0, Desk.greet())] * 2000, caller=caller))
     loading = alone.spawn(bulk.ask_many(sales(1000, 5 * MS), deadline_s=5.5, caller=caller))
@@ -131,7 +124,7 @@ def test_a_bulk_client_keeps_its_order_and_delays_nobody(alone, any_clients, cal
 
 
 @pytest.mark.sampled
-def test_gathered_calls_that_fit_their_deadline_all_succeed(alone, any_clients):
+def test_gathered_calls_that_fit_their_deadline_all_succeed(alone):
     client = alone.open_client(deadline_s=3.5)
 
     async def gather():
@@ -202,7 +195,7 @@ def test_a_client_with_expensive_calls_does_not_shut_out_cheap_ones(alone):
 
 
 @pytest.mark.sampled
-def test_calls_outlast_a_single_pause(alone, any_clients):
+def test_calls_outlast_a_single_pause(alone):
     crowd = Crowd(alone, 5 * MS, deadline_s=5)
     arriving = alone.spawn(crowd.arrive(0.5, 8))
     alone.run(1)
@@ -256,7 +249,7 @@ def test_commands_do_not_wait_in_line_for_a_refusal(alone, error):
 
 
 @pytest.mark.campaign
-def test_a_stop_does_not_wait_for_the_queue(alone, any_clients):
+def test_a_stop_does_not_wait_for_the_queue(alone):
     loading = alone.spawn(alone.open_client().ask_many(sales(600, 10 * MS), deadline_s=60))
     alone.run(0.5)
     began_s = alone.now_s
@@ -318,7 +311,7 @@ def test_a_follower_that_never_catches_up_does_not_throttle_for_good(monkeypatch
 
 
 @pytest.mark.sampled
-def test_a_leader_that_steps_down_with_a_full_queue_leaves_nobody_waiting(any_clients):
+def test_a_leader_that_steps_down_with_a_full_queue_leaves_nobody_waiting():
     with Cluster(SALE) as cluster:
         client, leader = cluster.open_client(), cluster.leader()
         admission = leader.consensus.ingress.admission

@@ -196,13 +196,6 @@ def test_a_small_state_rolls_back_at_once(operator, monkeypatch):
 
 
 @pytest.mark.sampled
-def test_with_older_members_the_state_is_converted_at_the_switch(operator, monkeypatch):
-    monkeypatch.setattr(preparations, "FIRST_VERSION", 1_000)
-    operator.switch("back")
-    assert operator.unprepared == [ACTORS] and is_active(operator.cluster, operator.first)
-
-
-@pytest.mark.sampled
 def test_a_preparation_that_never_ends_is_given_up(operator, monkeypatch):
     monkeypatch.setattr(preparer.Preparer, "_is_due", False)
     monkeypatch.setattr(command, "STALLED_S", 1)

@@ -4,12 +4,6 @@ that at every start; these are the starts at which it is hardest to know."""
 import pytest
 from simulated_cluster import MS, loaded, tallies
 
-from leftfold.actors.protocol.rules import NEWEST
-
-with_either_leader = pytest.mark.parametrize(
-    "rules", [NEWEST, 7], ids=["the leader is asked", "it is too old to say"]
-)
-
 
 def ready_at(replica):
     return [report["ready"]["index"] for report in replica.reports if "ready" in report][-1]
@@ -27,9 +21,8 @@ def start_behind_a_slow_link(cluster, build):
 
 
 @pytest.mark.sampled
-@with_either_leader
-def test_a_follower_is_not_ready_while_its_snapshot_is_arriving(rules):
-    build = tallies().with_rules(rules)
+def test_a_follower_is_not_ready_while_its_snapshot_is_arriving():
+    build = tallies()
     with loaded(build=build, election_ms=2000, pause_s=0.5) as (cluster, _):
         absent = start_behind_a_slow_link(cluster, build)
         committed, began_s = cluster.checks.committed, cluster.now_s
@@ -104,9 +97,8 @@ def test_a_joining_member_is_ready_only_when_it_has_caught_up():
 
 
 @pytest.mark.sampled
-@with_either_leader
-def test_a_follower_with_a_slower_disk_becomes_ready_while_clients_write(rules):
-    with loaded(build=tallies().with_rules(rules), pause_s=0.02) as (cluster, _):
+def test_a_follower_with_a_slower_disk_becomes_ready_while_clients_write():
+    with loaded(pause_s=0.02) as (cluster, _):
         slow = cluster.followers()[0]
         cluster.stop(slow)
         slow.disk.sync_ns = 100 * MS

@@ -14,7 +14,6 @@ from simulated_cluster.builds import Loader
 from leftfold.actors.system_messages.access_requests import ReadAccessRules
 from leftfold.actors.system_messages.web_requests import ReadBuild, ReadChanges
 from leftfold.runtime.errors import OperatorError
-from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web import process
 from leftfold.runtime.web.cluster.active_build import ActiveBuild
 from leftfold.runtime.web.config import WebConfig
@@ -254,18 +253,5 @@ def test_readers_continue_if_the_rules_were_read_from_a_passing_build(follow):
             chat.switch_build()
         chat.say(1)
         chat.cluster.run(1)
-
-        assert staff == [1]
-
-
-@pytest.mark.campaign
-def test_readers_continue_with_a_gateway_that_reports_no_activations(follow, monkeypatch):
-    monkeypatch.setattr(frames, "READS_BUILD", 0)
-    with chat_between(*CHECKED_BUILDS) as chat:
-        staff = follow(chat, "staff", "a")
-        with chat.late():
-            chat.switch_build()
-            chat.say(1)
-            assert not chat.server.feed.is_paused, "only a client that asks is told"
 
         assert staff == [1]

@@ -14,7 +14,7 @@ from ...runtime.replica.host_address import address_text
 from ..replicas.admin_client import Address
 from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import change_members, find_leader
-from ..replicas.member_releases import add_lags, add_releases, release_lines
+from ..replicas.member_releases import add_lags, release_lines
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Seconds
 from ..terminal.spellings import Connect, Directory
@@ -89,7 +89,6 @@ def members(
     for member in membership["members"]:
         if member["id"] == membership["id"]:
             member["serves"] = member["serves"] or address_text(leader)
-    add_releases(membership)
     add_lags(membership)
     if json:
         print(json_module.dumps(membership))
@@ -163,7 +162,7 @@ def _show(membership: dict[str, Any]) -> None:
 
 
 def _measurements(membership: dict[str, Any]) -> Iterator[str]:
-    """A line for each thing that the leader knows about its peers. Older releases know none."""
+    """A line for each thing that the leader knows about its peers."""
     members = membership["members"]
     if len(members) == 1:
         return

@@ -23,7 +23,7 @@ from ...actors.system_messages.system_requests import ReadOverview
 from ...runtime.errors import OperatorError
 from ...runtime.logic.failure_reports import failure_lines
 from ...runtime.logic.jobs import job_lines
-from ...runtime.protocol.release import UNNUMBERED, Release
+from ...runtime.protocol.release import Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.certificate_records import certificate_ends
 from ...runtime.replica.config import KIB, MIB, TransportLimits
@@ -44,7 +44,7 @@ from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import DISK_STALLED, health_for_clients, lag_line, memory_line, overload_line
 from ..replicas.kept_record import kept_status
 from ..replicas.member_address import advertised
-from ..replicas.member_releases import add_releases, release_lines
+from ..replicas.member_releases import release_lines
 from ..replicas.oldest_copies import forgetting_lines
 from ..replicas.own_credentials import use_credentials_of
 from ..replicas.servers import listening_servers, server_lines
@@ -153,7 +153,7 @@ def make_report(directory: Path, before: Reading, after: Reading) -> dict[str, A
         "state": record["state"],
         "alive": alive.get("supervisor", False),
         "app": record.get("app"),
-        "release": record.get("release", UNNUMBERED),
+        "release": record.get("release"),
         "python": record.get("python"),
         "address": record.get("address"),
         "port": record.get("port"),
@@ -244,7 +244,6 @@ def _ask_cluster(directory: Path) -> dict[str, Any]:
         with suppress(OperatorError):
             with AdminClient(address, REPLY_TIMEOUT_S) as client:
                 members = json_module.loads(client.control(CONTROL_MEMBERS).body)
-            add_releases(members)
             fields["members"] = [
                 {name: member[name] for name in ("id", "release", "python")}
                 for member in members["members"]
@@ -334,7 +333,7 @@ def _headline(report: dict[str, Any]) -> Text:
         lines.append(f"listens on {address_text((report['address'], report['port']))}")
     if len(report["members"] or ()) > 1:
         lines.extend(release_lines(report["members"]))
-    else:
+    elif report["release"]:
         verb = "runs" if report["alive"] else "ran"
         lines.append(f"{verb} {Release(report['release'], report['python'])}")
     lines.extend(_build_lines(report))

@@ -22,7 +22,6 @@ from ...runtime.client.reconnecting.failover import reason_of
 from ...runtime.client.transport.credentials import (
     AUTHORITY_VARIABLE,
     Credentials,
-    accepts_older_members,
 )
 from ...runtime.client.transport.greeting import BAD_TOKEN, Greeting, Trust
 from ...runtime.errors import OperatorError
@@ -89,7 +88,7 @@ def recorded_address(directory: Path) -> Address | None:
 @cache
 def _trust_for(credentials: Credentials) -> Trust:
     """The connections of a command share what they learn about the members."""
-    return Trust(accepts_older_members())
+    return Trust()
 
 
 @define

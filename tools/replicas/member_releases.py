@@ -1,37 +1,16 @@
-"""Completes a replica's list of members with the release, the Python and the lag of each.
-
-A replica reports those of the members that it is linked to. One of release 0.1.0 reports none, so
-its peers are asked instead: during a rolling upgrade, some of them know.
-"""
+"""Completes a replica's list of members with the lag of each, and describes their releases."""
 
 import json
 from contextlib import suppress
 from typing import Any
 
 from ...runtime.errors import OperatorError
-from ...runtime.protocol.release import UNNUMBERED, Release
-from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
+from ...runtime.protocol.release import Release
+from ...runtime.protocol.slots import CONTROL_STATUS
 from .admin_client import AdminClient
 from .member_address import advertised
 
 REPLY_TIMEOUT_S = 1.0
-
-
-def add_releases(membership: dict[str, Any]) -> None:
-    """Give each member the keys `release` and `python`, with None for what nobody can tell."""
-    members = {member["id"]: member for member in membership["members"]}
-    if all("release" in member for member in members.values()):
-        return
-    for id, member in members.items():
-        member.update(release=UNNUMBERED if id == membership["id"] else None, python=None)
-    for member in members.values():
-        if member["release"] is not None:
-            continue
-        for listed in _listed_by(member, membership):
-            if listed["id"] == member["id"]:
-                listed.setdefault("release", UNNUMBERED)
-            if listed["id"] in members and listed.get("release"):
-                members[listed["id"]].update(release=listed["release"], python=listed.get("python"))
 
 
 def add_lags(membership: dict[str, Any]) -> None:
@@ -69,15 +48,3 @@ def release_lines(members: list[dict[str, Any]]) -> list[str]:
         + (str(release) if release.release else "not reached, so the release is unknown")
         for release, group in ids.items()
     ]
-
-
-def _listed_by(member: dict[str, Any], membership: dict[str, Any]) -> list[dict[str, Any]]:
-    """That member's own list; empty if it does not answer, or if another replica does."""
-    with (
-        suppress(OperatorError),
-        AdminClient(advertised(membership, member["id"]), REPLY_TIMEOUT_S) as client,
-    ):
-        reply = json.loads(client.control(CONTROL_MEMBERS).body)
-        if (reply["cluster"], reply["id"]) == (membership["cluster"], member["id"]):
-            return reply["members"]
-    return []

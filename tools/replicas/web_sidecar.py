@@ -10,7 +10,6 @@ from typing import Any
 
 from ...runtime.protocol.client_frames import (
     AUTHORITY_VARIABLE,
-    OLDER_MEMBERS_VARIABLE,
     TOKEN_VARIABLE,
 )
 from ...runtime.protocol.log_line import json_object
@@ -112,8 +111,6 @@ def gateway_environment(config: ReplicaConfig) -> dict[str, str]:
     return {
         AUTHORITY_VARIABLE: config.tls_authority,
         TOKEN_VARIABLE: config.token_for("gateway"),
-        # No tunnel lies between a sidecar and its replica, so an address means the same to both.
-        OLDER_MEMBERS_VARIABLE: "1",
         **reporting_environment(config.directory),
     }
 

@@ -15,7 +15,6 @@ from attrs import define, field, frozen
 from ...errors import OperatorError
 from ...protocol.client_frames import (
     AUTHORITY_VARIABLE,
-    OLDER_MEMBERS_VARIABLE,
     TOKEN_BYTES_MAX,
     TOKEN_VARIABLE,
     fitted_token,
@@ -24,11 +23,6 @@ from ...protocol.client_frames import (
 
 def _path(path: "Path | str | None") -> Path | None:
     return Path(path) if path else None
-
-
-def accepts_older_members() -> bool:
-    """Whether a token may go to members that are too old to prove themselves (greeting.py)."""
-    return os.environ.get(OLDER_MEMBERS_VARIABLE) == "1"
 
 
 @frozen

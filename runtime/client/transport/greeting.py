@@ -3,9 +3,6 @@
 A token goes only to an address that the user gave, or to a peer that has shown that it is a member:
 with its certificate, or without TLS, by answering a challenge (runtime/protocol/member_proof.py).
 A replica that needs no token welcomes the client without either.
-
-Members of 0.3.0 and earlier cannot answer. While a cluster has any, a client that is told to accept
-them sends its token to the members that a trusted replica is linked with.
 """
 
 import hmac
@@ -19,21 +16,14 @@ from ...replica.host_address import address_text
 
 BAD_TOKEN = 15
 """The code of ERROR with which a replica refuses a token, or a challenge that it cannot answer."""
-UNPROVEN = (
-    "the token was not sent, since this replica has not proved that it knows the token too; if "
-    "some members run release 0.3.0 or earlier, give the addresses of all, or set "
-    f"{frames.OLDER_MEMBERS_VARIABLE}=1"
-)
+UNPROVEN = "the token was not sent, since this replica has not proved that it knows the token too"
 
 
 @define(eq=False)
 class Trust:
     """How a client recognizes members. Only a replica that was sent the token can change it."""
 
-    accepts_older_members: bool = False
     secret: Secret | None = field(default=None, init=False)
-    vouched: frozenset[str] = field(default=frozenset[str](), init=False)
-    """The addresses that need no proof, because the cluster has older members."""
 
 
 @define(eq=False)
@@ -54,7 +44,7 @@ class Greeting:
         """What to send as soon as the socket is connected."""
         if not self.token:
             return frames.greeting(self.cluster_id, reads_queued=True)
-        if self.untrusted is None or address_text(self.untrusted) in self.trust.vouched:
+        if self.untrusted is None:
             return self._with_token()
         self._is_challenging = True
         secret = self.trust.secret
@@ -101,16 +91,6 @@ class Greeting:
         if isinstance(frame, Secret):
             self._offered = frame
             trust.secret = trust.secret or frame
-        elif isinstance(frame, frames.Roster):
-            # A new member that has reached no leader may not have given anyone its key yet.
-            if frame.leader and self._offered is not None:
-                trust.secret = self._offered
-            trust.vouched = self._vouched_by(frame)
-
-    def _vouched_by(self, roster: frames.Roster) -> frozenset[str]:
-        if roster.all_can_prove or not self.trust.accepts_older_members:
-            return frozenset()
-        addresses = set(roster.members.values())
-        if self.untrusted is not None:  # A roster leaves out the address of its sender.
-            addresses.add(address_text(self.untrusted))
-        return frozenset(addresses)
+        # A new member that has reached no leader may not have given anyone its key yet.
+        elif isinstance(frame, frames.Roster) and frame.leader and self._offered is not None:
+            trust.secret = self._offered

@@ -348,10 +348,6 @@ class AdminRequests:
             id = int(request.get("id") or membership.last_id + 1)
             address = str(request["address"])
             host_and_port(address)
-            if not self.peers.may_list(address):
-                raise ValueError(
-                    "a member runs a leftfold without host name support: upgrade it, or use an IP address"
-                )
             promote = {id} if request.get("promote", True) else set[int]()
             return Change(add={id: address.encode()}, promote=promote, move=unrecorded)
         id = int(request["id"])

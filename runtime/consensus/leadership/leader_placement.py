@@ -17,7 +17,7 @@ from attrs import define, evolve, field
 
 from ....raft import Raft, Role
 from ...protocol.build_offer import BuildOffer
-from ...protocol.candidacy import FIRST_VERSION, Candidacy
+from ...protocol.candidacy import Candidacy
 from ...replica.config import NS_PER_MS, NS_PER_S
 from ..member_clocks import duration
 from ..network import Network
@@ -158,8 +158,7 @@ class LeaderPlacement:
         return Candidacy(raft.id, target, raft.term, self.priority, distance_ns, self._is_willing)
 
     def _send(self, candidacy: Candidacy) -> None:
-        offer = self.offers.get(candidacy.target)
-        if offer is not None and offer.rules >= FIRST_VERSION:
+        if candidacy.target in self.offers:
             self.send(candidacy)
 
     # The leader

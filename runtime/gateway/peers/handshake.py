@@ -4,16 +4,14 @@ All frames here are PEER slots, little-endian and padded like every slot between
 in their header tells them apart:
 
     HELLO     8  8s "leftpeer" | u16 protocol version | u16 link | u16 Python major | u16 minor
-             24  16s cluster id | u64 source | u64 target | u64 instance
+             24  16s cluster id | u64 source | u64 target | u32 instance | u32 NAMES_FOLLOW
              64  u16 address bytes | u16 serves bytes | u16 build bytes | u16 0, then the three
-                 strings
+                 strings. Nothing reads the Python or the build here.
     NAMES     8  text: what the replica offers (build_offer.py), perhaps a line "resp HOST:PORT" with its
                  address for Redis clients, and the initial members, if the cluster has not begun
-                 yet; follows a HELLO whose `instance` announces it
-    RELEASE   8  text: its leftfold and Python (release.py); follows NAMES if that offers cluster
-                 version 7 or later
-    KEYS      8  the members' keys that it knows (member_proof.py); follows RELEASE if NAMES offers
-                 cluster version 9 or later
+                 yet; follows HELLO
+    RELEASE   8  text: its leftfold and Python (release.py); follows NAMES
+    KEYS      8  the members' keys that it knows (member_proof.py); follows RELEASE
     REFUSED   8  text: the reason, one sentence; then the connection is closed
     ALIVE        empty: shows that the replica is alive when Raft has nothing to send
 
@@ -21,36 +19,31 @@ The magic and version keep their offsets in all later protocol versions, so that
 the version that it rejects. Each start of a gateway draws a new `instance`, which distinguishes a
 restarted replica from two replicas running under the same id.
 
-First-release replicas (c87f290) compare the Python version and the one build string that they know,
-and reject a peer that differs in either. HELLO therefore carries the values that they expect.
-NAMES, which they mistake for an ALIVE, carries the names by which later replicas compare builds.
-First-release replicas draw all 64 bits of `instance`; in later ones the upper half is NAMES_FOLLOW.
-Replicas that do not know RELEASE or KEYS mistake them for an ALIVE too.
+The greeting of a replica that is too old to link with is read only as far as it takes to refuse it.
+That includes the lone HELLO with which 0.10.0 asks for a cluster's id (origin.py).
 
 Guarantees: `read_hello` accepts any bytes, and raises nothing but NotAPeer. `object_to` returns the
 reason to reject a replica, or None.
 """
 
-import re
 import sys
 from collections.abc import Mapping
 from struct import Struct
 
 from attrs import evolve, field, frozen
 
+from ....actors.protocol.rules import NEWEST, OLDEST_LIVE
 from ...errors import LeftfoldError, OperatorError
 from ...protocol import slots
 from ...protocol.build_names import Build
 from ...protocol.build_offer import BuildOffer
-from ...protocol.member_proof import PROOFS_SINCE
+from ...protocol.release import OLDEST_LIVE_RELEASE, VERSION
 from ...replica.host_address import host_and_port
 
 PROTOCOL_VERSION = 1
 MAGIC = b"leftpeer"
 HELLO, REFUSED, ALIVE = 1, 2, 3
 NAMES = RELEASE = KEYS = ALIVE
-RELEASE_SINCE = 7
-"""Replicas that support this cluster version send RELEASE."""
 NAMES_FOLLOW = 0x6E616D65
 RAFT_LINK, BULK_LINK = 1, 2
 LINKS = {RAFT_LINK: "messages", BULK_LINK: "bulk"}
@@ -64,16 +57,10 @@ REMOVED = "Replica {} was removed from the cluster"
 """The start of the rejection that tells a removed replica to exit."""
 OLD_LIST = "list of members is old"
 """A rejection that contains these words is not reported to the operator."""
-LATER_CALLS = "the later one calls."
-"""First-release replicas reject a dial from a lower id with these words, and dial it instead."""
 RESP_LINE = "resp "
 """The prefix of the line of NAMES that holds the address for Redis clients."""
 
-PYTHON_REFUSED = re.compile(
-    r"it refuses this replica: .* runs Python [\d.]+, and this one (\d+)\.(\d+): "
-)
-
-_HELLO = Struct("<IHH8sHHHH16sQQQHHHH")
+_HELLO = Struct("<IHH8sHHHH16sQQIIHHHH")
 _FIXED_ALWAYS = Struct("<IHH8sH")
 HELLO_BYTES_MAX = _HELLO.size + 3 * TEXT_BYTES_MAX
 """The longest HELLO, without NAMES."""
@@ -100,7 +87,7 @@ class Hello:
     """The address for clients."""
     build: str
     """The build that the replica was started with, as `Build.text` writes it."""
-    rules: int = 0
+    rules: int = NEWEST
     """The newest cluster version that it supports; 0 if it is too old to say."""
     has_sources: bool = False
     """Whether the log can keep the sources of its build."""
@@ -109,17 +96,14 @@ class Hello:
     resp: str = ""
     """The address for Redis clients; empty if there is none."""
     release: str = ""
-    """The leftfold and the Python that it runs, as `Release` writes them; empty if it is too old
-    to say."""
+    """The leftfold and the Python that it runs, as `Release` writes them."""
     keys: bytes = field(default=b"", repr=False)
     """The members' keys, as `MemberKeys` encodes them."""
-    python: tuple[int, int] = field(default=sys.version_info[:2])
-    """The version of Python, which first-release replicas compare with their own."""
     version: int = PROTOCOL_VERSION
 
     def encode(self) -> bytes:
         """Encode HELLO, and the frames that it announces."""
-        build = Build.read(self.build).first_text(self.python)
+        build = Build.read(self.build).first_text()
         strings = [text.encode()[:TEXT_BYTES_MAX] for text in (self.address, self.serves, build)]
         length = _HELLO.size + sum(map(len, strings))
         head = _HELLO.pack(
@@ -129,35 +113,26 @@ class Hello:
             MAGIC,
             self.version,
             self.link,
-            *self.python,
+            *sys.version_info[:2],
             self.cluster_id,
             self.source,
             self.target,
             self.instance,
+            NAMES_FOLLOW,
             *map(len, strings),
             0,
         )
         frame = head + b"".join(strings) + bytes(-length % 8)
-        if not self.names_follow:
-            return frame
         founders = f"\n{FOUNDERS}{self.founders}" if self.founders else ""
         resp = f"\n{RESP_LINE}{self.resp}" if self.resp else ""
         frame += _text_frame(NAMES, self.offers + resp + founders, NAMES_BYTES_MAX)
-        if self.rules >= RELEASE_SINCE:
-            frame += _text_frame(RELEASE, self.release, NAMES_BYTES_MAX)
-        if self.rules >= PROOFS_SINCE:
-            frame += _frame(KEYS, self.keys)
-        return frame
+        frame += _text_frame(RELEASE, self.release, NAMES_BYTES_MAX)
+        return frame + _frame(KEYS, self.keys)
 
     @property
     def offers(self) -> str:
         """What the replica says of its build (build_offer.py)."""
         return BuildOffer(Build.read(self.build), self.rules, self.has_sources).text
-
-    @property
-    def names_follow(self) -> bool:
-        """Whether NAMES follows HELLO, as it does since the second release."""
-        return self.instance >> 32 == NAMES_FOLLOW
 
 
 def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
@@ -193,10 +168,8 @@ def read_hello(data: bytes | bytearray) -> tuple[Hello, int] | None:
     end = slots.padded(length)
     if len(data) < end:
         return None
-    hello = _read(bytes(data[:length]))
-    if not hello.names_follow:
-        return hello, end
-    return _read_announced(hello, data, end)
+    hello, names_follow = _read(bytes(data[:length]))
+    return _read_announced(hello, data, end) if names_follow else (hello, end)
 
 
 def _read_announced(hello: Hello, data: bytes | bytearray, end: int) -> tuple[Hello, int] | None:
@@ -210,16 +183,14 @@ def _read_announced(hello: Hello, data: bytes | bytearray, end: int) -> tuple[He
     founders = _pop_line(lines, FOUNDERS)
     resp = _pop_line(lines, RESP_LINE)
     offer = BuildOffer.read("\n".join(lines))
-    release = b""
-    if offer.rules >= RELEASE_SINCE:
-        if (frame := _read_frame(data, end)) is None:
-            return None
-        release, end = frame
-    keys = b""
-    if offer.rules >= PROOFS_SINCE:
-        if (frame := _read_frame(data, end)) is None:
-            return None
-        keys, end = frame
+    if offer.rules < OLDEST_LIVE:
+        return evolve(hello, rules=offer.rules), end
+    if (frame := _read_frame(data, end)) is None:
+        return None
+    release, end = frame
+    if (frame := _read_frame(data, end)) is None:
+        return None
+    keys, end = frame
     complete = evolve(
         hello,
         build=offer.build.text,
@@ -251,22 +222,24 @@ def _read_frame(data: bytes | bytearray, at: int) -> tuple[bytes, int] | None:
     return None if len(data) < end else (bytes(data[at + slots.HEADER_BYTES : at + length]), end)
 
 
-def _read(frame: bytes) -> Hello:
+def _read(frame: bytes) -> tuple[Hello, bool]:
+    """What HELLO itself says, and whether NAMES follows it."""
     fields = _HELLO.unpack_from(frame)
-    link, major, minor, cluster_id, source, target, instance = fields[5:12]
+    link = fields[5]
+    cluster_id, source, target, instance, mark = fields[8:13]
     strings: list[str] = []
     at = _HELLO.size
-    for size in fields[12:15]:
+    for size in fields[13:16]:
         strings.append(read_text(frame[at : at + size]))
         at += size
-    if at != len(frame) or link not in LINKS or not source or fields[15]:
+    if at != len(frame) or link not in LINKS or not source or fields[16]:
         raise NotAPeer("it sent a malformed handshake")
     address, serves, build = strings
     try:
         host_and_port(address)
     except OperatorError:
         raise NotAPeer(f"it gives {address!r} as its address, which is not valid") from None
-    return Hello(
+    hello = Hello(
         cluster_id=cluster_id,
         source=source,
         target=target,
@@ -275,8 +248,9 @@ def _read(frame: bytes) -> Hello:
         address=address,
         serves=serves,
         build=build,
-        python=(major, minor),
+        rules=0,
     )
+    return hello, mark == NAMES_FOLLOW
 
 
 def read_text(data: bytes | bytearray) -> str:
@@ -297,12 +271,6 @@ def _text_frame(tag: int, message: str, bytes_max: int) -> bytes:
 def _frame(tag: int, body: bytes) -> bytes:
     head = slots.HEADER.pack(slots.HEADER_BYTES + len(body), slots.PEER, tag)
     return head + body + bytes(-len(body) % 8)
-
-
-def python_expected(clause: str) -> tuple[int, int] | None:
-    """The Python version that a first-release replica expects, if that is why it refused."""
-    match = PYTHON_REFUSED.match(clause)
-    return None if match is None else (int(match[1]), int(match[2]))
 
 
 def difference(own: Hello, hello: Hello) -> str:
@@ -340,6 +308,12 @@ def object_to(
         return (
             f"{subject} belongs to another cluster ({hello.cluster_id.hex()[:8]}, this one is "
             f"{own.cluster_id.hex()[:8]}): correct the list of members, or give it a directory of its own."
+        )
+    if hello.rules < OLDEST_LIVE:
+        return (
+            f"{subject} runs a leftfold before {OLDEST_LIVE_RELEASE}, which cannot link with "
+            f"{VERSION}. Upgrade every replica to {OLDEST_LIVE_RELEASE} first, one at a time, or "
+            f"stop them all and start them with {VERSION}."
         )
     if hello.source == own.source:
         return (

@@ -38,8 +38,6 @@ The contract with consensus, on the other side of the rings:
    at each connection.
  * A caller that was removed from the cluster is told so, and exits. One with an outdated membership
    is rejected without a report: its leader will send it the new one.
- * A first-release replica rejects a HELLO whose Python version differs from its own. This replica
-   then redials it with that version in HELLO.
  * A replica is refused, and both sides get the reason, if `handshake.object_to` objects or if its
    certificate is not for its address. A link is closed with a reason if the other side sends an
    invalid frame, a message in another replica's name or a second HELLO, if it is silent for too
@@ -82,13 +80,11 @@ from .forwarding import Forwarding
 from .handshake import (
     ALIVE_FRAME,
     BULK_LINK,
-    LATER_CALLS,
     OLD_LIST,
     RAFT_LINK,
     REMOVED,
     Hello,
     NotAPeer,
-    python_expected,
     read_hello,
     refusal,
 )
@@ -519,8 +515,7 @@ class Peers:
                 self._end(ungreeted[0], "too many connections were waiting for a handshake")
 
     def _send_hello(self, link: Link) -> None:
-        python = link.hello.python if link.hello else self.own.python
-        hello = evolve(self.own, target=link.peer, link=link.kind, python=python)
+        hello = evolve(self.own, target=link.peer, link=link.kind)
         posted = self._send_frame(link, hello.encode())
         assert posted, "the greeting is the first frame of a link"
 
@@ -602,14 +597,9 @@ class Peers:
             return
         refused = clause.startswith("it refuses")
         self.refused += 1
-        python = python_expected(clause)
-        if python is not None:
-            self.own = evolve(self.own, python=python)
-            self._begin_closing(link, refused=False)
-            return
         if refused and REMOVED.format(self.own.source) in clause:
             raise OperatorError(clause.partition(": ")[2])
-        if not (refused and (OLD_LIST in clause or LATER_CALLS in clause)):
+        if not (refused and OLD_LIST in clause):
             self._report_problem(link, clause)
         if not refused and link.stream.ready:
             self._send_frame(link, refusal(f"Disconnected: {clause}."))

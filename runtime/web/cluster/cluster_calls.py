@@ -92,7 +92,7 @@ class ClusterCalls:
     frame_bytes_max: int = 1024
     """The smallest possible limit, until the cluster has reported its own."""
     may_recall: bool = field(default=False, init=False)
-    """Whether the leader has reported a queue on this connection. Older replicas know no RECALL."""
+    """Whether the leader has reported a queue on this connection."""
     _own_session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
     """For the web server's own queries, which must not wait behind those of its users."""
     _query_sessions: list[bytes] = field(init=False)

@@ -105,7 +105,6 @@ def test_a_build_round_trips_and_any_bytes_can_be_read_as_one() -> None:
 
     assert Build.read(build.text.encode()) == Build.read(memoryview(build.text.encode())) == build
     assert (str(build), build.first_text()) == ("new", OLD)
-    assert build.first_text((3, 14)) == OLD.replace("3.11", "3.14")
     assert not Build.read(b"") and Build.read(b"\xff\n\n").names == ("\ufffd",)
 
 

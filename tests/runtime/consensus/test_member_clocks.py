@@ -33,13 +33,13 @@ class Machine:
 class Members:
     """Replicas whose messages take a millisecond. Replica 1 leads."""
 
-    def __init__(self, count: int = 3, *, old: tuple[int, ...] = ()) -> None:
+    def __init__(self, count: int = 3) -> None:
         self.time_ns = HOUR_NS
         self.mail = deque[Condition]()
         self.machines = {id: Machine(self, id * SECOND_NS) for id in range(1, count + 1)}
         self.reports: dict[int, list[str]] = {id: [] for id in self.machines}
         members = frozenset(self.machines)
-        offers = {id: BuildOffer(rules=0 if id in old else 3) for id in members}
+        offers = dict.fromkeys(members, BuildOffer())
         self.clocks: dict[int, MemberClocks] = {}
         for id, machine in self.machines.items():
             raft: Any = SimpleNamespace(
@@ -105,12 +105,12 @@ def test_two_clocks_that_differ_leave_log_time_as_it_was() -> None:
     assert "60 min apart" in members.reports[1][0]
 
 
-def test_a_replica_that_is_alone_or_has_only_old_peers_uses_its_own_clock() -> None:
-    for members in (Members(1), Members(3, old=(2, 3))):
-        members.machines[1].offset_ns = HOUR_NS
-        members.run(2)
-        assert members.clocks[1].wall().earliest_ns == members.machines[1].wall_ns()
-        assert members.reports[1] == []
+def test_a_replica_that_is_alone_uses_its_own_clock() -> None:
+    members = Members(1)
+    members.machines[1].offset_ns = HOUR_NS
+    members.run(2)
+    assert members.clocks[1].wall().earliest_ns == members.machines[1].wall_ns()
+    assert members.reports[1] == []
 
 
 def test_a_clock_that_was_just_set_is_trusted_only_once_the_others_agree() -> None:

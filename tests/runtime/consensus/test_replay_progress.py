@@ -17,7 +17,7 @@ LEADER, TERM = 2, 1
 @pytest.fixture
 def follower(tmp_path: Path) -> Iterator[ConsensusRings]:
     rings = ConsensusRings(tmp_path / "replica")
-    rings.link_older(LEADER)
+    rings.link(LEADER)
     yield rings
     rings.end()
 
@@ -52,6 +52,7 @@ def test_the_goal_grows_with_the_committed_entries(follower: ConsensusRings) -> 
     commit(follower, 10)
     apply(follower, 4, CATCH_UP_SILENT_NS)
     commit(follower, 20)
+    follower.hear_of_commit(LEADER, 20)
     apply(follower, 12, REPORT_NS)
     assert not follower.shell.lifecycle.serving
 
@@ -76,6 +77,7 @@ def test_progress_shows_within_a_long_run_of_entries(
 def test_a_quick_catch_up_reports_no_progress(follower: ConsensusRings, waited_ns: int) -> None:
     follower.clock.now_ns += waited_ns  # For the other members to start.
     commit(follower, 10)
+    follower.hear_of_commit(LEADER, 10)
     apply(follower, 4, REPORT_NS)
     apply(follower, 10, REPORT_NS)
 

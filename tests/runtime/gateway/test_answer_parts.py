@@ -13,7 +13,7 @@ from harnesses.socketless_connections import (
     session_id,
 )
 
-from leftfold.actors.protocol.slot_layout import SlotType, Status
+from leftfold.actors.protocol.slot_layout import SlotType
 from leftfold.runtime._native import lib
 from leftfold.runtime.client.refusals import ANSWERS_UNREAD
 from leftfold.runtime.protocol import client_frames as frames
@@ -29,10 +29,9 @@ def parts_of(number, body, part_bytes=64 * 1024):
     return [bytes(slot) for _, _, slot in slots.slots_of(memoryview(run))]
 
 
-def client_of(connections, features=frames.READS_PARTS):
+def client_of(connections):
     number = connections.open()
-    greeting = frames.PING.pack(frames.PING.size, SlotType.PING, features, 0)
-    connections.feed(number, greeting + request(SlotType.QUERY, SESSION, 1))
+    connections.feed(number, request(SlotType.QUERY, SESSION, 1))
     connections.take(number)
     return number
 
@@ -102,17 +101,6 @@ def test_a_client_that_only_asks_and_never_reads_is_closed():
     assert connections.report.output_bytes == 0
 
 
-def test_an_older_client_is_told_that_the_answer_is_too_large():
-    connections = SocketlessConnections()
-    number = client_of(connections, frames.READS_DETAILS)
-
-    connections.deliver(*parts_of(1, bytes(MIB)))
-
-    (answer,) = read_all(connections, number)
-    assert (answer.request, answer.status) == (1, Status.REPLY_TOO_LARGE)
-    assert answer.body.startswith(b"the answer has 1048576 bytes")
-
-
 def test_a_session_that_moves_gets_no_remainder_of_an_answer():
     connections, parts = SocketlessConnections(), parts_of(1, bytes(MIB))
     former = client_of(connections)
@@ -126,5 +114,5 @@ def test_a_session_that_moves_gets_no_remainder_of_an_answer():
 
 
 def test_python_and_c_agree_on_the_constants():
-    assert (lib.WIRE_READS_PARTS, lib.WIRE_FIRST_PART) == (frames.READS_PARTS, FIRST_PART)
+    assert lib.WIRE_FIRST_PART == FIRST_PART
     assert lib.REFUSED_ANSWERS_UNREAD == ANSWERS_UNREAD

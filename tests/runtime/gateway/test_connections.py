@@ -577,3 +577,14 @@ def _received(link: socket.socket, connections: SocketlessConnections) -> bytes:
         return link.recv(1000, socket.MSG_DONTWAIT)
     except BlockingIOError:
         return b""
+
+
+@pytest.mark.parametrize("features", [0x8000, 0xE800])
+def test_a_client_that_lacks_a_feature_of_every_current_one_is_refused(features: int) -> None:
+    connections = SocketlessConnections()
+    number = connections.open()
+
+    connections.feed(number, struct.pack("<IHHQ", 16, lib.WIRE_PING, features, 0))
+
+    assert connections.state(number) == CLOSING
+    assert b"leftfold 0.10.0: upgrade" in connections.take(number)

@@ -1,4 +1,4 @@
-"""Frames above 64 KiB: when clients hear of their limit, and how much memory they may take."""
+"""Frames above 64 KiB: how much memory they may take."""
 
 from mmap import PAGESIZE
 from pathlib import Path
@@ -6,7 +6,6 @@ from pathlib import Path
 import pytest
 from harnesses.socketless_connections import (
     CLOSING,
-    HELLO,
     OPEN,
     SocketlessConnections,
     reply,
@@ -16,14 +15,12 @@ from harnesses.socketless_connections import (
 
 from leftfold.actors.protocol.slot_layout import FRAME_BYTES_MAX, SlotType
 from leftfold.runtime._native import lib
-from leftfold.runtime.protocol import client_frames as frames
 
 MIB = 1 << 20
 READ_BYTES = 128 << 10
 LARGEST = request(SlotType.COMMAND, session_id(1), 1, body=bytes(FRAME_BYTES_MAX - 40))
 SMALL = request(SlotType.COMMAND, session_id(2), 1, body=bytes(60_000))
 PLACES = 128 * MIB // FRAME_BYTES_MAX
-RAISED = frames.FrameLimit(FRAME_BYTES_MAX)
 
 
 @pytest.fixture
@@ -47,28 +44,8 @@ def resident_bytes():
     return int(Path("/proc/self/statm").read_text().split()[1]) * PAGESIZE
 
 
-def received(gateway, client):
-    return frames.Decoder().receive(gateway.take(client))
-
-
-def test_a_large_frame_is_accepted_before_its_limit_is_announced(gateway):
+def test_a_large_frame_is_accepted(gateway):
     assert feed(gateway, gateway.open(), (LARGEST + SMALL) * 3) == (LARGEST + SMALL) * 3
-
-
-def test_a_raised_limit_reaches_each_client_in_a_form_that_it_can_read(gateway):
-    features = frames.greeting()[len(HELLO) :]
-    older, connected, greeting = gateway.open(), gateway.open(), gateway.open()
-    gateway.feed(connected, features)
-    assert received(gateway, connected) == [frames.Pong(0)]
-    gateway.deliver(RAISED.encode())
-    gateway.feed(greeting, features)
-    later = gateway.open(greet=False)
-    gateway.feed(later, frames.greeting())
-    assert received(gateway, older) == []
-    assert received(gateway, connected) == [RAISED]
-    assert received(gateway, greeting) == [RAISED, frames.Pong(0)]
-    welcome, _ = received(gateway, later)
-    assert welcome.frame_bytes_max == FRAME_BYTES_MAX
 
 
 @pytest.mark.sampled

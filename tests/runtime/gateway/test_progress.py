@@ -41,7 +41,7 @@ def after(gateway, seconds, connection):
     return frames.Decoder().receive(gateway.take(connection))
 
 
-def test_a_subscriber_hears_once_of_each_new_position_unless_it_is_older():
+def test_a_subscriber_hears_once_of_each_new_position_if_it_has_asked():
     gateway = SocketlessConnections()
     new, old = subscriber(gateway, 1), subscriber(gateway, 2, frames.hello())
 
@@ -92,7 +92,3 @@ def test_a_client_advances_only_the_subscriptions_that_have_all_their_events():
     assert quiet.position == (9000, 0, 1)
     assert slow.position == slow.events[-1].position == (EVENTS_QUEUED_MAX + 1, 0, 1)
     assert paging.position == unanswered.position == (1, 0, 1)
-
-
-def test_c_and_python_agree_on_the_flag():
-    assert frames.READS_PROGRESS == lib.WIRE_READS_PROGRESS

@@ -10,7 +10,6 @@ from functools import partial
 from harnesses.peer_nodes import hello
 from harnesses.stepped_gateway import SteppedGateway
 
-from leftfold.actors.protocol.rules import NEWEST
 from leftfold.raft.messages import Entry
 from leftfold.runtime.gateway.peers import handshake
 from leftfold.runtime.gateway.peers.connection import Link, State
@@ -33,8 +32,8 @@ def seeds():
             fields[layout.tail] = bytes(16)
         message = raft_messages.encode(layout.kind(**fields))
         yield message + handshake.ALIVE_FRAME + message
-    yield hello(PEER, ADDRESS).encode()
-    greeting = partial(hello, PEER, ADDRESS, instance=handshake.NAMES_FOLLOW << 32, rules=NEWEST)
+    yield hello(PEER, ADDRESS, rules=1).encode()
+    greeting = partial(hello, PEER, ADDRESS)
     yield greeting(release="0.3.0").encode()
     yield greeting(founders=f"{PEER}={ADDRESS}", resp=ADDRESS, has_sources=True).encode()
 

@@ -13,8 +13,9 @@ from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.consensus.startup import Startup
 from leftfold.runtime.metrics.definitions import schema
-from leftfold.runtime.protocol import slots
+from leftfold.runtime.protocol import raft_messages, slots
 from leftfold.runtime.protocol.build_slots import ActiveBuild, pack_build
+from leftfold.runtime.protocol.read_index import ReadIndex
 from leftfold.runtime.replica.config import ReplicaConfig, TransportLimits
 from leftfold.runtime.replica.identity import member_identity
 from leftfold.runtime.replica.topology import CONSENSUS, rings_of
@@ -124,9 +125,13 @@ class ConsensusRings:
         """Write to one of its input rings."""
         return self.inputs[ring].write(run)
 
-    def link_older(self, peer: int) -> None:
-        """Report a link to a replica of the first release, which is sent nothing but Raft's
-        messages."""
+    def hear_of_commit(self, leader: int, index: int) -> None:
+        """Answer the follower's question how far the cluster had committed when it started."""
+        raft = self.shell.raft
+        answer = ReadIndex(leader, raft.id, raft.term, raft.config.seed, index)
+        assert self.put("receive", raft_messages.encode(answer))
+
+    def link(self, peer: int) -> None:
         assert self.put("receive", slots.pack_link(peer, "", up=True))
 
     def take(self, ring: str) -> list[tuple[int, int, bytes]]:

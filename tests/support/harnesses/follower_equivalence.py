@@ -399,7 +399,8 @@ def start(environment: Environment) -> None:
     """Run until the follower enters the fast path."""
     for follower in (environment.python, environment.c):
         for peer in OTHERS:
-            follower.rings.link_older(peer)
+            follower.rings.link(peer)
+        follower.rings.hear_of_commit(OTHERS[0], 1)
     for _ in range(400):
         environment.resume_from_follower()
         environment.deliver(environment.append_message(environment.sent, len(environment.log)))

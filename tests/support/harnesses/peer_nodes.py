@@ -23,11 +23,6 @@ from leftfold.shm import Consumer, Producer, format_ring, ring_bytes
 CLUSTER = bytes(range(16))
 MS = 1_000_000
 STEPS_MAX = 20_000
-PYTHON_REFUSED = (
-    "Replica 2 at 127.0.0.3:7800 runs Python 3.11, and this one 3.9: the same code may answer "
-    "differently there, so run the same minor version everywhere."
-)
-"""The message that a first-release replica sends before it closes the connection."""
 
 
 def ring(capacity: int) -> bytearray:
@@ -47,7 +42,6 @@ def hello(replica: int, address: str, **overrides: Any) -> Hello:
         "address": address,
         "serves": f"{address}/clients",
         "build": "build 1",
-        "python": (3, 11),
         **overrides,
     }
     return Hello(**fields)

@@ -18,7 +18,7 @@ from harnesses.gateway_thread import Fold, slots_of
 from harnesses.socketless_connections import CLUSTER, ping
 from leftfold.actors import App
 from leftfold.actors.limits import Limits
-from leftfold.runtime.protocol.client_frames import READS_ROSTER, Roster
+from leftfold.runtime.protocol.client_frames import READS_NOTICES, Roster
 
 HELLO, OPEN, SUBSCRIBE, UNSUBSCRIBE, PING, EVENT = 1, 2, 6, 7, 8, 19
 NOT_LEADER = 1
@@ -108,7 +108,7 @@ class Connection(asyncio.Protocol):
             self._greet(slot[8:24])
             return
         if kind == PING:
-            if replica.roster and struct.unpack_from("<H", slot, 6)[0] & READS_ROSTER:
+            if replica.roster and struct.unpack_from("<H", slot, 6)[0] & READS_NOTICES:
                 self.send(replica.roster.encode(1024))
             self.send(ping(struct.unpack_from("<Q", slot, 8)[0], 24))
             return

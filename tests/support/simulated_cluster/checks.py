@@ -19,7 +19,6 @@ from leftfold.raft import (
     RequestVoteReply,
 )
 from leftfold.runtime.protocol import raft_messages, slots
-from leftfold.runtime.protocol.read_index import FIRST_VERSION
 
 KINDS = {layout.tag: layout.kind for layout in raft_messages.LAYOUTS}
 STRUCTURE_CHECK_ENTRIES = 50
@@ -108,10 +107,7 @@ class Checks:
         )
 
     def ready(self, replica, index):
-        committed, consensus = self._committed_at_start[replica.id], replica.generation.consensus
-        offer = consensus.consensus.peers.offers.get(consensus.consensus.raft.leader_id)
-        if offer is not None and offer.rules < FIRST_VERSION:
-            return  # Such a leader does not say what it has committed.
+        committed = self._committed_at_start[replica.id]
         require(
             index >= committed,
             f"replica {replica.id} is ready at entry {index}, but {committed} was committed before it started",

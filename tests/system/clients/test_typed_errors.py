@@ -14,10 +14,9 @@ from processes.replica import DEADLINE_S, replica
 from processes.web_server import web_server
 from refusing import Cart, Line, OverBudget, SoldOut, app
 
-from leftfold import BlockingClient, Client, Folded, Rejected
+from leftfold import BlockingClient, Client, Folded
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.system_messages.web_requests import RunOnce, TrackQuery
-from leftfold.runtime.protocol import client_frames
 from leftfold.runtime.web.messages.web_schema import web_schema
 from leftfold.runtime.web.script import FOLDER
 from leftfold.tools.commands.types import Declarations
@@ -65,16 +64,7 @@ def test_both_clients_raise_the_class(address):
     assert (raised.value.excess, raised.value.lines) == (1, [Line("pot", Decimal(11))])
 
 
-def test_a_client_that_does_not_ask_for_details_gets_only_the_reason(address, monkeypatch):
-    monkeypatch.setattr(
-        client_frames, "greeting", lambda *arguments, **_: client_frames.hello(*arguments)
-    )
-    with BlockingClient.connect(address) as client, pytest.raises(Rejected) as raised:
-        client.at(Cart, "a").close()
-    assert (type(raised.value), raised.value.reason) == (Rejected, "no cart left")
-
-
-def test_so_does_an_older_web_server():
+def test_a_request_that_does_not_ask_for_details_gets_only_the_reason():
     fold = Folded(app)
     fold.at(Cart, "a").add("tea", Decimal(1))
     id, body = fold.app.encode(Cart.close())

@@ -3,7 +3,6 @@ trust. tests/simulated/test_moving_clients.py has the asyncio client and the web
 
 import asyncio
 import ssl
-import struct
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -51,16 +50,16 @@ def learned(*given):
 
 
 def test_the_gateway_sends_rosters_only_to_clients_that_ask():
-    assert frames.READS_ROSTER == lib.WIRE_READS_ROSTER
+    assert frames.READS_NOTICES == lib.WIRE_READS_NOTICES
     gateway, frame = SocketlessConnections(), ROSTER.encode(1024)
-    old, early = gateway.open(), gateway.open(greet=False)
-    gateway.feed(old, struct.pack("<IHHQ", 16, 8, frames.READS_DETAILS, 0))
+    plain, early = gateway.open(), gateway.open(greet=False)
+    gateway.feed(plain, ping(0))
     gateway.feed(early, frames.greeting())
-    assert len(gateway.take(old)) == len(gateway.take(early)) - len(WELCOME) == len(ping(0))
+    assert len(gateway.take(plain)) == len(gateway.take(early)) - len(WELCOME) == len(ping(0))
 
     gateway.deliver(run_of(frame))
     gateway.feed(late := gateway.open(greet=False), frames.greeting())
-    assert (gateway.take(old), gateway.take(early)) == (b"", frame)
+    assert (gateway.take(plain), gateway.take(early)) == (b"", frame)
     assert frames.Decoder().receive(gateway.take(late))[1] == ROSTER
 
     gateway.deliver(run_of(frame))

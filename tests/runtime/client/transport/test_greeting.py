@@ -12,8 +12,8 @@ CLUSTER = b"c" * 16
 WELCOME = frames.Welcome(1, CLUSTER, 0, 0, 1)
 
 
-def roster(leader=1, address="b:1", all_can_prove=True):
-    sent = frames.Roster(1, leader, 240, {1: "", 2: address}, all_can_prove)
+def roster(leader=1, address="b:1"):
+    sent = frames.Roster(1, leader, 240, {1: "", 2: address})
     return frames.decode(sent.encode(1024))
 
 
@@ -61,8 +61,8 @@ def test_a_secret_outlasts_the_member_that_gave_it():
 
 def test_a_peer_that_only_welcomes_the_client_teaches_it_nothing():
     stranger = MemberKeys.decode()
-    trust = Trust(accepts_older_members=True)
-    hear(trust, stranger.secret_for(TOKEN), roster(all_can_prove=False), at=("b", 1))
+    trust = Trust()
+    hear(trust, stranger.secret_for(TOKEN), roster(), at=("b", 1))
     assert not gets_token(trust, stranger)
 
 
@@ -79,16 +79,6 @@ def test_only_a_member_with_a_leader_replaces_the_secret():
     trust = hear(Trust(), first.secret_for(TOKEN))
     assert gets_token(hear(trust, second.secret_for(TOKEN), roster(leader=0)), first)
     assert gets_token(hear(trust, second.secret_for(TOKEN), roster()), second)
-
-
-def test_older_members_are_trusted_only_on_request_and_while_they_are_linked():
-    older = MemberKeys.decode()
-    mixed = roster(all_can_prove=False)
-    assert not gets_token(hear(Trust(), mixed), older)
-    trust = Trust(accepts_older_members=True)
-    for later in (roster(), roster(address="", all_can_prove=False)):
-        assert gets_token(hear(trust, mixed), older)
-        assert not gets_token(hear(trust, later), older)
 
 
 def test_c_and_python_agree_on_the_flag():

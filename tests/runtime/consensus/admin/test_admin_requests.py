@@ -23,7 +23,7 @@ class Operator:
             cluster.raft(id),
             ignored,
             SimpleNamespace(fed=0),
-            SimpleNamespace(addresses=dict, leader_serves="", may_list=bool),
+            SimpleNamespace(addresses=dict, leader_serves=""),
             ignored,
             ignored,
             ignored,

@@ -15,7 +15,6 @@ import pytest
 from harnesses.peer_nodes import (
     CLUSTER,
     MS,
-    PYTHON_REFUSED,
     LinkedNodes,
     Node,
     answer,
@@ -31,9 +30,7 @@ from leftfold.runtime.gateway.peers.authorization import is_named
 from leftfold.runtime.gateway.peers.handshake import (
     ALIVE_FRAME,
     BULK_LINK,
-    NAMES_FOLLOW,
     REFUSED,
-    read_hello,
     refusal,
 )
 from leftfold.runtime.gateway.peers.links import UNGREETED_MAX
@@ -114,29 +111,8 @@ def test_replicas_with_the_same_code_are_linked_despite_different_build_names() 
     """The first release gives the same code a new name after a comment changes, for example."""
     with cluster((1, 2)) as running:
         for id in (1, 2):
-            running.start(id, build=f"code\ntext {id}", instance=NAMES_FOLLOW << 32 | id)
+            running.start(id, build=f"code\ntext {id}")
         running.until(running.linked, "linked")
-
-
-def test_a_first_release_replica_is_sent_its_own_python_version(running: LinkedNodes) -> None:
-    """Such a replica refuses any other version. If it calls, its greeting has the version. If it is
-    called, it names the version in its refusal and is called again."""
-    with call(running.nodes[1], "127.0.0.3") as caller:
-        caller.sendall(greeting(running, python=(3, 9)))
-        decoded = read_hello(answer(running, caller, until_end=False))
-        assert decoded is not None and decoded[0].python == (3, 9)
-
-    with cluster((1, 2)) as other:
-        two = other.start(2)
-        for python in ((3, 11), (3, 11), (3, 9)):  # Both links are dialed at once.
-            other.run(100)
-            old, _ = other.listeners[1].accept()
-            with old:
-                decoded = read_hello(answer(other, old, until_end=False))
-                assert decoded is not None and decoded[0].python == python
-                old.sendall(refusal(PYTHON_REFUSED))
-                other.run(10)
-        assert not two.logged
 
 
 def test_a_refused_replica_reports_the_reason_and_retries_slowly() -> None:
@@ -513,7 +489,7 @@ def test_initial_members_with_different_lists_refuse_each_other_and_name_each_di
     with cluster((1, 2, 3)) as running:
         lists = {1: running.addresses, 3: {1: running.addresses[1], 3: "bank-3:7800"}}
         for id, members in lists.items():
-            node = running.start(id, addresses=running.addresses, instance=NAMES_FOLLOW << 32 | id)
+            node = running.start(id, addresses=running.addresses)
             founders = slots.founders_text(members)
             node.peers.change(
                 slots.Peers("build 1", addresses=running.addresses, founders=founders)

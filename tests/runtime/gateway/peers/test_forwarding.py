@@ -13,7 +13,7 @@ from harnesses.peer_nodes import hello
 
 from leftfold.raft.messages import AppendEntries, Entry, Heartbeat
 from leftfold.runtime.gateway.listeners import listen
-from leftfold.runtime.gateway.peers.handshake import ALIVE_FRAME, REFUSED
+from leftfold.runtime.gateway.peers.handshake import ALIVE_FRAME, REFUSED, read_hello
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.raft_messages import encode
 
@@ -50,8 +50,9 @@ def linked_caller() -> Iterator[tuple[PeerGateway, socket.socket]]:
         caller.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         caller.sendall(hello(2, other, target=1, build="b").encode())
         until(lambda: one.received(one.receive), "consensus is notified of the link")
-        greeting = struct.unpack("<I", caller.recv(4, socket.MSG_WAITALL))[0]
-        caller.recv(slots.padded(greeting) - 4, socket.MSG_WAITALL)
+        greeting = b""
+        while read_hello(greeting) is None:
+            greeting += caller.recv(8, socket.MSG_WAITALL)
         yield one, caller
     finally:
         caller.close()

@@ -9,21 +9,19 @@ import struct
 
 import attrs
 import pytest
-from harnesses.peer_nodes import PYTHON_REFUSED, hello
+from harnesses.peer_nodes import hello
 from hypothesis import given
 from hypothesis import strategies as st
 
+from leftfold.actors.protocol.rules import OLDEST_LIVE
 from leftfold.runtime.gateway.peers.handshake import (
     ALIVE,
     BULK_LINK,
-    HELLO,
     HELLO_BYTES_MAX,
-    NAMES_FOLLOW,
     REFUSAL_BYTES_MAX,
     Hello,
     NotAPeer,
     object_to,
-    python_expected,
     read_hello,
     refusal,
 )
@@ -31,17 +29,21 @@ from leftfold.runtime.protocol import slots
 
 OWN = hello(2, "127.0.0.3:7800")
 OTHER = hello(1, "127.0.0.2:7800", target=2)
-NEWER = attrs.evolve(
+FOUNDER = attrs.evolve(
     OTHER,
-    instance=NAMES_FOLLOW << 32 | 7,
     founders="1=127.0.0.2:7800 2=bank-2:7800",
     build="a name\n0123456789abcdef leftfold-0.1.0 python-3.11",
-    python=(3, 9),
+    release="leftfold 0.10.0 on Python 3.15.0",
 )
-"""A greeting from a replica newer than the first release."""
-NUMBERED = attrs.evolve(NEWER, rules=7, release="leftfold 0.2.0 on Python 3.15.0")
 IDS = st.integers(1, 2**64 - 1)
 STRINGS = st.text(max_size=60).filter(str.isprintable)
+
+
+def first_frames(greeting: Hello, count: int) -> bytes:
+    data, end = greeting.encode(), 0
+    for _ in range(count):
+        end += slots.padded(slots.HEADER.unpack_from(data, end)[0])
+    return data[:end]
 
 
 @st.composite
@@ -51,11 +53,10 @@ def hellos(draw: st.DrawFn) -> Hello:
         draw(st.sampled_from(("127.0.0.2:7800", "[::1]:1", "bank-2.example:65535"))),
         cluster_id=draw(st.binary(min_size=16, max_size=16)),
         target=draw(IDS),
-        instance=draw(IDS),
+        instance=draw(st.integers(0, 2**32 - 1)),
         link=draw(st.sampled_from((1, BULK_LINK))),
         serves=draw(STRINGS),
         build=draw(STRINGS),
-        python=(draw(st.integers(0, 65535)), draw(st.integers(0, 65535))),
     )
 
 
@@ -68,7 +69,7 @@ def test_a_greeting_round_trips_whatever_follows_it(greeting: Hello, trailing: b
     assert read_hello(frame + trailing) == (greeting, len(frame))
 
 
-@pytest.mark.parametrize("greeting", [OTHER, NEWER, NUMBERED])
+@pytest.mark.parametrize("greeting", [OTHER, FOUNDER])
 def test_an_incomplete_greeting_is_not_decoded_yet(greeting: Hello) -> None:
     frame = greeting.encode()
     for cut in range(len(frame)):
@@ -76,37 +77,28 @@ def test_an_incomplete_greeting_is_not_decoded_yet(greeting: Hello) -> None:
     assert read_hello(frame + b"trailing") == (greeting, len(frame))
 
 
-def test_a_first_release_replica_can_read_the_greeting() -> None:
-    """The build's other names go in a second frame, which such a replica treats as a keepalive."""
-    (_, tag, first_frame), (kind, alive, names) = slots.slots_of(memoryview(NEWER.encode()))
-
-    assert tag == HELLO and bytes(first_frame).endswith(
-        b"0123456789abcdef leftfold-0.1.0 python-3.9"
-    )
-    assert (kind, alive) == (slots.PEER, ALIVE)
-    assert bytes(names[8:]).decode() == f"{NEWER.build}\nfounders {NEWER.founders}"
-
-
-def test_the_release_goes_in_a_frame_that_older_replicas_treat_as_a_keepalive() -> None:
-    """In NAMES, they would take it for a name of the build."""
-    _, (_, _, names), (kind, tag, release) = slots.slots_of(memoryview(NUMBERED.encode()))
-
-    assert bytes(names[8:]).decode() == f"rules 7\n{NEWER.build}\nfounders {NEWER.founders}"
-    assert (kind, tag, bytes(release[8:]).decode()) == (slots.PEER, ALIVE, NUMBERED.release)
-
-
 @pytest.mark.parametrize("trailing", [OTHER.encode(), struct.pack("<IHH", 8, slots.PEER, ALIVE)])
 def test_a_greeting_without_its_announced_names_is_refused(trailing: bytes) -> None:
-    without = attrs.evolve(NEWER, instance=1).encode()
-    frame = without[:56] + struct.pack("<Q", NEWER.instance) + without[64:]
-
     with pytest.raises(NotAPeer, match="malformed handshake"):
-        read_hello(frame + trailing)
+        read_hello(first_frames(OTHER, 1) + trailing)
 
 
-def test_a_first_release_refusal_names_the_expected_python_version() -> None:
-    assert python_expected(f"it refuses this replica: {PYTHON_REFUSED}") == (3, 9)
-    assert python_expected("it refuses this replica: Replica 1 runs build 7 of the app") is None
+@pytest.mark.parametrize(("rules", "frames_count"), [(0, 2), (6, 2), (8, 3), (OLDEST_LIVE - 1, 4)])
+def test_an_older_replica_is_told_how_to_upgrade(rules: int, frames_count: int) -> None:
+    older, _ = read_hello(first_frames(attrs.evolve(OTHER, rules=rules), frames_count))
+
+    reason = object_to(OWN, older, None, any_build=True)
+
+    assert "Upgrade every replica to 0.10.0 first" in reason and "stop them all" in reason
+    assert objection(rules=OLDEST_LIVE) is None
+
+
+def test_a_lone_hello_from_another_cluster_learns_the_id_of_this_one() -> None:
+    """That is how a restored replica of 0.10.0 finds out that its origin still runs."""
+    frame = first_frames(attrs.evolve(OTHER, cluster_id=bytes(16)), 1)
+    lone, _ = read_hello(frame[:60] + bytes(4) + frame[64:])
+
+    assert "this one is 00010203" in object_to(OWN, lone, None, any_build=False)
 
 
 @pytest.mark.sampled
@@ -184,7 +176,6 @@ def test_a_valid_peer_is_accepted() -> None:
     assert objection(expected=1) is None
     assert objection(build="build 2", any_build=True) is None
     assert objection(source=77) is None
-    assert objection(python=(3, 14)) is None
     assert objection(build="a later name\nbuild 1") is None
 
 
@@ -211,11 +202,9 @@ def test_each_refusal_names_both_replicas_and_what_to_do() -> None:
             assert part in message
 
 
-def test_a_greeting_that_names_only_the_founders_offers_no_build() -> None:
-    greeting = NEWER.encode()
-    first_frame = greeting[: slots.padded(slots.HEADER.unpack_from(greeting)[0])]
+def test_a_greeting_that_names_only_the_founders_is_refused() -> None:
     names = slots.HEADER.pack(24, slots.PEER, ALIVE) + b"founders 1=a:780"
 
-    read, _ = read_hello(first_frame + names)
+    read, _ = read_hello(first_frames(OTHER, 1) + names)
 
-    assert (read.founders, read.build) == ("1=a:780", "")
+    assert object_to(OWN, read, None, any_build=True)

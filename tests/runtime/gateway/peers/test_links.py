@@ -14,6 +14,7 @@ import attrs
 import pytest
 from harnesses.peer_nodes import MS, LinkedNodes, cluster
 
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.gateway.listeners import listen
 from leftfold.runtime.gateway.peers.handshake import BULK_LINK
@@ -52,7 +53,7 @@ def test_consensus_is_notified_when_links_go_up_and_down() -> None:
         running.step()
         address = running.addresses[2]
         assert one.reported_links() == [
-            (slots.LINK_UP, 2, f"{address}/clients", address, "build 1")
+            (slots.LINK_UP, 2, f"{address}/clients", address, f"rules {NEWEST}\nbuild 1")
         ]
 
         running.kill(2)
@@ -94,7 +95,7 @@ def test_a_killed_replica_is_linked_again_after_its_restart() -> None:
             running.kill(victim)
             running.run(3000)
             assert running.linked()
-            running.start(victim, instance=victim * 1000 + 1 + running.now_ns)
+            running.start(victim, instance=victim * 1000 + 1 + running.now_ns // MS)
             running.until(running.linked, f"replica {victim} is linked again")
 
 
