@@ -1,10 +1,8 @@
 """Keeps the session ids of guests apart from those of users.
 
-A script before 0.8.0 chooses any id, which could be that of a user's session. So its guest gets an
-*alias*, unless a session without a caller is already open under the id, as after an upgrade.
-
-Guarantee: no command runs under both. A page sends commands only after its OPEN is answered, and
-while the alias is open, the id cannot be opened without a caller.
+A page may name any id, which could be that of a user's session. So a guest's id that lacks the mark
+gets an *alias*. While the alias is open, the id cannot be opened without a caller, as a web server
+before 0.8.0 would have done.
 """
 
 from hashlib import blake2b

@@ -92,8 +92,7 @@ class CheckReaders(Command[AdmittedReaders]):
     build: int | None = None
     """The checksum of the build whose rules have let them subscribe. No other build answers."""
     events: tuple[Uint16, ...] = ()
-    """For each actor, the id of the event if that has its own guard, or else 0. A web server of
-    0.8.0 sends none."""
+    """For each actor, the id of the event if that has its own guard, or else 0."""
     senders: tuple[str | None, ...] = ()
     """For each actor, the sender that its events store, if they do. An actor comes once per sender."""
 

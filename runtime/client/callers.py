@@ -6,22 +6,16 @@ callers. The replica checks it as it would in that caller's own session, and rep
 
 from typing import Any
 
-from attrs import frozen
-
 from ...actors._native import encode_request
 from ...actors.access import check_caller
 from ...actors.fields.text_keys import Key, key_as_sent
 from ...actors.message import Command, message_id, message_names, message_version
 from ...actors.post import KEY_TYPES, EncodedCommand, by_name
-from ...actors.protocol import error_texts
-from ...actors.protocol.slot_layout import Status
 from ...actors.schema.routes import encode_body
 from ...actors.system_messages.operator_requests import AskAs, QueryAs
 from ...actors.system_messages.system_requests import NO_KEY, SYSTEM
-from ..protocol import client_frames as frames
 from ..protocol.client_frames import CALLER_BYTES_MAX
 from .codec import Call, Codec, Route, add_route, call
-from .errors import failure_of
 from .request import Request
 
 
@@ -31,16 +25,6 @@ def encoded_caller(caller: str) -> bytes:
     if len(encoded := caller.encode()) > CALLER_BYTES_MAX:
         raise ValueError(f"the name of a caller has at most {CALLER_BYTES_MAX} bytes")
     return encoded
-
-
-@frozen
-class _CallFor(Call):
-    def result(self, reply: frames.Reply | frames.Answer) -> Any:
-        if reply.status == Status.UNKNOWN_MESSAGE:
-            error = reply.body.decode(errors="replace")
-            if error_texts.is_unknown_system_request(error):
-                raise failure_of(reply, "; `caller=` in a call needs cluster version 8")
-        return Call.result(self, reply)
 
 
 def request_for(
@@ -64,5 +48,5 @@ def _encode(
     wrapper = QueryAs if is_query else AskAs
     body = encode_body(wrapper(caller, by_name(command, cls)))
     name = message_names(cls)[0] if message_id(cls) is None else ""
-    add_route(routes, key, _CallFor(inner.message_id, b"", b"", cls, inner.version, kind), name)
-    return _CallFor(SYSTEM, NO_KEY, body, cls, message_version(wrapper)).request(is_query)
+    add_route(routes, key, Call(inner.message_id, b"", b"", cls, inner.version, kind), name)
+    return Call(SYSTEM, NO_KEY, body, cls, message_version(wrapper)).request(is_query)

@@ -38,8 +38,7 @@ class Cancellations:
         try:
             answer = await self.cluster.query(FindCancelled([attempt.key for attempt in attempts]))
         except OperatorError:
-            # An older release does not know the request. Any other cause also ends the worker.
-            return
+            return  # The same cause ends the worker, which reports it.
         cancelled = set(answer.keys)
         for attempt in attempts:
             attempt.is_cancelled = attempt.key in cancelled

@@ -59,8 +59,7 @@ class HeldLeases:
             await asyncio.sleep(RENEW_S)
             effects = [lease.effect for lease in self.current() if lease.is_renewed]
             attempts = [(effect.key, effect.attempts) for effect in effects]
-            # An older cluster version has granted whole leases. Any other cause also ends the worker.
-            with suppress(OperatorError):
+            with suppress(OperatorError):  # The same cause ends the worker, which reports it.
                 for start in range(0, len(attempts), RENEWALS_MAX):
                     await cluster.ask(RenewLeases(attempts[start : start + RENEWALS_MAX]))
 

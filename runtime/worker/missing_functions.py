@@ -23,8 +23,7 @@ async def warn_of_missing_functions(worker: Worker) -> None:
     """Check until the task is cancelled."""
     unmoved: dict[str, int] = {}  # By the key at the head of a queue: how many checks have seen it.
     while True:
-        # An older cluster version does not know the request. Any other cause also ends the worker.
-        with suppress(OperatorError):
+        with suppress(OperatorError):  # The same cause ends the worker, which reports it.
             counts = (await worker.cluster.query(CountEffects())).classes
             queues = {
                 count.next_ready: count

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold import DefinitionError, Folded
+from leftfold import DefinitionError, Folded, Rejected
 from leftfold.actors.access import Admits
 from leftfold.actors.machine.requests.web_rules import access_rules
 from leftfold.actors.system_messages.access_requests import CheckReaders
@@ -119,12 +119,12 @@ def test_with_a_current_audience_its_function_is_asked_for_each_reader(exams):
     announced, note = fold.events
     actor = note.actor_type, b"owen", ["ann", "eve"]
 
-    admitted = fold.ask_system(CheckReaders([actor, actor], events=(0, note.message_id)))
+    admitted = fold.ask_system(
+        CheckReaders([actor, actor], None, (0, note.message_id), (None, None))
+    )
 
     assert announced.to == note.to == ()
     assert admitted.callers == [["ann", "eve"], ["ann"]]
-    # A web server of an earlier release does not say which event it asks about.
-    assert fold.ask_system(CheckReaders([actor])).callers == [["ann"]]
 
 
 def test_it_satisfies_deny_by_default_also_for_a_function(release):
@@ -188,11 +188,9 @@ def test_a_web_server_of_an_earlier_release_is_told_the_narrowest_rule(exams, ru
     assert rules.as_declared().events[actor.id] is actor.audience.admits
 
 
-@pytest.mark.parametrize("options", ["", MEMBERS])
-def test_a_web_server_of_an_earlier_release_gets_only_readers_of_every_event(exams, options):
-    module = exams(options=options)
-    fold = noted(module)
-    fold.at(module.Account, "owen").remove("bob")
-    actor = fold.events[0].actor_type, b"owen", ["ann", "bob", "eve"]
+def test_a_web_server_that_names_no_event_is_told_to_upgrade(exams):
+    fold = noted(exams(options=MEMBERS))
+    actor = fold.events[0].actor_type, b"owen", ["ann"]
 
-    assert fold.ask_system(CheckReaders([actor])).callers == [["ann"]]
+    with pytest.raises(Rejected, match="upgrade it to leftfold"):
+        fold.ask_system(CheckReaders([actor]))

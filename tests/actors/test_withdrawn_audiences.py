@@ -96,7 +96,9 @@ def test_an_event_of_10_000_members_stores_none_of_them_and_stays_private():
     (event,) = events_of(slot)
     assert len(slot) < 100
     assert not may_receive(event.audience, b"ann") and not may_receive(event.audience, b"")
-    request = CheckReaders([(event.actor_type, b"a", [*names[-3:], "eve", ""])])
+    request = CheckReaders(
+        [(event.actor_type, b"a", [*names[-3:], "eve", ""])], None, (0,), (None,)
+    )
     assert fold.ask_system(request).callers == [names[-3:]]
 
 
@@ -145,7 +147,8 @@ def test_a_guard_that_reads_the_caller_runs_for_each_reader():
     fold = Folded(App(actors=[Office]))
     fold.at(Office, "a", caller="ann").open()
     id = fold.app.actor_type(Office).id
-    request = CheckReaders([(id, b"a", ["eve@other", "ann", "bob"]), (9, b"a", ["ann"])])
+    asked = [(id, b"a", ["eve@other", "ann", "bob"]), (9, b"a", ["ann"])]
+    request = CheckReaders(asked, events=(0, 0), senders=(None, None))
 
     assert fold.ask_system(request).callers == [["ann", "bob"], []]
 
@@ -324,7 +327,7 @@ def test_a_method_that_ignores_the_sender_runs_once_for_all_of_them(monkeypatch)
     runs = mock.Mock(wraps=access_verdicts._audience_of)
     monkeypatch.setattr(access_verdicts, "_audience_of", runs)
     asked = fold.events[0].actor_type, b"a", ["cy", "eve"]
-    request = CheckReaders([asked] * 3, senders=("ann", "bob", ""))
+    request = CheckReaders([asked] * 3, events=(0, 0, 0), senders=("ann", "bob", ""))
 
     assert (fold.ask_system(request).callers, runs.call_count) == ([["cy"]] * 3, 1)
 
@@ -335,7 +338,7 @@ def test_a_removed_reader_is_looked_for_once_however_many_have_sent_events(monke
     searches = mock.Mock(wraps=access_verdicts._hears_some_sender)
     monkeypatch.setattr(access_verdicts, "_hears_some_sender", searches)
     asked = fold.events[0].actor_type, b"a", ["cy"]
-    answer = fold.ask_system(CheckReaders([asked] * 2, senders=("ann", "bob")))
+    answer = fold.ask_system(CheckReaders([asked] * 2, events=(0, 0), senders=("ann", "bob")))
 
     assert (answer.callers, answer.doubtful, searches.call_count) == ([[], []], (), 1)
 

@@ -19,9 +19,9 @@ from ...actors.system_messages import effect_requests
 from ...actors.system_messages import system_requests as requests
 from ...actors.system_messages.effect_requests import EFFECT_KEYS_MAX, EffectCount
 from ...actors.system_messages.system_requests import NO_KEY, Affected, EffectRow
-from ...runtime.client import BlockingClient, UnknownMessage
+from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
-from ..replicas.effect_lists import all_keys, effect_counts, first_rows
+from ..replicas.effect_lists import all_keys, first_rows
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import system_client
 from ..terminal.log_lines import time_text
@@ -115,7 +115,7 @@ def effects(
 
 def _change_one(client: BlockingClient, action: str, key: str) -> tuple[dict[str, object], str]:
     if action == "discard":
-        if _ask_if_known(client, effect_requests.DiscardGivenUp([key])):
+        if client.ask(NO_KEY, effect_requests.DiscardGivenUp([key])).count:
             return {"key": key}, f"Effect {key} is discarded."
         raise OperatorError(f"No effect {key} was given up and kept: see `leftfold effects`.")
     if action == "give-up":
@@ -126,7 +126,7 @@ def _change_one(client: BlockingClient, action: str, key: str) -> tuple[dict[str
         try:
             if client.ask(NO_KEY, requests.RetryEffect(key)).changed:
                 return {"key": key}, f"{text}, unless a running attempt succeeds first."
-            if _ask_if_known(client, effect_requests.RetryGivenUp([key])):
+            if client.ask(NO_KEY, effect_requests.RetryGivenUp([key])).count:
                 text += f". It had been given up, and {MAY_HAVE_RUN}"
                 return {"key": key, "may_have_run": True}, text
         except Rejected as rejected:
@@ -134,17 +134,10 @@ def _change_one(client: BlockingClient, action: str, key: str) -> tuple[dict[str
     raise OperatorError(f"No effect {key} is waiting for a result: see `leftfold effects`.")
 
 
-def _ask_if_known(client: BlockingClient, request: Command[Affected]) -> int:
-    try:
-        return client.ask(NO_KEY, request).count
-    except UnknownMessage:  # An older cluster version keeps none.
-        return 0
-
-
 def _change_class(
     client: BlockingClient, action: str, name: str, *, given_up: bool
 ) -> tuple[dict[str, object], str]:
-    count = _find_class(effect_counts(client), name)
+    count = _find_class(_counts(client), name)
     request: Bulk = (
         effect_requests.RetryEffects if action == "retry" else effect_requests.GiveUpEffects
     )
@@ -182,11 +175,11 @@ def _ask_in_batches(client: BlockingClient, request: Bulk, keys: list[str]) -> i
     return changed
 
 
-def _find_class(counts: list[EffectCount] | None, name: str) -> EffectCount:
-    if counts is None:
-        raise OperatorError(
-            "Choosing effects by class needs cluster version 11: see `leftfold upgrade`."
-        )
+def _counts(client: BlockingClient) -> list[EffectCount]:
+    return client.query(NO_KEY, effect_requests.CountEffects()).classes
+
+
+def _find_class(counts: list[EffectCount], name: str) -> EffectCount:
     for count in counts:
         if count.name == name:
             return count
@@ -198,17 +191,17 @@ def _find_class(counts: list[EffectCount] | None, name: str) -> EffectCount:
 def _list(
     client: BlockingClient, name: str, limit: int, *, only_given_up: bool, as_json: bool
 ) -> None:
-    counts, listing = effect_counts(client), requests.ListEffects
+    counts, listing = _counts(client), requests.ListEffects
     if name:
         counts = [_find_class(counts, name)]
         listing = partial(effect_requests.ListEffectsOf, counts[0].message_id)
     rows, total = (list[EffectRow](), 0) if only_given_up else first_rows(client, listing, limit)
-    kept, kept_total = list[EffectRow](), sum(count.given_up for count in counts or ())
-    for count in counts or ():
+    kept, kept_total = list[EffectRow](), sum(count.given_up for count in counts)
+    for count in counts:
         if count.given_up and len(kept) < limit:
             request = partial(effect_requests.ListGivenUp, count.message_id)
             kept += first_rows(client, request, limit - len(kept))[0]
-    warnings = [backlog_warning(count) for count in counts or () if count.outlasts_period]
+    warnings = [backlog_warning(count) for count in counts if count.outlasts_period]
     if as_json:
         listed = {"total": total, "effects": [*map(attrs.asdict, rows)]}
         if kept_total or only_given_up:

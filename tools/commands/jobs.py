@@ -23,7 +23,7 @@ from ...actors.system_messages.job_requests import (
     RetryJob,
 )
 from ...actors.system_messages.system_requests import NO_KEY
-from ...runtime.client import BlockingClient, UnknownMessage
+from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
 from ...runtime.logic.jobs import counts_text, waiting_line
 from ..replicas.find_cluster import find_cluster
@@ -94,7 +94,7 @@ def jobs(
     connect = find_cluster(directory, connect).address_list(
         changes=bool(cancel or resume or retry or discard)
     )
-    with system_client(connect) as client, _refusals_explained(9 if missed or resume else 8):
+    with system_client(connect) as client, _refusals_explained():
         if missed:
             _show_missed(client, missed, as_json=json)
             return 0
@@ -116,15 +116,11 @@ def jobs(
 
 
 @contextmanager
-def _refusals_explained(cluster_version: int) -> Generator[None]:
+def _refusals_explained() -> Generator[None]:
     try:
         yield
     except Rejected as rejected:
         raise OperatorError(f"Nothing was changed: {rejected.reason}.") from None
-    except UnknownMessage:
-        raise OperatorError(
-            f"This needs cluster version {cluster_version}: upgrade all replicas."
-        ) from None
 
 
 def _wait_for(client: BlockingClient, id: int) -> JobRows:

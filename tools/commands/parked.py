@@ -22,7 +22,7 @@ from ...actors.system_messages.system_requests import (
     RetryDroppedTimers,
     RetryParked,
 )
-from ...runtime.client import BlockingClient, UnknownMessage
+from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import system_client
@@ -135,10 +135,7 @@ def _list(
 ) -> tuple[list[ParkedRow], int]:
     rows: list[ParkedRow] = []
     while True:
-        try:
-            page = client.query(NO_KEY, request(len(rows)))
-        except UnknownMessage:  # An older cluster version keeps none.
-            return [], 0
+        page = client.query(NO_KEY, request(len(rows)))
         rows += page.rows
         if len(rows) >= min(limit, page.total):
             return rows[:limit], page.total

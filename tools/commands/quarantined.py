@@ -14,7 +14,7 @@ from ...actors.system_messages.system_requests import (
     QuarantinedRow,
     ReleaseActor,
 )
-from ...runtime.client import BlockingClient, UnknownMessage
+from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import system_client
@@ -97,13 +97,7 @@ def _as_listed(key: str) -> str:
 def _list(client: BlockingClient) -> list[QuarantinedRow]:
     rows: list[QuarantinedRow] = []
     while True:
-        try:
-            page = client.query(NO_KEY, ListQuarantined(len(rows)))
-        except UnknownMessage:
-            raise OperatorError(
-                "This needs cluster version 7: restart all replicas with this release of leftfold. "
-                "Until then, `leftfold status` shows the newest quarantined actors."
-            ) from None
+        page = client.query(NO_KEY, ListQuarantined(len(rows)))
         rows += page.rows
         if len(rows) >= page.total:
             return rows

@@ -92,10 +92,6 @@ def _read(path: str, key_files: tuple[Path, ...]) -> Survivor:
 
 def _ask(address: str) -> Survivor:
     reply = ask(parse_address(address), CONTROL_MEMBERS)
-    if "last_term" not in reply:
-        raise OperatorError(
-            f"{address} runs an older release: name its directory or a backup of it."
-        )
     return Survivor(
         location=address,
         cluster=reply["cluster"],

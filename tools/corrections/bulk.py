@@ -18,7 +18,6 @@ import msgspec
 from attrs import Factory, asdict, define
 
 from ...actors.errors import Rejected
-from ...actors.protocol import error_texts
 from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.operator_requests import (
     Attribution,
@@ -29,7 +28,7 @@ from ...actors.system_messages.operator_requests import (
     PrepareRows,
 )
 from ...actors.system_messages.system_requests import NO_KEY
-from ...runtime.client import ActorFailed, ClientError, NoSuchActor, Quarantined, UnknownMessage
+from ...runtime.client import ActorFailed, ClientError, NoSuchActor, Quarantined
 from ...runtime.client.outcomes import outcomes_of
 from ...runtime.errors import OperatorError
 from ..replicas.operator_client import OperatorClient
@@ -164,16 +163,7 @@ class BulkCorrection:
 
     def _prepare(self, batch: list[Row], overwrites: bool) -> list[PreparedRow]:
         rows = [(row.key, row.cells) for row in batch]
-        try:
-            answer = self.client.prepare(
-                PrepareRows(self.actor, rows, self.file.is_json, overwrites)
-            )
-        except UnknownMessage as error:
-            if not error_texts.is_unknown_system_request(str(error)):
-                raise
-            raise OperatorError(
-                "The cluster is too old for --from: restart all replicas with this release first."
-            ) from None
+        answer = self.client.prepare(PrepareRows(self.actor, rows, self.file.is_json, overwrites))
         self._type_id = answer.type_id
         for position, outcome, change in answer.examples:
             self._note_example(outcome, {"key": batch[position].key} | asdict(change))

@@ -10,12 +10,9 @@ from typing import Any
 import msgspec
 from attrs import evolve, frozen
 
-from ...actors.errors import DefinitionError
 from ...actors.machine.recording.activities import ACTIVITY_NAMES, Activity, TimeRow
 from ...actors.protocol.slot_layout import HANDLER_WORDS
-from ...runtime.builds.load_app import load_app
-from ...runtime.errors import OperatorError
-from ...runtime.metrics.handler_names import HandlerName, handler_names
+from ...runtime.metrics.handler_names import HandlerName
 from ...runtime.replica.topology import LOGIC
 from .sample import Reading, Window
 
@@ -61,16 +58,9 @@ class HandlerNames:
 
     @classmethod
     def of(cls, status: Mapping[str, Any]) -> "HandlerNames":
-        """The names in a replica's status. Replicas of 0.4.0 and earlier record none, so their app
-        is imported."""
-        if "handlers" in status:
-            by_id = msgspec.convert(status["handlers"], dict[int, list[HandlerName]], str_keys=True)
-            return cls(by_id)
-        try:
-            app = load_app(status.get("app") or "").numbered(status.get("ids") or {})
-        except (OperatorError, DefinitionError):
-            return cls({})
-        return cls(handler_names(app))
+        """The names in a replica's status."""
+        names = status.get("handlers", {})
+        return cls(msgspec.convert(names, dict[int, list[HandlerName]], str_keys=True))
 
     def methods(self) -> list[str]:
         """All methods, including those for queries."""
@@ -167,9 +157,6 @@ def time_rows(reading: Reading) -> dict[int, TimeRow]:
         return {}
     words = logic.words.get("times", ())
     rows = [TimeRow(*words[at : at + HANDLER_WORDS]) for at in range(0, len(words), HANDLER_WORDS)]
-    # Up to 0.6.0, a row had the id, the calls, the timed calls and their time.
-    former = logic.words.get("handlers", ())
-    rows += map(TimeRow, former[0::4], former[1::4], former[3::4])
     return {row.id: row for row in rows if row.calls or row.spent_ns or row.running_since_ns}
 
 

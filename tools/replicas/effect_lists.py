@@ -3,26 +3,13 @@
 from collections.abc import Callable
 
 from ...actors.machine.requests.pages import ROWS_MAX
-from ...actors.system_messages.effect_requests import (
-    CountEffects,
-    EffectCount,
-    ListEffectsOf,
-    ListGivenUp,
-)
+from ...actors.system_messages.effect_requests import ListEffectsOf, ListGivenUp
 from ...actors.system_messages.system_requests import NO_KEY, EffectRow, ListEffects
-from ...runtime.client import BlockingClient, UnknownMessage
+from ...runtime.client import BlockingClient
 from ..terminal.progress_bar import progress
 
 PageRequest = Callable[[int, int], ListEffects | ListEffectsOf | ListGivenUp]
 """Makes the request for a page from the number of rows to skip, and the number wanted."""
-
-
-def effect_counts(client: BlockingClient) -> list[EffectCount] | None:
-    """None if the cluster version has no counts, and so keeps no effect that was given up."""
-    try:
-        return client.query(NO_KEY, CountEffects()).classes
-    except UnknownMessage:
-        return None
 
 
 def first_rows(

@@ -159,14 +159,14 @@ def damaged_batch(membership: dict[str, Any], credentials: Credentials | None = 
     replica with that batch knows, so the peers in this member list are asked too."""
     if membership["leader"]:
         return ""
-    if waiting := membership.get("damaged_batch"):  # Older releases do not say.
+    if waiting := membership["damaged_batch"]:
         return waiting
     for member in membership["members"]:
         if member["serves"] and member["id"] != membership["id"]:
             with suppress(OperatorError):
                 address = advertised(membership, member["id"])
                 reply = ask(address, CONTROL_MEMBERS, credentials=credentials)
-                if waiting := reply.get("damaged_batch"):
+                if waiting := reply["damaged_batch"]:
                     return waiting
     return ""
 

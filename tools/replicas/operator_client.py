@@ -14,7 +14,6 @@ from attrs import frozen
 from ...actors.errors import Rejected
 from ...actors.message import Command
 from ...actors.post import EncodedCommand
-from ...actors.protocol import error_texts
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.rejection import reason_in
 from ...actors.protocol.slot_layout import Status
@@ -30,7 +29,7 @@ from ...actors.system_messages.operator_requests import (
     ShowReply,
 )
 from ...actors.system_messages.system_requests import NO_KEY
-from ...runtime.client import ClientError, UnknownMessage
+from ...runtime.client import ClientError
 from ...runtime.client.codec import Call, call
 from ...runtime.client.errors import failure_of
 from ...runtime.client.request import Request
@@ -123,12 +122,6 @@ def operator_client(addresses: str) -> Generator[OperatorClient]:
     with system_client(addresses, OperatorClient) as client:
         try:
             yield client
-        except UnknownMessage as error:
-            if not error_texts.is_unknown_system_request(str(error)):
-                raise
-            raise OperatorError(
-                "This needs cluster version 8: restart all replicas with this release first."
-            ) from None
         except Rejected as rejected:
             raise OperatorError(f"Rejected: {_sentence(rejected.reason)}") from None
 

@@ -13,11 +13,12 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.limits import SECOND_NS
+from ...actors.protocol import error_texts
 from ...actors.protocol.error_texts import explained_dead_letter
 from ...actors.protocol.plain_text import one_line
 from ...actors.protocol.slot_layout import SessionKind
 from ...actors.system_messages.system_requests import Overview
-from ...runtime.client import BlockingClient, ClientError
+from ...runtime.client import BlockingClient, ClientError, UnknownMessage
 from ...runtime.client.reconnecting.failover import Departure, TokenRefused
 from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
@@ -68,6 +69,10 @@ def system_client(addresses: str, cls: type[C] = SystemClient) -> Generator[C]:
             )
         raise
     except (ClientError, Rejected) as error:
+        if isinstance(error, UnknownMessage) and error_texts.is_unknown_system_request(str(error)):
+            raise OperatorError(
+                "This needs a newer cluster version: restart all replicas with this release first."
+            ) from None
         raise OperatorError(f"{str(error).rstrip('.')}.") from None
 
 

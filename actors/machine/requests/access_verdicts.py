@@ -13,7 +13,6 @@ from collections import deque
 from collections.abc import Container, Generator
 from contextlib import contextmanager, suppress
 from functools import partial
-from itertools import repeat
 from typing import Any
 
 import msgspec
@@ -23,6 +22,7 @@ from ...access import Admits, Guard, is_among
 from ...access.private_events import AudienceRule
 from ...app import App
 from ...context import Context
+from ...errors import Rejected
 from ...machine_state.state import State
 from ...protocol.guest_sessions import alias_of
 from ...protocol.slot_layout import Status
@@ -33,7 +33,7 @@ from ..answers import Answer
 from ..execution import Executor
 from ..recording.read_log import ContextReads, noting_reads
 from ..withdrawn_methods import stamp_of
-from .web_rules import access_rules, build_checksum, narrowest_rule
+from .web_rules import access_rules, build_checksum
 
 NAMES_MAX = 2_000
 """No further sender is tried once an @audience method has returned this many names for the others."""
@@ -72,31 +72,20 @@ class AccessRequests:
         """The callers who are in the audience of each actor."""
         if request.build not in (None, build_checksum(self.state.build)):
             return requests.AdmittedReaders([], is_outdated=True)
-        events = request.events or [0] * len(request.actors)
-        for (id, _, _), event in zip(request.actors, events, strict=False):
+        if not len(request.actors) == len(request.events) == len(request.senders):
+            raise Rejected("this web server is too old: upgrade it to leftfold 0.10.0 or later")
+        for (id, _, _), event in zip(request.actors, request.events, strict=True):
             actor = self.app.actor_types.get(id)
-            if actor is None:
-                continue
-            rule = (
-                actor.audience_of(event).admits
-                if request.events
-                else narrowest_rule(actor, self.app)
-            )
-            if rule not in (Admits.LISTED, Admits.CURRENT):
+            if actor and actor.audience_of(event).admits not in (Admits.LISTED, Admits.CURRENT):
                 return requests.AdmittedReaders([], is_outdated=True)
         read_time = self.executor.read_time
         callers: list[list[str]] = []
         undecided: list[int] = []
         doubtful: list[tuple[int, str]] = []
-        questions = zip(request.actors, events, request.senders or repeat(None), strict=False)
+        questions = zip(request.actors, request.events, request.senders, strict=True)
         for number, (asked, event, sender) in enumerate(questions):
             verdicts, refusals = read_time.count_refusals(self.judge_readers, *asked, event, sender)
-            readers = _admitted(verdicts)
-            if not request.events:
-                of_all = partial(self._readers_of_all, *asked[:2], readers)
-                readers, further_refusals = read_time.count_refusals(of_all)
-                refusals += further_refusals
-            callers.append(readers)
+            callers.append(_admitted(verdicts))
             doubtful += ((number, caller) for caller in verdicts if verdicts[caller] is None)
             if refusals:
                 undecided.append(number)
@@ -106,7 +95,6 @@ class AccessRequests:
         return requests.AdmittedReaders(
             callers,
             first_events=tuple(positions),
-            is_outdated=bool(undecided),  # This makes an older web server ask again.
             undecided=tuple(undecided),
             obstacle=read_time.obstacle,
             doubtful=tuple(doubtful),
@@ -167,13 +155,6 @@ class AccessRequests:
             return None if self._hears_anyone[asked] else False
 
         return {caller: judge(caller) for caller in callers}
-
-    def _readers_of_all(self, actor_type: int, key: bytes, callers: list[str]) -> list[str]:
-        """A web server that does not name the event may ask about any of them."""
-        actor = self.app.actor_types.get(actor_type)
-        for event in actor.event_audiences if actor else ():
-            callers = _admitted(self.judge_readers(actor_type, key, callers, event))
-        return callers
 
     def _named_at_once(
         self, actor: ActorType, rule: AudienceRule, key: bytes, callers: list[str]

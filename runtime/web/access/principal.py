@@ -43,10 +43,6 @@ class Principal:
             address = digest(address)
         return address
 
-    def may_have_older_address(self, session: bytes) -> bool:
-        """Whether the session may be open under its own id instead. Only the cluster can tell."""
-        return not self.caller and not session.startswith(PAGE_MARK)
-
     @property
     def key_space(self) -> bytes:
         """Separates its idempotency keys from those of others. A guest's address may change between

@@ -134,12 +134,12 @@ class ReaderChecks:
         elif answer is None:
             self.warn(
                 "The leader could not check who may read some events, so they are withheld. "
-                "Its leftfold is older than 0.8.0, or a guard has exceeded --query-budget-ms."
+                "A guard may have exceeded --query-budget-ms."
             )
             (((guard, origin), callers),) = part.items()
             for caller in callers:
                 verdicts[guard, caller].doubtful.add(origin)
-        elif answer.is_outdated and not answer.undecided:
+        elif answer.is_outdated and not answer.undecided:  # A leader of 0.10.0 sets both.
             raise PolicyOutdated
         else:
             self._take_answer([*part], answer, verdicts)

@@ -18,7 +18,7 @@ from typing import Any
 
 from aiohttp import WSCloseCode, WSMsgType
 
-from ....actors.protocol.slot_layout import HEADER, WITHOUT_CALLER, SlotType
+from ....actors.protocol.slot_layout import HEADER, SlotType
 from ....actors.system_messages.web_requests import Outcome
 from ...client import tracing
 from ...client.refusals import ANSWERS_UNREAD
@@ -71,7 +71,6 @@ BYTES_PER_TURN = 8 * 1024
 """After reading this much, a page lets others run. Receiving a buffered message does not yield."""
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
-FOREIGN_SESSION = "This session belongs to another user."
 SESSION_CHANGES_PER_HOUR_MAX = 10
 """For one connection, since a stranger may have no other quota. A page needs two or three."""
 
@@ -111,9 +110,6 @@ class BrowserConnection:
         self.address = b""
         """The session in the cluster. It differs for each caller, so that a user who logs in
         on somebody else's page does not continue that user's session."""
-        self.mark = 0
-        """WITHOUT_CALLER keeps the commands of a guest without an alias out of a user's session."""
-        self._has_used_alias = False
         self._session_changes = Bucket(
             SESSION_CHANGES_PER_HOUR_MAX, SESSION_CHANGES_PER_HOUR_MAX / HOUR_S
         )
@@ -228,33 +224,6 @@ class BrowserConnection:
 
     def _enter(self, session: bytes) -> None:
         self.session, self.address = session, self.client.principal.address_of(session)
-        self._has_used_alias = False
-        self.mark = 0
-
-    async def check_session(self) -> None:
-        """Ask whether a guest's session has its alias. This is done for each batch, since an older
-        web server's OPEN may be under way. Raises Violation."""
-        owner = await self._calls.owner_of(self.session)
-        if owner.has_caller:
-            raise Violation(FOREIGN_SESSION)
-        self.mark = WITHOUT_CALLER if owner.checks_marks else 0
-        if self.address == self.session or self._closing is not None:
-            return
-        if owner.uses_alias:
-            self._has_used_alias = True
-        elif self._has_used_alias:  # The answers that are under way would be lost.
-            self.refuse("This session has moved.", again=True)
-        else:
-            self._leave_alias()
-
-    def _leave_alias(self) -> None:
-        """Use the id that the guest has chosen, as older web servers do. Raises Violation."""
-        holder = self._pages.by_address.get(self.session)
-        if holder is not None and holder.caller:
-            raise Violation(FOREIGN_SESSION)
-        self.requests.leave()
-        alias, self.address = self.address, self.session
-        self._pages.moved(self, alias)
 
     @property
     def owner(self) -> bytes:

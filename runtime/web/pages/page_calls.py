@@ -24,7 +24,6 @@ from ....actors.protocol.slot_layout import (
     Status,
 )
 from ....actors.schema.routes import Route, encode_body
-from ....actors.system_messages.access_requests import FindSession, SessionOwner
 from ....actors.system_messages.system_requests import NO_KEY, SYSTEM
 from ....actors.system_messages.web_requests import Outcome, SetWill
 from ...client.refusals import MEMORY_FULL
@@ -98,11 +97,6 @@ class PageCalls:
         bytes_max = self.frame_bytes_max(page)
         return frames_of(message, page.session, bytes_max, self.calls.key_bytes_max)
 
-    async def owner_of(self, session: bytes) -> SessionOwner:
-        """What the cluster knows of a session. A replica before 0.8.0 cannot tell."""
-        _, owner = await self.calls.system_query(FindSession(session))
-        return owner or SessionOwner(has_caller=False)
-
     def pass_on(
         self,
         page: "BrowserConnection",
@@ -167,7 +161,7 @@ class PageCalls:
             if COMMAND.size + len(body) > self.calls.frame_bytes_max:
                 return self._refuse(page, frame, Refusal(Status.BAD_REQUEST, TOO_LARGE))
         # A larger count would let the page choose its own stamp.
-        unanswered = min(unanswered, STAMPED_UNANSWERED_MAX) | page.mark | permit.stamp
+        unanswered = min(unanswered, STAMPED_UNANSWERED_MAX) | permit.stamp
         return frames.command(id, page.address, number, unanswered, key, body, version)
 
     def _will(self, page: "BrowserConnection", frame: Frame, permit: Permit) -> SetWill:
@@ -199,8 +193,7 @@ class PageCalls:
             page.send_frame(reply)
             return b""
         page.failures.add(frame.number, refusal.status, refusal.reason, details)
-        unanswered = frame.unanswered | page.mark
-        return frames.command(SYSTEM, page.address, frame.number, unanswered, NO_KEY, b"")
+        return frames.command(SYSTEM, page.address, frame.number, frame.unanswered, NO_KEY, b"")
 
     def take_refusal(self, page: "BrowserConnection", refused: bytes) -> None:
         """The page retries what the cluster has refused, except that full memory fails a command."""
@@ -259,12 +252,6 @@ class FrameBatch(GateRequest[None]):
             if is_allowed and needs_check(routes[id]):
                 costly.append((routes[id], frame))
         return costly
-
-    async def look_up(self) -> None:
-        """Find out whose session a guest with an older script has named. Raises Violation."""
-        is_doubtful = self.client.principal.may_have_older_address(self._page.session)
-        if is_doubtful and any(frame.kind not in SESSIONLESS for frame, _ in self._frames):
-            await self._page.check_session()
 
     def send(self) -> None:
         """Pass the frames on now, or under overload in their turn. Raises Violation."""

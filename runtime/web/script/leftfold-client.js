@@ -37,20 +37,13 @@ const CALLER_BYTES_MAX = 256;           // the web server adds the caller's name
 const UPGRADE_REQUIRED = 426;           // the web server's answer to plain HTTP at the WebSocket's path
 const UPGRADE_DROPPED = "the web server answers HTTP, but no WebSocket reaches it: " +
   "a proxy must pass on the headers Upgrade and Connection";
-
-/** What a web server supports. Older ones list no features, but their welcome shows some. */
-function featuresOf(welcome) {
-  const features = [...welcome.features ?? []];
-  if (welcome.presence) features.push("presence");
-  if (welcome.caller !== undefined) features.push("onLeave", "synced");
-  return features;
-}
+const NEEDED_FEATURE = "event guards";  // a web server that lists it has all the others
+const SERVER_TOO_OLD = "the web server is too old for this script: upgrade it to leftfold 0.10.0 or later";
 
 export class Client {
   schema = null;
   actors = null;                // the actors of the schema, by name
   routes = null;                // the commands, queries and events of the schema, by kind, actor and name
-  features = [];                // of the web server
   state = "reconnecting";
   reason = "";
   watchers = new Set();
@@ -64,7 +57,7 @@ export class Client {
   oldest = null;                // { request, checks }: how long the oldest unanswered request has been waiting
   pace = 1 - Math.random() / 4; // shortens its timers, so that pages which heard the same event do not ping together
   slowness = 1;                 // multiplies the timeout; doubles after each connection that falls silent
-  caller = undefined;           // as the web server names it; undefined until it has, and with an older one
+  caller = undefined;           // as the web server names it; undefined until it has
   identified = false;           // whether the caller of a new request is known
   token = undefined;            // of the last attempt to connect
   greeted = 0;                  // a log index from before the last welcome
@@ -301,7 +294,7 @@ export class Client {
       case "lost":
         this.ready = false;
         this.refusals = 0;
-        if (!this.identified && message.caller !== undefined) this.outbox.useCaller(message.caller);
+        if (!this.identified) this.outbox.useCaller(message.caller);
         this.setState("reconnecting", `the web server has no connection to the cluster: ${message.why}`);
         break;
       case "behind":
@@ -328,6 +321,7 @@ export class Client {
   }
 
   welcome(message) {
+    if (!message.features?.includes(NEEDED_FEATURE)) return this.giveUp(SERVER_TOO_OLD);
     if (this.refusals) {
       this.refusals = 0;
       this.state = "reconnecting"; // Watchers hear of the state that follows.
@@ -337,12 +331,11 @@ export class Client {
     outbox.useCaller(message.caller);
     if (outbox.isOfAnother(message.caller)) return this.changeCaller(message.caller);
     this.caller = this.session.caller = message.caller;
-    this.features = featuresOf(message);
-    if (!this.requests.nameSession()) return;
+    this.requests.nameSession();
     this.identified = true;
     this.session.cluster = message.cluster;
     this.window = message.window;
-    this.greeted = message.index ?? 0;
+    this.greeted = message.index;
     this.requests.index = this.greeted || this.requests.index;  // Just after a failover, a web server knows none.
     this.oldest = null;
     this.bytes_max = message.frame_bytes_max - REQUEST_HEAD_BYTES - CALLER_BYTES_MAX;
@@ -355,7 +348,7 @@ export class Client {
     if (this.fresh) {
       this.requests.isPageNamed = false;
       this.live.beginConnection();
-      if (this.features.includes("builds")) this.text({ type: "builds" });
+      this.text({ type: "builds" });
     }
     this.fresh = false;
     const queries = [...this.requests.queries.values()];
@@ -445,10 +438,6 @@ export class Client {
 
   requireConnection() {
     if (this.state === "lost") throw new LeftfoldError("Disconnected", this.reason);
-  }
-
-  require(feature) {
-    if (!this.features.includes(feature)) throw new LeftfoldError("Unsupported", `${feature} needs a newer web server`);
   }
 
   position(numbers) { return `${this.cluster.slice(0, 8)}:${numbers.join(".")}`; }

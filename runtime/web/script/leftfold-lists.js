@@ -272,7 +272,6 @@ export class CursorList extends List {
   combineParts() {
     const [first] = this.feeds;
     if (!first.items) return first.answer;
-    if (!this.client.live.isTogether) throw new LeftfoldError("Unsupported", "a cursor needs a newer web server");
     if (this.feeds.some(part => !part.answer && part !== this.loading && part !== this.end)) return null;
     this.longest = Math.max(this.longest, ...this.feeds.map(part => part.items?.length ?? 0));
     this.filler.dropFailedWideParts();

@@ -30,9 +30,6 @@ export class Live {
     this.client = client;
   }
 
-  /** An older web server sends each answer as it comes, so each is valid only at its own index. */
-  get isTogether() { return this.client.features.includes("together"); }
-
   /** Returns the function that stops the view. */
   open(view) {
     this.views.add(view);
@@ -48,7 +45,7 @@ export class Live {
   // From the connection
 
   beginConnection() {
-    this.receivedIndex = this.isTogether ? 0 : this.shownIndex;
+    this.receivedIndex = 0;
     this.isCatchingUp = false;
   }
 
@@ -83,7 +80,7 @@ export class Live {
 
   /** The index is 0 for answers that do not depend on the state. */
   takeIndex(index) {
-    if (index > 0 && (this.isTogether || index > this.receivedIndex)) this.receivedIndex = index;
+    if (index > 0) this.receivedIndex = index;
     this.update();
   }
 
@@ -136,13 +133,7 @@ export class Live {
   }
 
   sendSync(sync) {
-    try {
-      this.client.require("synced");
-      this.client.text({ type: "sync", index: sync.index });
-    } catch (error) {
-      this.syncs = this.syncs.filter(other => other !== sync);
-      sync.reject(error);
-    }
+    this.client.text({ type: "sync", index: sync.index });
   }
 
   // Optimistic updates
@@ -183,10 +174,9 @@ export class Live {
     this.updateSoon();
   }
 
-  /** The current user's changes to a query that its answer does not reflect. */
-  changesFor(subject, answer) {
-    const reflected = this.isTogether ? this.shownIndex : answer.index;
-    const isShown = command => (command.index ?? Infinity) > reflected && this.client.outbox.isOfCurrentUser(command);
+  /** The current user's changes to a query that the views do not reflect. */
+  changesFor(subject) {
+    const isShown = command => (command.index ?? Infinity) > this.shownIndex && this.client.outbox.isOfCurrentUser(command);
     return this.changes.filter(change => change.subject === subject && isShown(change.command));
   }
 }

@@ -15,7 +15,7 @@ const COMMANDS_WAIT = "commands wait, because the cluster's disk is full";
 const CONFIRMED = "the client said that it has this answer";  // with any other reason, the command itself has run
 const RETRY_MS = 250;                   // before a temporarily refused request is resent
 const KEY_BYTES_MAX = 1024;
-const ARGUMENTS_BYTES_MAX = 256 * 1024; // before cluster version 13, a frame holds less
+const ARGUMENTS_BYTES_MAX = 256 * 1024;
 const JOINED_BYTES = 256 * 1024;        // a WebSocket message ends with the command that exceeds this
 
 export class Requests {
@@ -69,8 +69,7 @@ export class Requests {
     return call;
   }
 
-  encodeCommand({ type, actor, key, name, fields = {} }) {
-    if (type !== TYPE.COMMAND) this.client.require(type >= TYPE.PRESENT ? "presence" : "onLeave");
+  encodeCommand({ actor, key, name, fields = {} }) {
     return this.encode("command", actor, key, name, fields);
   }
 
@@ -126,8 +125,8 @@ export class Requests {
   /** Send the commands that have not been sent on this connection. They are stored first, so that a page that is
    *  reloaded meanwhile knows their numbers, and that they may have run. */
   flush() {
-    const { outbox, features } = this.client;
-    if (this.client.ready && features.includes("sessions") && outbox.needsNewSession) {
+    const { outbox } = this.client;
+    if (this.client.ready && outbox.needsNewSession) {
       outbox.replaceSession(() => null);
       this.changeSession();
     }
@@ -156,11 +155,9 @@ export class Requests {
     if (frames.length) this.client.send(joined(frames));
   }
 
-  /** An older web server makes every OPEN an ordinary one, and a late copy of that would undo an eviction. */
   open() {
     const { client } = this;
     const { outbox, session } = client;
-    if (!client.features.includes("eviction")) session.since = null;
     session.used_ms ??= Date.now();
     outbox.advance("ASKED");
     outbox.save();
@@ -186,24 +183,18 @@ export class Requests {
   /** A connection begins in the visitor's first session. */
   beginConnection() { return this.namedSession = this.confirmedSession = this.client.session.visitor; }
 
-  /** Move the connection to the current session. Returns false if it has to be replaced instead, because the web server
-   *  is an older one. */
+  /** Move the connection to the current session. */
   nameSession() {
-    const { client } = this;
-    const { session } = client;
-    if (this.namedSession === session.id) return true;
-    if (!client.features.includes("sessions")) {
-      session.visitor = session.id;
-      client.reconnect("the session was replaced");
-      return false;
-    }
-    client.text({ type: "session", id: this.namedSession = session.id });
-    return true;
+    const { id } = this.client.session;
+    if (this.namedSession === id) return;
+    this.namedSession = id;
+    this.client.text({ type: "session", id });
   }
 
   /** The answers to the queries of the former session may be lost. */
   changeSession() {
-    if (this.nameSession()) for (const query of [...this.queries.values()]) this.sendQuery(query);
+    this.nameSession();
+    for (const query of [...this.queries.values()]) this.sendQuery(query);
   }
 
   confirmSession(id) {

@@ -23,7 +23,7 @@ export const TRANSITIONS = {
 };
 
 export const randomId = () => hex(crypto.getRandomValues(new Uint8Array(16)));
-/** PAGE_MARK of guest_sessions.py. With it, the web server need not ask the cluster about a guest's session. */
+/** PAGE_MARK of guest_sessions.py. A guest's id that has it needs no alias. */
 const PAGE_MARK = "70616765";
 const sessionId = () => PAGE_MARK + randomId().slice(PAGE_MARK.length);
 /** `last` is the number of the newest command, and `at` the log position of the newest reply. The `visitor` is the id
@@ -307,7 +307,6 @@ export class Outbox {
    *  cluster knows its owner. */
   isOfAnother(caller) {
     const { session } = this;
-    if (caller === undefined) return false;
     if (session.caller === undefined) return caller !== "" && session.state !== "OPEN" && this.waiting.size > 0;
     return session.caller !== caller;
   }

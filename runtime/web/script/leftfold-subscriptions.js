@@ -39,11 +39,9 @@ export class Subscriptions {
       options: {},
       reset() {},
       begin: () => {
-        if (!this.client.features.includes("access")) return;
         const { id, key: kind } = this.client.actors.get(actor);
         const message = command ? Number(this.client.routes.get(`command ${actor} ${command}`)[0]) : 0;
-        const knowsGuards = this.client.features.includes("event guards");
-        const route = knowsGuards && this.client.routes.get(`event ${actor} ${event}`);
+        const route = this.client.routes.get(`event ${actor} ${event}`);
         this.client.text({
           type: "access",
           number: subscription.number,
@@ -55,7 +53,7 @@ export class Subscriptions {
       },
       take: ({ error }) => {
         if (!error || error.name === "Forbidden") tell(!error);
-        else if (error.name !== "UnknownMessage") fail(error); // That is an older cluster's answer.
+        else fail(error);
       },
     };
     return this.subscribe(subscription);

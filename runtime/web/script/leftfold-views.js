@@ -38,8 +38,7 @@ export class Feed {
     this.take(null);
     this.hasFailed = false;
     const call = client.requests.encode("query", actor, key, name, this.fields);
-    const [type, similar] = client.features.includes("patches") ? [TYPE.PATCHED, this.similar ?? 0] : [TYPE.LIVE, 0];
-    client.send(client.request(type, call.id, this.number, call, similar));
+    client.send(client.request(TYPE.PATCHED, call.id, this.number, call, this.similar ?? 0));
   }
 
   take(answer) {
@@ -146,7 +145,7 @@ export class View {
     const hasDrawnAnswer = this.drawn && !this.isSupplied && this.drawn.answer !== PREVIOUS;
     const hasAnswer = this.answer && this.answer.error?.name !== "Forbidden";
     if (hasDrawnAnswer || hasAnswer || this.hasFailed) return [];
-    const changes = this.client.live.changesFor(this.subject, this.answer ?? SUPPLIED);
+    const changes = this.client.live.changesFor(this.subject);
     const first = changes.findIndex(({ change }) => change.length === 0);
     return first < 0 ? [] : changes.slice(first);
   }
@@ -160,7 +159,7 @@ export class View {
 
   drawAnswer(answer) {
     const failure = answer.error?.name === "NoSuchActor" ? null : answer.error;
-    const changes = failure ? [] : this.client.live.changesFor(this.subject, answer);
+    const changes = failure ? [] : this.client.live.changesFor(this.subject);
     if (this.isDrawn(answer, changes)) return;
     const isForbidden = failure?.name === "Forbidden";
     if (isForbidden) this.erase(); // A user whose access has ended must not keep the last answer either.

@@ -163,7 +163,6 @@ class Welcome(msgspec.Struct, tag="welcome"):
     index: int = 0
     """A command that is first sent after this message gets a higher log index."""
     presence: bool = True
-    """Older web servers take neither Page, PRESENT nor ABSENT."""
     features: tuple[str, ...] = (
         "access",
         "builds",
@@ -173,8 +172,7 @@ class Welcome(msgspec.Struct, tag="welcome"):
         "eviction",
         "event guards",
     )
-    """Older ones take no Access, FollowBuilds, PATCHED or UseSession, send each live answer as it
-    comes, and open every session as an ordinary one."""
+    """The script of 0.10.0 uses only what is listed here, and in `presence`."""
 
 
 class Build(msgspec.Struct, tag="build"):

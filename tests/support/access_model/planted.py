@@ -82,11 +82,6 @@ def wrapped(cls, name, wrapper):
     return mock.patch.object(cls, name, lambda *args, **kwargs: wrapper(original, *args, **kwargs))
 
 
-async def _trust_the_guest(connection):
-    if connection.address != connection.session:
-        connection._leave_alias()
-
-
 # Kinds of apps
 
 
@@ -125,7 +120,7 @@ def _launches_events(old, new):
 
 @planted(steps.reuse_session)
 def guest_continues_a_users_session():
-    return mock.patch.object(BrowserConnection, "check_session", _trust_the_guest)
+    return mock.patch("leftfold.runtime.web.access.principal.alias_of", lambda session: session)
 
 
 @planted(steps.anticipate_session)
@@ -348,17 +343,6 @@ def users_share_sessions():
         return original(evolve(principal, caller=principal.caller and "user"), session)
 
     return wrapped(Principal, "address_of", address_of)
-
-
-@planted(steps.reuse_session)
-def only_the_first_session_is_checked():
-    async def check_once(check, connection):
-        if connection.session == connection.visitor:
-            await check(connection)
-        else:
-            await _trust_the_guest(connection)
-
-    return wrapped(BrowserConnection, "check_session", check_once)
 
 
 @planted()

@@ -78,7 +78,7 @@ class Stage:
         self.cluster.note(text)
 
     def new_session(self):
-        """An id as today's script chooses it, or as an older one does."""
+        """An id as the script chooses it, or without its mark."""
         mark = self.rng.choice((PAGE_MARK, b""))
         return mark + self.rng.randbytes(16 - len(mark))
 

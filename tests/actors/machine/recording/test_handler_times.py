@@ -5,6 +5,7 @@ import random
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 import sample_bank
 from sample_bank import command_slot, control_slot, query_slot, random_log
@@ -12,9 +13,10 @@ from sample_bank import command_slot, control_slot, query_slot, random_log
 from leftfold.actors import App, Command, Context, _native, actor, handler, message
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.machine import Machine, Outputs
-from leftfold.actors.machine.recording.activities import Activity
+from leftfold.actors.machine.recording.activities import Activity, TimeRow
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import COMMAND, HANDLER_WORDS, EntryKind, SlotType
+from leftfold.runtime.metrics.handler_names import handler_names
 from leftfold.runtime.replica.topology import LOGIC
 from leftfold.shm import Snapshot
 from leftfold.tools.metrics.handler_times import (
@@ -27,8 +29,7 @@ from leftfold.tools.metrics.handler_times import (
 from leftfold.tools.metrics.sample import Reading, Window
 
 A = b"a" * 16
-STATUS = {"app": f"{sample_bank.__name__}:app"}
-"""That of a replica of 0.4.0, which records no names."""
+STATUS = {"handlers": msgspec.to_builtins(handler_names(sample_bank.app), str_keys=True)}
 BANK = HandlerNames.of(STATUS)
 
 
@@ -36,8 +37,8 @@ def new_metrics(rows: int = 32) -> memoryview:
     return memoryview(bytearray(8 * HANDLER_WORDS * (len(Activity) + rows))).cast("Q")
 
 
-def reading(metrics: memoryview | list[int], at_ns: int = 0, table: str = "times") -> Reading:
-    roles = {LOGIC: Snapshot({}, {}, {table: tuple(metrics)})}
+def reading(metrics: memoryview | list[int], at_ns: int = 0) -> Reading:
+    roles = {LOGIC: Snapshot({}, {}, {"times": tuple(metrics)})}
     return Reading(Path("nowhere"), at_ns, STATUS, roles)
 
 
@@ -198,10 +199,14 @@ def test_a_row_out_of_range_is_refused() -> None:
     assert handlers_of(None).call(99, lambda *args: args, 1, 2, 3) == (1, 2, 3)
 
 
-def test_a_window_reports_only_its_own_calls_also_from_the_rows_of_older_replicas() -> None:
-    before = reading([1, 100, 100, 4_000, 4, 8, 8, 800], 1_000_000_000, "handlers")
-    words = [1, 300, 300, 24_000, 4, 12, 12, 1_200, 5, 0, 0, 0, 99, 2, 0, 0]
-    after = reading(words, 1_000_100_000, "handlers")
+def rows_of(*rows: TimeRow) -> list[int]:
+    return [word for row in rows for word in row]
+
+
+def test_a_window_reports_only_its_own_calls() -> None:
+    before = reading(rows_of(TimeRow(1, 100, 4_000), TimeRow(4, 8, 800)), 1_000_000_000)
+    rows = TimeRow(1, 300, 24_000), TimeRow(4, 12, 1_200), TimeRow(5, 0, 0), TimeRow(99, 2, 0)
+    after = reading(rows_of(*rows), 1_000_100_000)
 
     assert measure_handlers(Window(before, after)) == [
         HandlerTime("Deposit", "Account", "Account.deposit", 200, 100.0, 0.2, 2_000_000.0),

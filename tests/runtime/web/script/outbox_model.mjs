@@ -53,7 +53,6 @@ class World {
   constructor(seed) {
     this.seed = seed * 7919 + 1;
     this.waitsForLogin = seed % 2 === 1;
-    this.features = [[], ["sessions"]][seed % 5] ?? ["sessions", "eviction"];  // Some web servers are older.
     this.admitsGuests = this.random() < 0.5;
     this.hasOneUser = this.random() < 0.3;
     this.rotatesTokens = !this.hasOneUser && this.random() < 0.5;
@@ -103,7 +102,6 @@ class World {
 
   greet(socket, hello) {
     if (hello.type === "session") {
-      assert(this.features.includes("sessions"), "an older web server would refuse this");
       socket.address = `${hello.id} ${socket.caller}`;
       return socket.tell(hello);
     }
@@ -118,7 +116,7 @@ class World {
   tellState(socket) {
     const { caller } = socket;
     if (caller === undefined) return;
-    socket.tell(this.isClusterUp ? { type: "welcome", cluster: this.cluster, window: 4, frame_bytes_max: 9999, schema, caller, index: this.index, features: this.features }
+    socket.tell(this.isClusterUp ? { type: "welcome", cluster: this.cluster, window: 4, frame_bytes_max: 9999, schema, caller, index: this.index, features: ["event guards"] }
       : { type: "lost", why: "", caller });
   }
 
@@ -136,7 +134,7 @@ class World {
     };
     if (type === 5) return socket.deliver(reply(REJECTED, Buffer.from(frame).toString()));
     if (type === 2) {
-      const { address } = socket, since = id === 1 && this.features.includes("eviction") ? number : null;
+      const { address } = socket, since = id === 1 ? number : null;
       if (since !== null) this.opens.push(() => this.open(address, since));
       return socket.deliver(reply(this.open(address, since) ? 0 : SESSION_EXPIRED));
     }
@@ -222,7 +220,6 @@ class World {
   /** Between its calls, a page sleeps, or its session ends unnoticed. No call fails, and it stays the same visitor. */
   async playIdleHours() {
     const [tab] = this.tabs;
-    this.features = ["sessions", "eviction"];
     this.setServer(true);
     this.setCluster(true);
     tab.renew("ann");
@@ -411,7 +408,6 @@ class World {
   /** A tab is duplicated with an unsent command. The original runs it and is evicted, and then the copy takes over. */
   async playEvictedCopy() {
     const [tab] = this.tabs;
-    this.features = ["sessions", "eviction"];
     this.setServer(true);
     this.setCluster(true);
     tab.renew("ann");

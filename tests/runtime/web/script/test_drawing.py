@@ -30,7 +30,7 @@ globalThis.WebSocket = class {
 };
 const tell = message => socket.onmessage({ data: JSON.stringify(message) });
 const welcome = () => new Promise(done => { onSocket = done; }).then(() => socket.onopen())
-  .then(() => tell({ type: "welcome", cluster: "c", schema, caller: "", frame_bytes_max: 999, features: ["together"] }));
+  .then(() => tell({ type: "welcome", cluster: "c", schema, caller: "", frame_bytes_max: 999, index: 0, features: ["event guards"] }));
 function answer(number, index, count, status = 0) {
   const frame = new Uint8Array([...new Uint8Array(48), 0x81, 0xa5, ...Buffer.from("value"), count]);
   Object.assign(frame, { 0: frame.length, 4: 64, 6: 2, 24: number, 32: index, 44: status, 45: status >> 8 });
