@@ -27,6 +27,7 @@ access/             who may call a method (`allow=`), and who may receive an eve
 indexes/            indexes and lookups
 schema/             an app's routes and schema, and what a change of its classes breaks
 app_modules/        its annotations, imports and packages
+mistakes/           refuses code that would not do what it does in plain Python
 notices/            warnings to its author
 
 How a command runs:

@@ -67,7 +67,8 @@ class Mark:
     """What `@handler` and the other decorators record on a method."""
 
     kind: Kind
-    internal: bool
+    internal: bool | None
+    """None, as for `creates`, `frees` and `leaves`, if the decorator has left it out."""
     is_plain: bool | None = False
     """Whether its arguments are the message's fields (plain/methods.py); None: inferred."""
     web: bool = False
@@ -75,10 +76,10 @@ class Mark:
     id: int | None = None
     message: type | None = None
     """The message class that it takes, if no annotation can name it."""
-    creates: bool = False
+    creates: bool | None = False
     allow: Allow | None = None
-    frees: bool = False
-    leaves: bool = False
+    frees: bool | None = False
+    leaves: bool | None = False
 
 
 @attrs.frozen
@@ -132,10 +133,10 @@ def handler(
     method: Any = None,
     /,
     *,
-    internal: bool = False,
+    internal: bool | None = None,
     allow: Allow | None = None,
-    frees: bool = False,
-    leaves: bool = False,
+    frees: bool | None = None,
+    leaves: bool | None = None,
 ) -> Any:
     """Mark a method that handles a message class: `(self, command, context) -> reply`.
 
@@ -453,18 +454,18 @@ def checked_method(
         check_method(cls, function, where)
     if key is not None and mark.kind not in RESULT_KINDS:
         note_key(message, key, cls.__qualname__)
-    guard = guard_of(mark.allow, where, key or str, internal=mark.internal)
+    guard = guard_of(mark.allow, where, key or str, internal=bool(mark.internal))
     takes_context = len(parameters) == counts[-1]
     return Method(
         mark.kind,
-        mark.internal,
+        bool(mark.internal),
         message,
         function,
         takes_context,
         where,
         guard=guard,
-        frees=mark.frees,
-        leaves=mark.leaves,
+        frees=bool(mark.frees),
+        leaves=bool(mark.leaves),
     )
 
 

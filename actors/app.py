@@ -34,6 +34,7 @@ from .indexes.indexes import indexed_fields
 from .limits import MESSAGE_BYTES_MAX, RAISED_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
+from .mistakes import refuse_mistakes
 from .notices.limit_warnings import RESULT_REMEDY
 from .plain.contents import Contents
 from .plain.mentions import classes_named_by
@@ -192,6 +193,7 @@ class App:
 
     def _check_new_code(self) -> None:
         """The checks that need the whole App, and that the code of a log is spared."""
+        refuse_mistakes(self)
         self.shapes.check_holds_no_actors()
         for actor in self.actor_types.values():
             self.shapes.check_defaults(actor.cls)

@@ -220,7 +220,6 @@ class Folded:
         self._strict = strict
         with issuing_warnings():
             self.machine = Machine(app, limits, seed, strict=strict)
-            HiddenState.of(app).report_definitions()
         _warn_of_release(advice_for(app))
         self._is_watched = strict
         self._near_limits: set[tuple[str, object, object]] = set()
@@ -673,8 +672,6 @@ class Folded:
             if self._is_watched:
                 self.machine.collect_garbage(0)
                 HiddenState.of(app).report_changes()
-            if self.machine.app.written is not app.written:
-                HiddenState.of(self.machine.app).report_definitions()
         if listener.notes:
             self._near_limits |= {known for known in listener.known if known[0] == NEAR_LIMIT}
             # A test that makes an outage has missed those runs on purpose.

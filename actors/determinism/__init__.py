@@ -2,7 +2,6 @@
 
 advice.py          the sources of nondeterminism, and what to use in place of each
 handler_code.py    checks a handler's bytecode when its class is defined
-import_values.py   finds defaults that come from the clock or from randomness
 handler_calls.py   checks the calls that a handler makes while it runs; with handler_calls.c
 caching.py         recognizes the functions that fill a cache, which that check leaves alone
 breakpoints.py     what `breakpoint()` does in a handler

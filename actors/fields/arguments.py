@@ -3,7 +3,7 @@
 Guarantees: each object comes from one call of its class, inner objects first, with values of the
 declared types. What was sent for a field that the constructor does not take is ignored, since a page
 may send back a record that it has received. A class that cannot be called with its fields is only
-decoded, and its author gets W306.
+decoded; only the builds of old logs have one.
 
 This happens before a request is logged. A replica's decoder calls no constructor, so a constructor
 need not be deterministic, and may change between builds.

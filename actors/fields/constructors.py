@@ -137,7 +137,7 @@ def _has_own_code(cls: Any) -> bool:
         return any("__new__" in vars(base) for base in takewhile(_lacks_fields, cls.__mro__))
     if is_pydantic(cls) or any(hasattr(cls, name) for name in (*HOOKS, "__attrs_pre_init__")):
         return True
-    if any(map(_is_handwritten, (cls.__init__, cls.__new__, cls.__setattr__, type(cls).__call__))):
+    if any(map(is_handwritten, (cls.__init__, cls.__new__, cls.__setattr__, type(cls).__call__))):
         return True
     if attrs.has(cls):
         return any(
@@ -156,8 +156,8 @@ def _lacks_fields(base: type) -> bool:
     return "_fields" not in vars(base)
 
 
-def _is_handwritten(method: object) -> bool:
-    """Mistaking a generated method for the app's own costs only time."""
+def is_handwritten(method: object) -> bool:
+    """Whether it is a function that neither attrs nor dataclasses has generated."""
     if not isfunction(method):
         return False
     code = method.__code__

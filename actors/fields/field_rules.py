@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
-from typing import Any, cast, get_args, get_origin, get_type_hints
+from typing import Any, Final, cast, get_args, get_origin, get_type_hints
 
 import attrs
 import msgspec.inspect
@@ -43,6 +43,13 @@ REMEDIES: dict[str, str] = {
 ANY_REMEDY = (
     "use numbers, text, bytes, datetime, list, tuple, dict, set, dataclasses or @state classes"
 )
+UNSUPPORTED = {
+    "typing.Final": "write ClassVar for a constant, or name the field's type",
+    "InitVar": "a stored object is rebuilt from its fields, so take that value in a class method",
+    "Enums must": "give the members such values, and look up the rest in a dict or a property",
+}
+"""The remedies for msgspec's errors, by a word in them."""
+UNION_REMEDY = "wrap the alternatives in classes, or hold them in two fields of which one is None"
 MERGED_KEYS_REMEDY = "Use strings as the enum's values"
 SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
 NO_MEMBERS = tuple(
@@ -164,12 +171,22 @@ def check_types(cls: type, *, is_last_try: bool = False) -> None:
             raise DefinitionError(f"{where}: {GENERIC}") from error
         if isinstance(error, DefinitionError):
             raise
-        raise DefinitionError(
-            f"{_culprit(cls)}: {error}; wrap the alternatives in classes, or hold them in two "
-            "fields of which one is None"
-        ) from error
+        raise DefinitionError(f"{_culprit(cls)}: {error}; {_remedy_for(error)}") from error
     if Table in seen and "__message_id__" in vars(cls):
         raise DefinitionError(f"{cls.__qualname__}: a Table is for state; in a message, use a dict")
+
+
+def _remedy_for(error: TypeError) -> str:
+    """For a type that msgspec rejects. Only its text tells why."""
+    remedies = (remedy for word, remedy in UNSUPPORTED.items() if word in str(error))
+    return next(remedies, UNION_REMEDY)
+
+
+def is_final(hint: Any) -> bool:
+    """Whether a field's annotation, which may be a string, is `Final[...]`."""
+    if isinstance(hint, str):
+        return hint.partition("[")[0].rpartition(".")[2] == "Final"
+    return get_origin(hint) is Final
 
 
 def _culprit(cls: type) -> str:

@@ -17,6 +17,7 @@ lookups.py       `all`, `find` and `count`, and their choice of an index
 combined_lookups.py  the same for a base class
 advice.py        the remedy for a lookup that examines too many actors
 scans.py         tells a profiler of such lookups
+late_rejections.py  explains a duplicate that a handler has tried to catch
 plans.py         plans a lookup once for each form
 readers.py       describes a plan to reader.c and reader_ranges.c, which run its usual lookups
 criteria.py      the conditions and the order of a lookup; conditions.c tests the common values

@@ -23,6 +23,7 @@ from ..table import Table
 from ..transaction.shapes import slot_owner
 from .indexed_fields import IndexedField, indexed_field
 from .keys import order_of, rank_of_parts
+from .late_rejections import explain_late_rejection
 
 T = TypeVar("T")
 DUPLICATES_SHOWN_MAX = 5
@@ -265,4 +266,5 @@ def build(
 
 
 def _refuse(reason: str) -> None:
+    explain_late_rejection()
     raise Rejected(reason)

@@ -7,15 +7,21 @@ What this file says is not: it goes only into failure reports (failures.py) and 
 import re
 from difflib import get_close_matches
 from types import NoneType
+from typing import Any
+
+from msgspec import inspect
 
 from ..app import App
 from ..codec.records import field_names
 from ..determinism.advice import CALENDAR_REMEDY, CLOCK
+from ..errors import ContextMisuse
+from ..fields.constraints import members
 from ..protocol.failure import RefusedCall, WrongReply, describe_error
 from ..schema.routes import Route
 
 NO_ATTRIBUTE = re.compile(r"'(?:\w+\.)*(\w+)' object has no attribute '(\w+)'")
 UNPROMISED = re.compile(r"returned (\w+), which it does not promise")
+DATE_FOR_DATETIME = re.compile(r"find: (\w+) cannot be compared with datetime\.date\(")
 CALENDAR_CALLS = ("now()", "utcnow()", "today()")
 
 
@@ -34,9 +40,22 @@ def explanation_of(error: BaseException, app: App, route: Route) -> str:
                 f"WrongReply: returned {returned[1]}, but its return annotation is missing or None: "
                 "declare the type of the reply after `->`"
             )
+    compared = DATE_FOR_DATETIME.search(text) if type(error) is ContextMisuse else None
+    if compared and _is_datetime(compared[1], app):
+        return (
+            f"ContextMisuse: find: {compared[1]} holds a datetime, and a date names no instant: "
+            "pass datetime.combine(day, time(), zone)"
+        )
     if type(error) is RefusedCall and error.line.startswith(CALENDAR_CALLS):
         return text.replace(CLOCK.remedy, CALENDAR_REMEDY)
     return text
+
+
+def _is_datetime(field: str, app: App) -> bool:
+    """Whether some actor class has a field of this name that may hold a datetime."""
+    infos: list[Any] = [inspect.type_info(actor.cls) for actor in app.actor_types.values()]
+    types = (each.type for info in infos for each in info.fields if each.name == field)
+    return any(type(one.info) is inspect.DateTimeType for each in types for one in members(each))
 
 
 def _no_field(cls: type, name: str) -> str:

@@ -34,7 +34,7 @@ from ..context import Context
 from ..fields.aliases import has_default, without_alias
 from ..fields.default_values import with_own_defaults
 from ..fields.field_rules import check_nothing_cached
-from ..fields.refusals import all_at_once, going_on, refuse
+from ..fields.refusals import all_at_once, going_on, refuse, refuse_new_code
 from ..fields.text_keys import text_key_for
 from ..indexes.indexes import Index
 from ..message import check_id, former_names, is_message, message_class
@@ -112,6 +112,16 @@ class ActorClass(ABCMeta):
         versions = versions_of(defined, version, oldest)
         defined.__actor__ = Declaration(id, key or object, tuple(emits), methods, versions, names)
         return defined
+
+    def __setattr__(cls, name: str, value: object) -> None:
+        # Only leftfold's own descriptors may take the place of a field's slot.
+        fields = () if hasattr(type(value), "__get__") else getattr(cls, "__attrs_attrs__", ())
+        if name not in RESERVED and any(field.name == name for field in fields):
+            refuse_new_code(
+                f"{cls.__qualname__}.{name} is a field, so it cannot be assigned on its class",
+                f"Assign it in a command. For a constant, write `{name}: ClassVar[...]`",
+            )
+        super().__setattr__(name, value)
 
     # On the metaclass, so that an actor may still have a field or a method of this name.
     def count(cls, **conditions: Any) -> int:

@@ -113,7 +113,10 @@ def complete_declaration(cls: type) -> Declaration:
     if not declared.names:
         return declared
     if declared.key is object:
-        raise DefinitionError(f"{cls.__qualname__}: name the type of its keys, as in Actor[str]")
+        raise DefinitionError(
+            f"{cls.__qualname__}: name the type of its keys, as in Actor[str]. A Literal, a union or a "
+            "NewType cannot be that type; for a fixed set of keys, use an enum of strings"
+        )
     if missing := sorted(getattr(cls, "__abstractmethods__", ())):
         raise DefinitionError(
             f"{cls.__qualname__} is abstract: define {', '.join(missing)}, or list only its subclasses"

@@ -117,10 +117,10 @@ def command(
     function: Any = None,
     /,
     *,
-    creates: bool = False,
-    frees: bool = False,
-    leaves: bool = False,
-    internal: bool = False,
+    creates: bool | None = None,
+    frees: bool | None = None,
+    leaves: bool | None = None,
+    internal: bool | None = None,
     web: bool = False,
     allow: Allow | None = None,
     was: str | Iterable[str] = (),
@@ -193,7 +193,7 @@ def query(  # pyright: ignore[reportInconsistentOverload]
     method: Any = None,
     /,
     *,
-    internal: bool = False,
+    internal: bool | None = None,
     web: bool = False,
     allow: Allow | None = None,
     was: str | Iterable[str] = (),
@@ -321,19 +321,19 @@ def make_method(
     update_wrapper(method, function, updated=())
     method.__isabstractmethod__ = getattr(function, "__isabstractmethod__", False)
     make_picklable(method, cls, name)
-    guard = guard_of(mark.allow, where, cls and (key or str), internal=mark.internal)
+    guard = guard_of(mark.allow, where, cls and (key or str), internal=bool(mark.internal))
     method.declared = Method(
         mark.kind,
-        mark.internal,
+        bool(mark.internal),
         message,
         function,
         takes_context,
         where,
         as_handler,
-        mark.creates,
+        bool(mark.creates),
         guard,
-        mark.frees,
-        mark.leaves,
+        bool(mark.frees),
+        bool(mark.leaves),
     )
     return method
 

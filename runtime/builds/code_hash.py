@@ -36,6 +36,7 @@ from attrs import define, field, frozen
 
 from ...actors.app import App
 from ...actors.clock import schedules
+from ...actors.notices.app_warnings import Place
 from ...actors.protocol.syntax import significant, words
 from ..errors import OperatorError
 
@@ -215,8 +216,8 @@ class Code:
     sources: list[AppModule] = field(factory=list[AppModule], init=False)
     has_schedules: bool = field(default=False, init=False)
     """Whether `words` has found `context.schedule`."""
-    other_imports: set[str] = field(factory=set[str], init=False)
-    """The top-level names of the imports that `words` has not followed."""
+    other_imports: dict[str, Place] = field(factory=dict[str, Place], init=False)
+    """The first line of each import that `words` has not followed, by its top-level name."""
     _declared: list[ImportRoot] = field(factory=list[ImportRoot], init=False)
     _numbers: dict[Path, int] = field(factory=dict[Path, int], init=False)
 
@@ -301,7 +302,7 @@ class Code:
     def _imported(self, source: AppModule, run: Iterator[Any]) -> Iterator[str]:
         """The names that adjacent imports bind, in alphabetical order, each with what it refers
         to."""
-        bound: list[tuple[str, str, str]] = []
+        bound: list[tuple[str, str, str, int]] = []
         for statement in run:
             origin = ""
             if isinstance(statement, ast.ImportFrom):
@@ -310,11 +311,12 @@ class Code:
                 origin = ".".join((*package, *filter(None, (statement.module,))))
             for alias in statement.names:
                 name = alias.asname or alias.name
-                bound.append((name, origin, alias.name) if origin else (name, alias.name, ""))
-        for name, *target in sorted(bound, key=itemgetter(0)):
-            yield f"{name} = {self._target(source, *target)}"
+                module, member = (origin, alias.name) if origin else (alias.name, "")
+                bound.append((name, module, member, statement.lineno))
+        for name, origin, member, line in sorted(bound, key=itemgetter(0)):
+            yield f"{name} = {self._target(source, origin, member, line)}"
 
-    def _target(self, source: AppModule, origin: str, name: str) -> str:
+    def _target(self, source: AppModule, origin: str, name: str, line: int) -> str:
         """What an import refers to: `name` in the module `origin`, or the whole module."""
         module = self._find(source, f"{origin}.{name}") if name else None
         if module is not None:
@@ -326,7 +328,7 @@ class Code:
             shipped = _shipped(f"{origin}.{name}")
             origin = _number(shipped) if shipped else OWN
         else:
-            self.other_imports.add(origin.partition(".")[0])
+            self.other_imports.setdefault(origin.partition(".")[0], Place(str(source.file), line))
         return f"{origin}.{name}" if name else origin
 
 

@@ -14,6 +14,9 @@ from pathlib import Path
 from attrs import frozen
 
 from ...actors.app import App
+from ...actors.errors import DefinitionError
+from ...actors.fields.refusals import all_at_once, refuse_new_code
+from ...actors.notices.app_warnings import Place
 from ..errors import OperatorError
 from .code_hash import INSTALLED, OWN, AppModule, Code, code_hash, roots_of, statements_in
 from .load_app import settings_of
@@ -33,20 +36,27 @@ def code_of(app: App, name: str) -> Code:
     return code
 
 
-def source_warnings(app: App, code: Code) -> list[str]:
-    """The warnings about the modules of a build."""
-    return [*_outside_the_build(code), *_settings_as_defaults(app, code)]
-
-
-def _outside_the_build(code: Code) -> Iterator[str]:
+def refuse_imports_outside(code: Code) -> None:
+    """Refuse a build that imports the author's own code from another folder, which no log would keep.
+    Raises OperatorError."""
     inside = {source.name.partition(".")[0] for source in code.sources}
-    for name in sorted(code.other_imports - inside - sys.stdlib_module_names - {OWN, ""}):
-        if local := [root.directory for root in roots_of(name) if _is_local(root.directory)]:
-            yield (
-                f"The app imports {name} from {local[0].parent}, which is outside of its build: after "
-                f"a change there, old commands would replay differently. If {name} is your own code, "
-                f'write App(..., packages=["{name}"]).'
-            )
+    others = code.other_imports.keys() - inside - sys.stdlib_module_names - {OWN, ""}
+    try:
+        with all_at_once():
+            for name in sorted(others):
+                _refuse_if_local(name, code.other_imports[name])
+    except DefinitionError as error:
+        raise OperatorError(f"{error}.") from None
+
+
+def _refuse_if_local(name: str, at: Place) -> None:
+    if local := [root.directory for root in roots_of(name) if _is_local(root.directory)]:
+        refuse_new_code(
+            f"The app imports {name} from {local[0].parent}, which is outside of its build. After "
+            "a change there, old commands would replay differently",
+            f'Write App(..., packages=["{name}"])',
+            at=at,
+        )
 
 
 def _is_local(package: Path) -> bool:
@@ -57,7 +67,8 @@ def _is_local(package: Path) -> bool:
 # Settings
 
 
-def _settings_as_defaults(app: App, code: Code) -> Iterator[str]:
+def settings_as_defaults(app: App, code: Code) -> Iterator[str]:
+    """A warning for each argument whose default is a setting."""
     if not settings_of(app).defaults:
         return
     modules = [statements_in(source.file) for source in code.sources]

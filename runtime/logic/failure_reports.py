@@ -190,9 +190,7 @@ class FailureReports:
         )
 
         with reporting("A warning about the app"):
-            hidden = HiddenState.of(machine.app)
-            hidden.report_definitions()
-            hidden.report_changes()
+            HiddenState.of(machine.app).report_changes()
             machine.check_counts()
             self._search_a_sample(machine)
             for warning in listener.take():

@@ -13,7 +13,7 @@ import msgspec
 from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
 from ..builds.build_loader import BuildLoader
-from ..builds.source_warnings import source_warnings
+from ..builds.source_warnings import settings_as_defaults
 from ..metrics import recording
 from ..metrics.handler_names import handler_names
 from ..protocol.build_names import Build
@@ -138,7 +138,7 @@ def _report_on_sources(loader: BuildLoader, report: Callable[[dict[str, object]]
     if notice := _what_the_log_lacks(loader):
         report({"notice": notice})
     with reporting("The check of the app's sources"):
-        for warning in source_warnings(loader.app, loader.code):
+        for warning in settings_as_defaults(loader.app, loader.code):
             report({"warning": warning})
 
 

@@ -22,6 +22,7 @@ from ..builds.data_files import name_within
 from ..builds.environment_reads import variables_read
 from ..builds.load_app import import_of, load_app, settings_of
 from ..builds.source_finder import OWN, pin_sources
+from ..builds.source_warnings import refuse_imports_outside
 from ..errors import OperatorError
 from ..replica.config import ReplicaConfig
 
@@ -94,6 +95,7 @@ def load_build(config: ReplicaConfig, started: StartedBuild | None, report: Repo
     if not pin_sources(modules):
         raise CodeChanged
     if started is None:
+        refuse_imports_outside(loader.code)
         report({"started": _description(loader, modules)})
     elif started.copy is None:
         if loader.offered.names != started.names:  # A file was added, say.

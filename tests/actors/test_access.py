@@ -386,7 +386,6 @@ def test_a_base_cannot_hide_a_stricter_override_unnoticed(options):
 
         class Logged(Plain, Private): ...
 
-    with pytest.warns(AppWarning, match="W309"):
         fold = Folded(App(actors=[Logged]))
     fold.at(Logged, "ann", caller="eve").erase()
 

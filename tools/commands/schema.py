@@ -42,7 +42,12 @@ from ...actors.schema.compatibility import Incompatibility, compare, decode_sche
 from ...actors.schema.schema import reply_text, text_of
 from ...runtime.builds.load_app import load_app
 from ...runtime.builds.login_calls import login_warnings
-from ...runtime.builds.source_warnings import code_of, source_warnings, unused_functions
+from ...runtime.builds.source_warnings import (
+    code_of,
+    refuse_imports_outside,
+    settings_as_defaults,
+    unused_functions,
+)
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile
 from ..terminal.plurals import counted
@@ -170,10 +175,14 @@ def show(app: str, /, *, json: bool = False) -> None:
 
 def _findings(old: Schema, app: App, name: str) -> list[Incompatibility]:
     new, code = app.shared_schema(), code_of(app.written, name)
+    refuse_imports_outside(code)
     findings = findings_for(old, app)
     said = {finding.sentence for finding in findings}
     findings += (each for each in client_warnings(old, new) if each.sentence not in said)
-    warnings = [*source_warnings(app.written, code), *login_warnings(old, app, SettingsFile.find())]
+    warnings = [
+        *settings_as_defaults(app.written, code),
+        *login_warnings(old, app, SettingsFile.find()),
+    ]
     findings += (Incompatibility("app", 0, False, each) for each in warnings)
     findings += (Incompatibility("access", 0, False, each) for each in widenings(old, app))
     for unused in unused_functions(app, code):

@@ -1,6 +1,5 @@
 """Finds code that would not do what its author expects. Nothing here changes the state or a reply.
 
-overrides.py             overrides that lose an option, or never run
 declaration_warnings.py  declared types that do not mean what they appear to
 keyword_guards.py        `allow` functions that return a keyword
 broken_guards.py         `allow` functions that raise
@@ -11,7 +10,6 @@ lost_writes.py           writes by nested queries, and to deleted actors
 ignored_fields.py        fields that a client sends, and the app lacks
 missed_runs.py           schedules that make up many runs at once
 shared_counts.py         timers, actors and sessions beyond half of their limit
-pydantic_features.py     serializers and other features of pydantic that have no effect
 unanswered_effects.py    for tests: effects that are given up because time has passed
 issuing.py               for tests: turns these into Python warnings
 strict_mode.py           for tests: state that no snapshot would keep

@@ -1,8 +1,8 @@
 """Warns of state outside the fields, which a restart would change and a rollback would miss.
 
-Caches on methods and values made at import are found by reading the app. Class attributes, globals
-and closures are watched instead, since most are constants: `Folded` compares them around each entry,
-and a replica a few times a second. Of a large value, only the size and the ends are compared.
+The App refuses what its source shows (mistakes/shared_state.py). For the rest, class attributes, globals
+and closures are watched: `Folded` compares them around each entry, and a replica a few times a second.
+Of a large value, only the size and the ends are compared.
 """
 
 import dis
@@ -14,24 +14,20 @@ from enum import Enum
 from functools import partial
 from operator import is_
 from random import Random
-from types import CodeType, FunctionType, ModuleType
+from types import CodeType, ModuleType
 from typing import Any, NamedTuple, cast
 
 from attrs import Factory, define
 
-from ... import _native
 from ...app import App
 from ...app_modules.lazy_imports import names_in
-from ...codec.records import field_names, is_frozen, is_record
-from ...determinism.import_values import values_made_at_import
-from ...fields.default_values import defaults_of
+from ...codec.records import field_names, is_record
+from ...mistakes.app_code import AppCode
+from ...mistakes.shared_state import KEEP_IN_FIELD
 from ...notices.app_warnings import UNKNOWN, Place, warn
-from ...plain.mentions import is_library, packages_of, reached_from
 from ...table import Table
-from ...transaction.conversion import has_own_behavior
 
 END_ITEMS, DEPTH_MAX = 8, 3
-KEEP_IN_FIELD = "Keep it in a field of an actor"
 
 
 class Variable(NamedTuple):
@@ -46,16 +42,9 @@ class HiddenState:
     """What the code of one App could keep outside its fields."""
 
     def __init__(self, app: App) -> None:
-        self._app = app
         self._owned: dict[type, bool] = {}
-        routes = (*app.commands.values(), *app.queries.values())
-        roots = [*app.shapes.classes, *(route.method.function for route in routes)]
-        self._packages = {name for name in packages_of(roots) if not name.startswith("leftfold")}
-        reached = reached_from(filter(self._is_own, roots))
-        self._functions = [f for f in reached if isinstance(f, FunctionType) and self._is_own(f)]
-        classes = (base for cls in reached if isinstance(cls, type) for base in cls.__mro__)
-        self._classes = [cls for cls in dict.fromkeys(classes) if self._is_own(cls)]
-        self._findings = [*self._caches(reached), *self._lossy_defaults(), *self._import_values()]
+        code = AppCode(app)
+        self._is_own, self._functions, self._classes = code.is_own, code.functions, code.classes
         self._variables = [*{each.description: each for each in self._find_variables()}.values()]
         self._prints = self._fingerprints()
 
@@ -67,54 +56,6 @@ class HiddenState:
 
     def __deepcopy__(self, _memo: object) -> "HiddenState":
         return self  # Old logs hold the error that a handler got from copying its context.
-
-    def _is_own(self, thing: object) -> bool:
-        return not is_library(thing, self._packages)
-
-    # What the code shows
-
-    def report_definitions(self) -> None:
-        """Warn of what can be seen without running a handler."""
-        for report in self._findings:
-            report()
-
-    def _caches(self, reached: list[object]) -> Iterator[Callable[[], None]]:
-        """The cached functions whose arguments do not show when their result changes."""
-        methods = {
-            id(member.fget if isinstance(member, property) else member)
-            for cls in self._app.shapes.classes
-            if not (is_frozen(cls) and cls.__eq__ is not object.__eq__)
-            for base in cls.__mro__
-            for member in vars(base).values()
-        }
-        for cached in reached:
-            function = getattr(cached, "__wrapped__", None) if _is_cache(cached) else None
-            if isinstance(function, FunctionType) and (
-                id(cached) in methods or _names_actors(function)
-            ):
-                problem = f"{function.__qualname__} is cached, so it misses changes until a restart"
-                yield partial(warn, "W107", problem, "Remove the cache", at=function)
-
-    def _lossy_defaults(self) -> Iterator[Callable[[], None]]:
-        shapes = self._app.shapes
-        for cls in shapes.classes:
-            for name, default in defaults_of(cls).items():
-                if has_own_behavior(default) and not shapes.declares(cls, name, default):
-                    kind, field = type(default).__name__, f"{cls.__qualname__}.{name}"
-                    problem = f"The default of {field} is a {kind}, unlike its type"
-                    remedy = f"Declare a {kind}, or write a default of the declared type"
-                    yield partial(warn, "W102", problem, remedy, at=cls, about=name)
-
-    def _import_values(self) -> Iterator[Callable[[], None]]:
-        kept = [*self._app.shapes.classes, *self._app.messages.values()]
-        modules = {thing.__module__ for thing in kept if self._is_own(thing)}
-        names = {part for thing in kept for part in thing.__qualname__.split(".")[-2:]}
-        for module in sorted(modules):
-            for place, user, call, remedy in values_made_at_import(module, names):
-                problem = f"{user} gets a value from {call} at import, so each restart changes it"
-                yield partial(warn, "W108", problem, f"In a handler, {remedy}", at=place)
-
-    # What is watched
 
     def _find_variables(self) -> Iterator[Variable]:
         for cls in self._classes:
@@ -237,15 +178,6 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from _codes(constant)
-
-
-def _is_cache(thing: object) -> bool:
-    return not isinstance(thing, type) and hasattr(type(thing), "cache_info")
-
-
-def _names_actors(function: FunctionType) -> bool:
-    values = (function.__globals__.get(name) for name in names_in(function.__code__))
-    return any(isinstance(cls, type) and issubclass(cls, _native.ActorBase) for cls in values)
 
 
 def _is_data(value: object) -> bool:

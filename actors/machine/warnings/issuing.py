@@ -8,6 +8,7 @@ from collections.abc import Container, Generator
 from contextlib import contextmanager
 from typing import Any
 
+from ...indexes.late_rejections import LATE_REJECTION
 from ...notices.app_warnings import AppWarning, Listener
 from ...notices.limit_warnings import NEAR_LIMIT
 from .missed_runs import MISSED_RUNS
@@ -34,7 +35,7 @@ def issue(listener: Listener, ignored_codes: Container[str] = ()) -> None:
         try:
             warnings.warn_explicit(warning, AppWarning, *place, registry=_shown)
         except AppWarning:
-            if warning.code not in (NEAR_LIMIT, UNANSWERED, MISSED_RUNS):
+            if warning.code not in (NEAR_LIMIT, LATE_REJECTION, UNANSWERED, MISSED_RUNS):
                 raise
             if place not in _shown:  # It need not be a bug, so it does not fail the test.
                 _shown[place] = True

@@ -162,14 +162,14 @@ def test_older_logs_replay_without_constraints_and_their_data_is_reported():
         fold.at(Account, "a").do("self.cents -= 1")
 
 
-def test_metadata_that_is_not_enforced_gets_a_warning():
+def test_metadata_that_is_not_enforced_is_refused():
     class Tidy(Actor[str]):
         @command
         def rename(self, name: pydantic.constr(strip_whitespace=True, strict=True)) -> None: ...
 
-    with pytest.warns(AppWarning, match=r"W302 Tidy\.rename\.name: .*strip_whitespace") as warned:
-        Folded(App(actors=[Tidy])).at(Tidy, "a").rename(" a")
-    assert warned[0].message.file == __file__
+    with pytest.raises(DefinitionError, match=r"Tidy\.rename\.name: .*strip_whitespace") as refused:
+        App(actors=[Tidy])
+    assert __file__ in str(refused.value)
 
 
 @pydantic.dataclasses.dataclass
@@ -197,14 +197,13 @@ def test_a_default_out_of_bounds_is_told_from_one_of_another_type(hint, default,
         Folded(App(actors=[Box]))
 
 
-def test_a_pydantic_dataclass_is_an_argument_and_a_field_as_a_default_gets_a_warning():
+def test_a_pydantic_dataclass_is_an_argument():
     class Depot(Actor[str]):
         @command
-        def send(self, parcel: Parcel, copies: int = Field(gt=0)) -> int:
+        def send(self, parcel: Parcel, copies: int) -> int:
             return parcel.grams
 
-    with pytest.warns(AppWarning, match=r"W302 Depot\.send\.copies: .* Annotated"):
-        depot = Folded(App(actors=[Depot])).at(Depot, "d")
+    depot = Folded(App(actors=[Depot])).at(Depot, "d")
     parcel = Parcel(5)
     assert depot.send(parcel, 1) == 5
     parcel.grams = 0

@@ -5,6 +5,7 @@ from contextlib import suppress
 import pytest
 
 from leftfold import Actor, App, DefinitionError, Folded, Rejected, command, index, query
+from leftfold.actors.protocol.rules import code_of_a_log
 
 
 class Account(Actor[str]):
@@ -82,7 +83,9 @@ def balances() -> dict[str, int]:
 
 @pytest.fixture(params=[True, False], ids=["strict", "in C"])
 def fold(request):
-    fold = Folded(App(actors=[Account, Deposit, Clerk]), strict=request.param)
+    with code_of_a_log():  # New code may not address a class whose subclass is listed too.
+        app = App(actors=[Account, Deposit, Clerk])
+    fold = Folded(app, strict=request.param)
     yield fold
     fold.check_replay()
 

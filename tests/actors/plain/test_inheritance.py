@@ -25,6 +25,7 @@ from leftfold import (
     timer,
 )
 from leftfold.actors.codec.integers import decode_untyped, encode
+from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.testing import AppWarning, Scenario
 
 
@@ -112,7 +113,9 @@ def everyone() -> tuple[list[str], list[str], bool]:
 
 @pytest.fixture
 def fold():
-    return Scenario(App(actors=[Player, Monster, Boss]))
+    with code_of_a_log():  # New code may neither share `unique` nor address Monster.
+        app = App(actors=[Player, Monster, Boss])
+    return Scenario(app)
 
 
 def test_a_mixin_s_fields_are_rolled_back_and_restored(fold):

@@ -30,6 +30,7 @@ from leftfold import (
     query,
     timer,
 )
+from leftfold.actors.protocol.rules import code_of_a_log
 
 
 @event
@@ -168,7 +169,8 @@ def pay_all(context: Context, cents: int) -> str | None:
     return context.caller
 
 
-app = App(actors=[Account, Savings, Audit])
+with code_of_a_log():  # New code may not address a class whose subclass is listed too.
+    app = App(actors=[Account, Savings, Audit])
 
 
 @pytest.fixture(params=[True, False], ids=["strict", "fast"])

@@ -11,7 +11,7 @@ import pytest
 
 from leftfold import Actor, ActorFailed, App, Folded, Table, command, event, query
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.rules import NEWEST, code_of_a_log
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.client.codec import call
 from leftfold.testing import AppWarning
@@ -131,10 +131,11 @@ def test_an_upgrade_from_version_5_converts_it():
     assert repr(fold.actor(Book, "b").counts) == "{'a': 2, 'b': 1}"
 
 
-@pytest.mark.filterwarnings("ignore:W102")
-def test_so_does_a_default():
+def test_so_does_a_default_in_the_code_of_a_log():
+    with code_of_a_log():
+        app = App(actors=[Player])
     with pytest.raises(ActorFailed, match=r"items: Counter\(.* would be stored as a dict"):
-        Folded(App(actors=[Player])).at(Player, "ann").give()
+        Folded(app).at(Player, "ann").give()
 
 
 @pytest.mark.parametrize(

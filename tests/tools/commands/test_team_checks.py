@@ -18,6 +18,8 @@ from leftfold import BlockingClient, Folded
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.build_loader import BuildLoader
 from leftfold.runtime.builds.load_app import load_app
+from leftfold.runtime.builds.source_warnings import code_of, refuse_imports_outside
+from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.testing import UpgradeRefused, import_release
 from leftfold.tools.cli import call
@@ -176,7 +178,14 @@ def test_a_declared_package_is_part_of_the_build(schema, monkeypatch, folder):
     )
     schema("freeze", source)
     without_event = source.replace("tell(self.context)", "")
-    assert ('packages=["pricing"]' in schema("check", without_event)) == (folder == "libs")
+    if folder == "libs":
+        save(without_event)
+        with imports_undone(), pytest.raises(OperatorError, match=r'packages=\["pricing"\].*py:\d'):
+            refuse_imports_outside(code_of(load_app(APP), APP))
+        with imports_undone():
+            assert call(["schema", "check", APP]) == 1
+    else:
+        assert "pricing" not in schema("check", without_event)
     assert not schema("check", source, "packages=['pricing']")
 
     with imports_undone():

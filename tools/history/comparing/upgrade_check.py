@@ -43,7 +43,12 @@ from ....actors.system_messages import web_requests
 from ....runtime.builds.app_build import build_of
 from ....runtime.builds.load_app import load_app
 from ....runtime.builds.login_calls import login_warnings
-from ....runtime.builds.source_warnings import code_of, source_warnings, unused_functions
+from ....runtime.builds.source_warnings import (
+    code_of,
+    refuse_imports_outside,
+    settings_as_defaults,
+    unused_functions,
+)
 from ....runtime.errors import OperatorError
 from ....runtime.protocol.slots import slots_of
 from ....runtime.replica.settings_file import SettingsFile
@@ -249,7 +254,8 @@ def check_upgrade(
     app = load_app(name, sources) if builds is None else builds.local_app
     side = Side("The new code", history, name, sources)
     code = code_of(app, name)
-    warnings = [*source_warnings(app, code), *map(str, unused_functions(app, code))]
+    refuse_imports_outside(code)
+    warnings = [*settings_as_defaults(app, code), *map(str, unused_functions(app, code))]
     result = _check_activation(side, app, last, builds)
     result.warnings += warnings
     if builds is None:  # `leftfold dev` takes each save in turn, and its replica prints warnings.

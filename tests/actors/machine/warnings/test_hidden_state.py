@@ -1,4 +1,4 @@
-"""State outside the fields is reported with its line, and constants are not."""
+"""State outside the fields that the App has not refused is reported with its line."""
 
 import importlib.util
 import sys
@@ -42,23 +42,11 @@ def load(tmp_path, monkeypatch):
 
 
 HIDDEN = [
-    ("W107 Shop.price", "", "@functools.cache  # here\n    def price(self): ...", "pass"),
-    ("W107 total", "@functools.cache  # here\ndef total(): return Shop.all()", "", "total()"),
-    ("W108 .*datetime.now.*context.now", "", "made: datetime = datetime.now(UTC)  # here", "pass"),
-    ("W108 .*uuid4", "", "id: str = str(uuid.uuid4())  # here", "pass"),
-    ("W108 .*time.time", "START = int(time.time())", "", "self.sold = START  # here"),
-    (
-        "W108 Item",
-        "@dataclass\nclass Item:\n    made: float = time.time()  # here",
-        "item: Item | None = None",
-        "pass",
-    ),
     ("W109 .*NEXT of the class", "", "NEXT: ClassVar[int] = 0", "type(self).NEXT += 1  # here"),
     ("W109 .*SEEN of", "", "SEEN: ClassVar[list] = []", "self.SEEN.append(1)  # here"),
     ("W109 .*last of", "", "", "Shop.last = 1  # here"),
     ("W109 .*global hiding_shop.SEEN", "SEEN = {'a': []}", "", "SEEN['a'].append(1)  # here"),
     ("W109 .*RNG", "RNG = random.Random(1)", "", "RNG.random()  # here"),
-    ("W109 .*IDS", "", "IDS: ClassVar = itertools.count()", "next(self.IDS)  # here"),
     ("W109 .*BOX", "class Box: pass\nBOX = Box()", "", "BOX.count = 1  # here"),
     ("W109 .*default argument", "def note(seen=[]): seen.append(1)", "", "note()  # here"),
     (
@@ -77,12 +65,6 @@ def test_it_is_reported_with_its_line(load, message, module, member, handler):
         Folded(shop.app).at(shop.Shop, "s").step()
 
     assert [lines[each.lineno - 1][-6:] for each in caught] == ["# here"]
-
-
-def test_a_default_of_another_class_is_reported_at_the_start(load):
-    shop, _ = load(member="items: dict[str, int] = Counter()")
-    with pytest.warns(AppWarning, match="W102 The default of Shop.items is a Counter"):
-        Folded(shop.app)
 
 
 @pytest.mark.filterwarnings("error::leftfold.testing.AppWarning")
@@ -106,10 +88,9 @@ def test_constants_and_pure_caches_are_not(load, module, member, handler):
     fold.check_replay()
 
 
-def test_a_replica_reports_both_kinds(load):
-    shop, _ = load("", "N: ClassVar[int] = 0\n    t: float = time.time()", "Shop.N += 1")
-    with pytest.warns(AppWarning, match="W108"):
-        fold = Folded(shop.app, strict=False)
+def test_a_replica_reports_it(load):
+    shop, _ = load("", "N: ClassVar[int] = 0", "Shop.N += 1")
+    fold = Folded(shop.app, strict=False)
     said, clock_ns = [], iter(range(0, 10**12, 10**9))
     reports = FailureReports(said.append, lambda: next(clock_ns))
     listener = Listener()
@@ -118,4 +99,4 @@ def test_a_replica_reports_both_kinds(load):
             reports.poll(fold.machine)
         fold.at(shop.Shop, "s").step()
 
-    assert [fields["warning"][:4] for fields in said] == ["W108", "W109"]
+    assert [fields["warning"][:4] for fields in said] == ["W109"]

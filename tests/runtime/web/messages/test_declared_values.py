@@ -10,6 +10,7 @@ from leftfold import App, BadRequest, DefinitionError, Folded
 from leftfold.actors.access.private_events import may_receive
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.protocol import slot_layout
+from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.actors.schema.routes import reply_types
 from leftfold.actors.testing import slots_of
@@ -170,10 +171,9 @@ def test_fields_find_their_parameters(release, name):
     assert received(module, from_page(module, {"count": 3})).count == 6
 
 
-def test_a_constructor_that_takes_no_fields_gets_a_warning(release):
-    module = taking(release, DOUBLING["keywords"].replace("**fields", "text"))
-    with pytest.warns(AppWarning, match="W306 Account.take.value: Value cannot be called"):
-        Folded(module.app)
+def test_a_constructor_that_takes_no_fields_is_skipped_in_the_code_of_a_log(release):
+    with code_of_a_log():
+        module = taking(release, DOUBLING["keywords"].replace("**fields", "text"))
     assert received(module, from_page(module, {"count": 3})).count == 3
 
 
@@ -250,7 +250,10 @@ def test_openapi_closes_only_requests_and_describes_decimals(release):
 
 def test_an_omitted_argument_gets_the_default_inside_its_pydantic_field(release):
     classes = "@dataclass\nclass Value:\n    tags: list[str] = pydantic.Field(default_factory=list)"
-    module = taking(release, classes, "Value = pydantic.Field(), count: int = pydantic.Field(3)")
+    with code_of_a_log():
+        module = taking(
+            release, classes, "Value = pydantic.Field(), count: int = pydantic.Field(3)"
+        )
     (route,) = module.app.commands.values()
     expected = module.Account.take(module.Value([]), 3)
 

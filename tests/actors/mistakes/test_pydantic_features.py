@@ -1,10 +1,9 @@
-"""Each feature of pydantic that would hide or change a value, and that leftfold ignores, is named."""
+"""Each feature of pydantic that would hide or change a value, and that leftfold ignores, is refused."""
 
 import pytest
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold import Folded
-from leftfold.testing import AppWarning
+from leftfold import DefinitionError, Folded
 
 # ruff: noqa: F811 (tests take that fixture)
 
@@ -40,10 +39,10 @@ EXCLUDED = "pin: Annotated[int, Field(exclude=True)]"
         ("dataclass", SERIALIZER, "serializer mask"),
     ],
 )
-def test_a_feature_of_a_reply_is_named(release, decorator, feature, named):
+def test_a_feature_of_a_reply_is_refused(release, decorator, feature, named):
     source = APP.format(decorator=decorator, feature=feature, signature="(self) -> list[Card]")
-    with pytest.warns(AppWarning, match=f"W302 .*does not apply .*{named}"):
-        Folded(release(source).app)
+    with pytest.raises(DefinitionError, match=f"does not apply .*{named}"):
+        release(source)
 
 
 def test_an_argument_needs_no_serializer(release, recwarn):

@@ -1,4 +1,4 @@
-"""Finds values that an app's classes take from the clock or from randomness when they are imported.
+"""Refuses values that an app's classes take from the clock or from randomness when they are imported.
 
 A default such as `created: datetime = datetime.now(UTC)` is computed once in each process, so replicas
 and restarts disagree on it. No trace of the call is left in the class, so its source is read.
@@ -6,31 +6,57 @@ and restarts disagree on it. No trace of the call is left in the class, so its s
 
 import ast
 import linecache
-import re
 import sys
 from collections.abc import Container, Iterator
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
+from ..determinism.advice import CALENDAR_REMEDY, CLOCK, RANDOMNESS
+from ..determinism.handler_code import refused
+from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
-from .advice import CALENDAR_REMEDY, CLOCK, RANDOMNESS
-from .handler_code import refused
+from .app_code import AppCode
 
-SUSPECT = re.compile(r"\b(now|utcnow|today|time|uuid[14]|u?random|secrets)\b")
+if TYPE_CHECKING:
+    from ..app import App
+
+SUSPECTS = ("now(", "today(", "time.", "from time ", "uuid1", "uuid4", "random", "secrets")
 """Saves parsing most modules."""
 
 Source = tuple[str, str]
 """The name of a call, and its remedy."""
 
 
-def values_made_at_import(
+def refuse_import_values(app: "App", code: AppCode) -> None:
+    """Check the defaults of all that is stored or sent, and the globals that their methods read."""
+    kept = [*app.shapes.classes, *app.messages.values()]
+    kept += (
+        each for cls in app.messages.values() for each in vars(cls).get("__record_types__", ())
+    )
+    kept += (base for actor in app.actor_types.values() for base in actor.cls.__mro__[1:])
+    modules = {cls.__module__ for cls in kept if code.is_own(cls)}
+    names = {part for cls in kept for part in cls.__qualname__.split(".")[-2:]}
+    for module in sorted(modules):
+        for place, user, call, remedy in _values_made_at_import(module, names):
+            refuse_new_code(
+                f"{user} gets a value from {call} once, at import, so all objects would share it, "
+                "and each restart would change it",
+                f"Compute it in a handler: {remedy}",
+                at=place,
+            )
+
+
+def _values_made_at_import(
     module: str, classes: Container[str]
 ) -> Iterator[tuple[Place, str, str, str]]:
     """For the classes and functions of these names: each place, its owner, the call and a remedy."""
     names: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
     file = names.get("__file__") or ""
+    linecache.checkcache(file)  # The module may have been edited, and imported again.
     text = "".join(linecache.getlines(file))
+    if not any(suspect in text for suspect in SUSPECTS):
+        return
     try:
-        tree = ast.parse(text if SUSPECT.search(text) else "")
+        tree = ast.parse(text)
     except SyntaxError:  # The file has changed.
         return
     tainted: dict[str, Source] = {}

@@ -1,11 +1,10 @@
-"""A hook that its class's constructor skips is reported with its line."""
+"""A hook that its class's constructor skips is refused with its line."""
 
 from dataclasses import dataclass
 
 import pytest
 
-from leftfold import Actor, App, Folded, command, event, state
-from leftfold.testing import AppWarning
+from leftfold import Actor, App, DefinitionError, Folded, command, event, state
 
 PLAIN, ATTRS = "__post_init__", "__attrs_post_init__"
 
@@ -56,10 +55,10 @@ def emitting(cls):
         (taking, dataclass, ATTRS, PLAIN),
     ],
 )
-def test_only_a_hook_that_is_skipped_is_reported(app_of, decorator, wrong, right):
-    with pytest.warns(AppWarning, match=f"W111 Item.{wrong} .* Rename it to {right}") as caught:
-        Folded(app_of(record(decorator, wrong)))
-    assert [each.lineno for each in caught] == [check.__code__.co_firstlineno]
+def test_only_a_hook_that_is_skipped_is_refused(app_of, decorator, wrong, right):
+    with pytest.raises(DefinitionError, match=f"Item.{wrong} .* Rename it to {right}") as refused:
+        app_of(record(decorator, wrong))
+    assert str(refused.value).endswith(f":{check.__code__.co_firstlineno})")
 
     for cls in (record(decorator, right), record(decorator, right, wrong)):
         Folded(app_of(cls))
@@ -67,7 +66,7 @@ def test_only_a_hook_that_is_skipped_is_reported(app_of, decorator, wrong, right
             cls(-1)
 
 
-def test_the_hook_of_an_actor_runs_without_a_warning():
+def test_the_hook_of_an_actor_may_check_under_either_name():
     class Shop(Actor[str]):
         count: int = 0
         __post_init__ = check

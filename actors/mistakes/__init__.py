@@ -1,0 +1,39 @@
+"""Refuses code that loads, but would not do what it does in plain Python.
+
+The App runs these checks when it is created, except for the code of a log (fields/refusals.py). No
+reply depends on them, so they may read the source. They refuse only what is certain.
+
+app_code.py           the app's own functions and classes
+constants.py          constants that would be stored as fields
+declarations.py       hooks, constructors and defaults that would not take effect
+pydantic_features.py  validators, serializers and other features of pydantic that have no effect
+inheritance.py        overrides that lose an option or never run, and lookups that miss a subclass
+import_values.py      values that are taken from the clock or from randomness at import
+caches.py             cached functions that read the state
+shared_state.py       handlers that keep state in a class or a global
+references.py         what the names in a function refer to, for shared_state.py
+"""
+
+from typing import TYPE_CHECKING
+
+from .app_code import AppCode
+from .caches import refuse_cached_state
+from .constants import refuse_stored_constants
+from .declarations import refuse_idle_declarations
+from .import_values import refuse_import_values
+from .inheritance import refuse_misleading_inheritance
+from .shared_state import refuse_shared_state
+
+if TYPE_CHECKING:
+    from ..app import App
+
+
+def refuse_mistakes(app: "App") -> None:
+    """Run all the checks of this folder."""
+    code = AppCode(app)
+    refuse_stored_constants(app, code)
+    refuse_idle_declarations(app)
+    refuse_misleading_inheritance(app, code)
+    refuse_import_values(app, code)
+    refuse_cached_state(app, code)
+    refuse_shared_state(code)

@@ -1,0 +1,103 @@
+"""The functions and classes that an App's actors and handlers lead to, without those of libraries."""
+
+import ast
+import inspect
+from functools import cached_property
+from types import FunctionType
+from typing import TYPE_CHECKING
+
+from ..access.function_source import definition_of
+from ..app_modules.class_scope import own_annotations
+from ..app_modules.lazy_imports import names_in
+from ..fields.constructors import is_handwritten
+from ..notices.app_warnings import Place, place_of
+from ..plain.mentions import is_library, packages_of, reached_from, values_named_by
+from ..plain.methods import function_of
+
+if TYPE_CHECKING:
+    from ..app import App
+
+
+class AppCode:
+    """The code of one App, as far as its modules have defined it yet."""
+
+    def __init__(self, app: "App") -> None:
+        routes = app.commands | app.queries | app.timers
+        self.handlers = {route.method.function for route in routes.values()}
+        self.handlers |= {route.method.function for route in app.results.values()}
+        roots = [*app.shapes.classes, *(route.method.function for route in routes.values())]
+        self._packages = {name for name in packages_of(roots) if not name.startswith("leftfold")}
+        self._own_modules: dict[object, bool] = {}
+        self.reached = reached_from(filter(self.is_own, roots))
+        """Also what is neither a function nor a class, such as a cache around a function."""
+        functions = (each for each in self.reached if isinstance(each, FunctionType))
+        self.functions = [each for each in functions if is_handwritten(each) and self.is_own(each)]
+        bases = (base for cls in self.reached if isinstance(cls, type) for base in cls.__mro__)
+        self.classes = [cls for cls in dict.fromkeys(bases) if self.is_own(cls)]
+
+    def is_own(self, thing: object) -> bool:
+        """Whether a class, a function or a module is the app's."""
+        module = thing if inspect.ismodule(thing) else getattr(thing, "__module__", None)
+        if module not in self._own_modules:
+            self._own_modules[module] = not is_library(thing, self._packages)
+        return self._own_modules[module]
+
+    @cached_property
+    def owners(self) -> dict[object, type]:
+        """The class of each method, by its function."""
+        owners: dict[object, type] = {}
+        for cls in reversed(self.classes):
+            for member in vars(cls).values():
+                function = member.fget if isinstance(member, property) else function_of(member)
+                if isinstance(function, FunctionType | classmethod):
+                    owners[inspect.unwrap(function)] = cls  # pyright: ignore[reportArgumentType, reportUnknownArgumentType]
+        return owners
+
+    @cached_property
+    def called(self) -> set[FunctionType]:
+        """The functions that a handler may call, judged by their names. That leaves out upcasters,
+        which have their own checks, and a method such as `configure` that only the import calls."""
+        special = (each for each in self.functions if each.__name__.startswith("__"))
+        waiting = [each for each in self.functions if each in self.handlers]
+        waiting += (each for each in special if each.__name__ != "__init_subclass__")
+        called = set(waiting)
+        while waiting:
+            caller = waiting.pop()
+            names, values = {*names_in(caller.__code__)}, {*map(id, values_named_by(caller))}
+            for function in self.functions:
+                if function not in called and (
+                    function.__name__ in names or id(function) in values
+                ):
+                    called.add(function)
+                    waiting.append(function)
+        return called
+
+    def functions_naming(self, name: str) -> list[FunctionType]:
+        """The functions that use a global or an attribute of this name."""
+        return [function for function in self.functions if name in names_in(function.__code__)]
+
+    def assigns(self, attribute: str) -> bool:
+        """Whether any function assigns to an attribute of this name."""
+        definitions = filter(None, map(definition_of, self.functions_naming(attribute)))
+        nodes = (node for definition in definitions for node in ast.walk(definition))
+        targets = (node for node in nodes if isinstance(node, ast.Attribute))
+        return any(each.attr == attribute and isinstance(each.ctx, ast.Store) for each in targets)
+
+
+def declaring_class(cls: type, field: str) -> type:
+    """The nearest class that annotates a field."""
+    return next((base for base in cls.__mro__ if field in own_annotations(base)), cls)
+
+
+def place_of_field(cls: type, field: str) -> Place:
+    """The line that declares a field; without a source, that of its class."""
+    owner = declaring_class(cls, field)
+    place = place_of(owner)
+    try:
+        lines, first = inspect.getsourcelines(owner)
+    except (OSError, TypeError, SyntaxError):
+        return place
+    for number, line in enumerate(lines, first):
+        if line.partition(":")[0].strip() == field:
+            return Place(place.file, number)
+    return place

@@ -1,0 +1,71 @@
+"""Refuses a cached function whose arguments do not show when its result changes.
+
+It would miss changes to the state until a restart, so the replicas would disagree.
+"""
+
+from types import FunctionType
+from typing import TYPE_CHECKING
+
+from .. import _native
+from ..app_modules.class_scope import signature_of
+from ..app_modules.lazy_imports import names_in
+from ..codec.records import is_frozen
+from ..fields.refusals import refuse_new_code
+from ..plain.mentions import reached_from
+from .app_code import AppCode
+
+if TYPE_CHECKING:
+    from ..app import App
+
+LOOKUPS = frozenset({"at", "all", "count", "exists", "find"})
+
+
+def refuse_cached_state(app: "App", code: AppCode) -> None:
+    """That is a method of something mutable, or a function that takes or looks up actors."""
+    for cached in filter(_is_cache, code.reached):
+        function = getattr(cached, "__wrapped__", None)
+        if not isinstance(function, FunctionType) or not code.is_own(function):
+            continue
+        if _is_method_of_state(cached, app) or _takes_actor(function) or looks_up(function):
+            refuse_new_code(
+                f"{function.__qualname__} is cached, so it would miss changes until a restart",
+                "Remove the cache",
+                at=function,
+            )
+
+
+def looks_up(function: FunctionType) -> bool:
+    """Whether this function, or one that it names, gets actors from the state."""
+    for each in reached_from([function]):
+        if isinstance(each, FunctionType):
+            names = {*names_in(each.__code__)}
+            if names & LOOKUPS and any(_is_actor(each.__globals__.get(name)) for name in names):
+                return True
+    return False
+
+
+def _is_cache(thing: object) -> bool:
+    return not isinstance(thing, type) and hasattr(type(thing), "cache_info")
+
+
+def _is_actor(cls: object) -> bool:
+    return isinstance(cls, type) and issubclass(cls, _native.ActorBase)
+
+
+def _takes_actor(function: FunctionType) -> bool:
+    hints = (each.annotation for each in signature_of(function).parameters.values())
+    return any(
+        _is_actor(function.__globals__.get(hint) if isinstance(hint, str) else hint)
+        for hint in hints
+    )
+
+
+def _is_method_of_state(cached: object, app: "App") -> bool:
+    """A frozen object that compares by value is a complete key for a cache."""
+    for cls in app.shapes.classes:
+        if is_frozen(cls) and cls.__eq__ is not object.__eq__:
+            continue
+        members = (member for base in cls.__mro__ for member in vars(base).values())
+        if any(cached is (each.fget if isinstance(each, property) else each) for each in members):
+            return True
+    return False
