@@ -1,1 +1,0 @@
-../../../runtime/public/former_paths.py
