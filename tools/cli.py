@@ -34,7 +34,7 @@ from ..runtime.errors import OperatorError
 from ..runtime.protocol.release import VERSION
 from ..runtime.trackers.outlets import muted_outlets
 from .terminal.log_lines import ERROR, is_journal
-from .terminal.spellings import respell
+from .terminal.spellings import with_positionals
 from .terminal.streams import DispensableStdout, discard_stdout
 
 EXIT_OPERATOR = 1
@@ -271,7 +271,7 @@ def _dispatch(arguments: Sequence[str]) -> int:
         # The summaries in TASKS let `leftfold --help` list the commands without importing them.
         cli[arguments[0]].help = inspect.getdoc(run)
     try:
-        tokens = _with_checked_app(respell(cli, arguments))
+        tokens = _with_checked_app(with_positionals(cli, arguments))
         is_replaying = names_command and arguments[0] in REPLAYING
         with muted_outlets() if is_replaying else contextlib.nullcontext():
             outcome = cli(tokens, exit_on_error=False, print_error=False)

@@ -19,7 +19,7 @@ from leftfold.tools import cli
 from leftfold.tools.cli import COMMANDS, call
 from leftfold.tools.commands import doctor
 from leftfold.tools.terminal.option_ranges import Range
-from leftfold.tools.terminal.spellings import respell
+from leftfold.tools.terminal.spellings import with_positionals
 
 
 def leftfold(*arguments: str, **options: object) -> subprocess.CompletedProcess[str]:
@@ -315,8 +315,6 @@ def test_only_the_main_help_ends_with_how_a_cluster_is_found(
         ("restore --dir d b.tar --json", "restore b.tar d --json"),
         ("bench replica -d d", "bench replica --dir d"),
         ("members --connect h:1,h:2", "members --address h:1,h:2"),
-        ("effects --address=h:1", "effects --connect h:1"),
-        ("import a:b --from f --address h:1", "import a:b --from f --connect h:1"),
         ("join --connect h:1 -d d --peer-address h:2", "join h:1 -d d --peer-address h:2"),
     ],
 )
@@ -325,7 +323,7 @@ def test_directory_and_address_have_one_spelling_everywhere(written: str, releas
         command, bound, _ = cli.cli.parse_args(words, exit_on_error=False)
         return command, bound.arguments
 
-    assert parsed(respell(cli.cli, written.split())) == parsed(released.split())
+    assert parsed(with_positionals(cli.cli, written.split())) == parsed(released.split())
 
 
 @pytest.mark.parametrize(
@@ -350,7 +348,7 @@ def _leaf_commands() -> list[str]:
 def test_every_command_accepts_every_spelling_of_directory_and_address() -> None:
     wanted = {
         "directory": (("--dir", "-d"), "some/data"),
-        "connect": (("--connect", "--address"), "h:1"),
+        "connect": (("--connect",), "h:1"),
         "address": (("--connect", "--address"), "h:1"),
         "cluster": (("--connect", "--address"), "h:1"),
     }
@@ -369,7 +367,7 @@ def test_every_command_accepts_every_spelling_of_directory_and_address() -> None
                 if other.required and other is not parameter:
                     others += ["1"] if other.is_positional_only() else [other.name, "1"]
             for spelling in spellings:
-                words = respell(cli.cli, [*command.split(), *others, spelling, value])
+                words = with_positionals(cli.cli, [*command.split(), *others, spelling, value])
                 _, bound, _ = cli.cli.parse_args(words, exit_on_error=False)
                 assert str(bound.arguments[name]) == value, (command, spelling)
             checked.add(command)

@@ -17,7 +17,6 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from cyclopts import App as Commands
-from cyclopts import Parameter
 from rich.table import Table
 
 from ...runtime.errors import OperatorError
@@ -38,11 +37,11 @@ from ..replicas.child_process import Child
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import between
 from ..terminal.progress_bar import progress
+from ..terminal.spellings import Directory
 
 Rate = Annotated[float, between(1, 1_000_000)]
 Count = Annotated[int, between(1, 10**12)]
 Runs = Annotated[int, between(1, 1000)]
-Directory = Annotated[Path | None, Parameter(name="--dir")]
 
 # The load under which Redis is fastest.
 CLIENTS, PIPELINE = 50, 128

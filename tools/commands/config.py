@@ -7,10 +7,9 @@ nothing and never prints a token. It does not check whether addresses and certif
 import json as json_module
 import sys
 from pathlib import Path
-from typing import Annotated
 
 import attrs
-from cyclopts import App, Argument, Parameter
+from cyclopts import App, Argument
 
 from ...runtime.builds import load_app
 from ...runtime.replica.config import ReplicaConfig
@@ -28,6 +27,7 @@ from ..replicas.run_settings import (
     settings_of,
 )
 from ..terminal.periods import parse_forget_after, parse_keep_history, parse_period_or_never
+from ..terminal.spellings import Directory
 from .fix import fix
 from .run import run
 from .web import web
@@ -41,7 +41,7 @@ LAST_START = {"resp_port": "resp", "insecure": "insecure-i-know"}
 def config(
     *,
     config: Path | None = None,
-    directory: Annotated[Path | None, Parameter(name=["--dir", "-d"])] = None,
+    directory: Directory = None,
     json: bool = False,
 ) -> None:
     """Check and show the settings of `leftfold run`, and where each comes from.

@@ -23,7 +23,6 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from attrs import Factory, define, field
-from cyclopts import Parameter
 from rich.console import Console
 
 from ...actors.protocol import error_texts
@@ -43,6 +42,7 @@ from ..terminal.console import stdout_console
 from ..terminal.option_ranges import Port, between
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
+from ..terminal.spellings import DIRECTORY_OPTION
 from .parts.dev_check import Check, EndlessCommand, check_server, unfinished
 from .parts.dev_files import forget_compiled, is_save, set_aside, type_files
 from .parts.dev_ports import WantedPort, require_free
@@ -61,7 +61,7 @@ def dev(
     app: str | None = None,
     /,
     *,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
+    directory: Annotated[Path, DIRECTORY_OPTION] = DEFAULT_DIRECTORY,
     host: str = "127.0.0.1",
     port: Port = 7700,
     web: Port | None = None,

@@ -3,8 +3,6 @@
 from pathlib import Path
 from typing import Annotated, Any
 
-from cyclopts import Parameter
-
 from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import ReplicaConfig
@@ -16,6 +14,7 @@ from ..replicas.find_leader import find_leader
 from ..replicas.replica_tokens import find_tokens
 from ..replicas.run_settings import SHARED, configured
 from ..terminal.option_ranges import ElectionMs, Pid, Port, Priority, ReplicaId
+from ..terminal.spellings import DIRECTORY_OPTION
 from .parts.run_membership import join_cluster
 from .run import run
 
@@ -24,7 +23,7 @@ def join(
     cluster: str,
     /,
     *,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"])],
+    directory: Annotated[Path, DIRECTORY_OPTION],
     peer_address: str,
     host: str = "",
     port: Port = 7700,

@@ -48,6 +48,7 @@ from ..terminal.option_ranges import (
 )
 from ..terminal.periods import parse_forget_after, parse_keep_history, parse_period_or_never
 from ..terminal.servers import raise_file_limit
+from ..terminal.spellings import DIRECTORY_OPTION
 from .parts.run_display import Display
 from .parts.run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
 
@@ -76,7 +77,7 @@ def run(
     *,
     config: Annotated[Path | None, GENERAL] = None,
     alone: Annotated[bool, GENERAL] = False,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"]), GENERAL] = DEFAULT_DIRECTORY,
+    directory: Annotated[Path, DIRECTORY_OPTION, GENERAL] = DEFAULT_DIRECTORY,
     json: Annotated[bool, GENERAL] = False,
     end_with: Annotated[Pid, GENERAL] = None,
     host: Annotated[str | None, CLIENTS] = None,

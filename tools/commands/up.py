@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from attrs import define, field
-from cyclopts import Parameter
 from rich.console import Group
 from rich.live import Live
 from rich.table import Table
@@ -53,6 +52,7 @@ from ..terminal.option_ranges import ElectionMs, Port, Seconds, between
 from ..terminal.periods import parse_forget_after
 from ..terminal.plurals import counted
 from ..terminal.sigterm import sigterm_as_interrupt
+from ..terminal.spellings import DIRECTORY_OPTION
 
 REFRESH_S = 0.25
 LINES_SHOWN = 12
@@ -65,7 +65,7 @@ def up(
     /,
     *,
     replicas: Annotated[int, between(1, 9)] = 3,
-    directory: Annotated[Path, Parameter(name=["--dir", "-d"])] = DEFAULT_DIRECTORY,
+    directory: Annotated[Path, DIRECTORY_OPTION] = DEFAULT_DIRECTORY,
     port: Annotated[int, between(0, 65_435)] = 7700,  # Replicas use the port 100 above.
     resp: Annotated[int, between(0, 65_527)] | None = None,
     web: Port | None = None,

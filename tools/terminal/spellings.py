@@ -1,9 +1,11 @@
-"""Lets every command take the data directory as `--dir` and the cluster's address as `--connect`.
+"""The options for the data directory and the cluster's address, which commands declare from here.
 
-Some commands declare them as a positional argument, or as `--address`. Their command lines are
-rewritten before parsing, based on the command's signature, so a new command needs no extra code.
+A command that takes one of them by position accepts the option too. Cyclopts refuses a positional
+argument after the option for an earlier one, as in `backup --dir d target`. So the option's value is
+moved to its position before parsing.
 """
 
+import inspect
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Annotated
@@ -15,32 +17,27 @@ ADDRESS = ("--connect", "--address")
 POSITIONAL = {"directory": DIRECTORY, "cluster": ADDRESS}
 """The spellings of a positional parameter, by its name."""
 
-Directory = Annotated[Path | None, Parameter(name=DIRECTORY)]
+DIRECTORY_OPTION = Parameter(name=DIRECTORY)
+Directory = Annotated[Path | None, DIRECTORY_OPTION]
 Connect = Annotated[str | None, Parameter(name=ADDRESS)]
-"""For a command whose help should list both spellings."""
+"""For the commands that have always taken `--address` too."""
 
 
-def respell(cli: App, arguments: Sequence[str]) -> list[str]:
-    """The arguments, with these two options written the way their command declares them."""
+def with_positionals(cli: App, arguments: Sequence[str]) -> list[str]:
+    """The arguments, with the values of these options where their command takes them by position."""
     end = arguments.index("--") if "--" in arguments else len(arguments)
     used = {token.partition("=")[0] for token in arguments[:end]} & {*DIRECTORY, *ADDRESS}
-    # `run` declares --dir, and reading its many options to find that out would slow every start.
-    if not used or (arguments[0], used) == ("run", {"--dir"}):
+    if not used:
         return list(arguments)
     chain, apps, _ = cli.parse_commands(arguments)
-    if apps[-1].default_command is None or tuple(arguments[: len(chain)]) != chain:
+    command = apps[-1].default_command
+    if command is None or tuple(arguments[: len(chain)]) != chain:
         return list(arguments)
-    parameters = apps[-1].assemble_argument_collection()
-    declared = {name for parameter in parameters for name in parameter.names}
-    positional = [
-        argument.field_info.name for argument in parameters if argument.is_positional_only()
-    ]
+    parameters = inspect.signature(command).parameters.values()
+    positional = [each.name for each in parameters if each.kind is each.POSITIONAL_ONLY]
     tokens, verbatim = list(arguments[len(chain) : end]), arguments[end:]
     for parameter, spellings in POSITIONAL.items():
-        canonical = next((name for name in spellings if name in declared), None)
-        if canonical is not None:
-            tokens = [_renamed(token, spellings, canonical) for token in tokens]
-        elif parameter in positional and (value := _pop_option(tokens, spellings)):
+        if parameter in positional and (value := _pop_option(tokens, spellings)):
             # Otherwise it would be taken for an option or a command.
             if value.startswith("-") or value in apps[-1]:
                 value = f"./{value}"
@@ -49,11 +46,6 @@ def respell(cli: App, arguments: Sequence[str]) -> list[str]:
             else:  # No command has it in the middle.
                 verbatim = [*verbatim, value]
     return [*chain, *tokens, *verbatim]
-
-
-def _renamed(token: str, spellings: Sequence[str], canonical: str) -> str:
-    name, equals, value = token.partition("=")
-    return f"{canonical}{equals}{value}" if name in spellings else token
 
 
 def _pop_option(tokens: list[str], spellings: Sequence[str]) -> str:
