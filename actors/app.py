@@ -1,6 +1,6 @@
 """The App: the actors of one application, and which of them takes which message.
 
-    app = App(actors=[Account], name="bank", strict_releases=True)
+    app = App(actors=[Account], name="bank")
 
 It is created once, at import, and never changes. It checks what can only be checked when all
 classes are known: duplicate ids, mismatched replies and undefined types.
@@ -26,7 +26,7 @@ from .determinism.secure_random import uses_secure_rng
 from .errors import DefinitionError, Rejected
 from .fields.field_rules import check_types
 from .fields.hooks import state_decoder
-from .fields.refusals import all_at_once, stop_if_refused
+from .fields.refusals import all_at_once, refuse_new_code, stop_if_refused
 from .fields.required_fields import check_fields_get_values
 from .fields.text_keys import Key
 from .indexes.domains import domains_of
@@ -97,7 +97,7 @@ _whole_decoder = lru_cache(256)(known_fields_only)
 class App:
     """An application: the actor types that a replica runs, and the messages that they accept.
 
-        app = App(actors=[Account], name="bank", strict_releases=True)
+        app = App(actors=[Account], name="bank")
 
     Serve it with `leftfold run module:app`, or test it in memory with `Folded(app)`.
     """
@@ -115,7 +115,7 @@ class App:
         outputs_per_command_max: int | None = None,
         timers_max: int | None = None,
         corrections: bool = True,
-        strict_releases: bool = False,
+        strict_releases: bool | None = None,
         removed: str | Iterable[str] = (),
         past_migrations: str | Iterable[str] = (),
         deny_by_default: bool = False,
@@ -136,8 +136,6 @@ class App:
         - `outputs_per_command_max`: raises the limit on one command's sends, events and timers.
         - `timers_max`: raises the combined limit on pending timers and effects.
         - `corrections`: if False, operators cannot use `leftfold set` or call internal commands.
-        - `strict_releases`: if True, a release may drop stored values only if it declares the loss.
-          If False, leftfold infers from the code what you meant to drop.
         - `removed`: the actor classes and class members that you have deleted, as in
           `["PickWave", "Parcel.scans"]`. Their stored values may be dropped.
         - `past_migrations`: the names of migrations that you have deleted. A cluster that has not
@@ -204,9 +202,12 @@ class App:
                 raise DefinitionError(f"App(imports=[{cls!r}]): no @handler of its actors takes it")
 
     def _declare_releases(
-        self, is_strict: bool, removed: str | Iterable[str], past_migrations: str | Iterable[str]
+        self,
+        is_strict: bool | None,
+        removed: str | Iterable[str],
+        past_migrations: str | Iterable[str],
     ) -> None:
-        self.strict_releases = is_strict
+        self.strict_releases = bool(is_strict)  # Stored builds name it, for versions up to 15.
         listed = listed_names(removed, "App(removed=...)")
         self.removed = frozenset(listed).union(*map(removed_from, self._types))
         """The full names of all that it declares as removed (schema/removals.py)."""
@@ -214,12 +215,15 @@ class App:
         mark_picked_up(route.message for route in self.migrations.values())
         if not Definitions.are_checked:
             return
-        if self.past_migrations and not is_strict:
-            raise DefinitionError("App(past_migrations=...) needs strict_releases=True")
+        if is_strict is not None and not is_strict:
+            refuse_new_code(
+                "App(strict_releases=False) has no effect, since every release is strict",
+                "Remove the option, and declare what a release drops with `removed` or `drops`",
+            )
         check_predecessors_exist(self.migrations, self.past_migrations)
         if self.removed:
             check_are_gone(self.removed, self.shared_schema())
-        if is_strict and (strays := self.stray_migrations()):
+        if strays := self.stray_migrations():
             raise DefinitionError(". ".join(strays))
 
     def stray_migrations(self) -> list[str]:
@@ -236,7 +240,7 @@ class App:
 
     def is_strict_under(self, rules: Rules) -> bool:
         """Whether its release under these rules is judged by what it declares."""
-        return self.strict_releases and rules.strict_releases
+        return rules.all_releases_strict or (self.strict_releases and rules.strict_releases)
 
     def _connect(self, table: Mapping[str, int]) -> None:
         """Build everything that depends on the ids."""

@@ -84,13 +84,10 @@ def migration(
     `was`: its former name, after a rename. `again`: run it even though the same code has run under
     another name. A migration that duplicates an earlier one's code must set `was` or `again`.
 
-    With `App(strict_releases=True)`, two more options permit a release that would otherwise be
-    refused. `overtakes`: run without waiting for the backfills (background jobs) of the listed
-    migrations. `after_rollback`: what to do if this migration is deployed again after a rollback or
-    a revert, either "run" or "skip".
-
-    With strict releases, `repeatable` is an older spelling of `after_rollback="run"`. Without
-    strict releases, `repeatable` reruns a migration whose changes were lost in a rollback.
+    Two more options permit a release that would otherwise be refused. `overtakes`: run without
+    waiting for the backfills (background jobs) of the listed migrations. `after_rollback`: what to
+    do if this migration is deployed again after a rollback or a revert, either "run" or "skip".
+    `repeatable` is an older spelling of `after_rollback="run"`.
     """
     overtaken = listed_names(overtakes, "@migration(overtakes=...)")
     earlier = listed_names(after, "@migration(after=...)")

@@ -52,7 +52,6 @@ from .machine.upgrade.predicting.access_changes import widenings_between
 from .machine.upgrade.predicting.advice import (
     advice_for,
     warn_of_broken_methods,
-    warnings_in,
 )
 from .machine.upgrade.predicting.screening import objection_to
 from .machine.warnings.hidden_state import HiddenState
@@ -362,7 +361,7 @@ class Folded:
         new migrations run. If that fails, UpgradeRefused is raised, and the old App stays active."""
         self.offered.append(app)
         self._activate(BuildRecord(str(len(self.offered) - 1), NEWEST).encode(), "upgrade")
-        _warn_of_release([*warnings_in(self.machine.release), *advice_for(app)])
+        _warn_of_release([*self.machine.release.warnings, *advice_for(app)])
 
     def roll_back(
         self, *, drop_values: bool = False, drop_actors: Iterable[type | str] = ()
@@ -371,7 +370,7 @@ class Folded:
         Raises UpgradeRefused if that App cannot read the state or would lose a field's values.
         `drop_values` accepts that loss. If the upgrade added actor classes, list them (or their
         names) in `drop_actors` to accept losing their actors. A `ReleaseWarning` names each value
-        that the rollback changes, and each way in which it widens access."""
+        that the rollback drops, and each way in which it widens access."""
         if not self.machine.state.previous_build:
             raise UpgradeRefused("the rollback is refused: there is no earlier App")
         body = DROPPING_ROLLBACK if drop_values else b""

@@ -5,7 +5,7 @@ the caller.
 """
 
 from collections.abc import Iterable, Iterator
-from itertools import count, islice, repeat
+from itertools import count, repeat
 from typing import Any, NamedTuple
 
 from msgspec import inspect
@@ -50,12 +50,9 @@ def unknown_field(data: object, cls: type) -> UnknownField | None:
     return next(unknown_fields(data, cls), None)
 
 
-def unknown_fields(
-    data: object, cls: type, containers_max: int | None = None
-) -> Iterator[UnknownField]:
-    """The undeclared fields in plain values from JSON or msgpack. The search is bounded."""
-    containers = _containers(with_current_names(data, cls), type_info(cls), ())
-    for path, fields, record in islice(containers, containers_max):
+def unknown_fields(data: object, cls: type) -> Iterator[UnknownField]:
+    """The undeclared fields in plain values from JSON or msgpack."""
+    for path, fields, record in _containers(with_current_names(data, cls), type_info(cls), ()):
         if record is None:
             continue
         known = [field.name for field in record.fields]

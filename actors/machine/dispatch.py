@@ -6,7 +6,7 @@ No table for clients has an internal method. The tables are built once for an ex
 from ..app import App
 from ..codec.message_codec import codec_for
 from ..protocol.rules import Rules
-from .targets import Targets, from_clients
+from .targets import Targets
 
 
 class Dispatch:
@@ -21,11 +21,8 @@ class Dispatch:
         )
         """What clients may send."""
         self.all_queries = targets.of(app.queries)
-        ignored = targets.ignored_fields
         self.queries = {
-            id: target._replace(
-                decode=ignored.sampling(target.route, from_clients(target.route, target.decode))
-            )
+            id: target._replace(decode=targets.for_clients(target.route, target.decode))
             for id, target in self.all_queries.items()
             if not target.route.method.internal
         }

@@ -130,7 +130,7 @@ class Executor(ABC):
         # Strict mode checks the whole actor, and a transaction checks every write.
         checks_nested = program.checks_calls and not self._is_watched and not rules.transactions
         targets = Targets(app, state, rules, metrics, checks_nested)
-        self.dispatch, self.ignored_fields = Dispatch(app, rules, targets), targets.ignored_fields
+        self.dispatch = Dispatch(app, rules, targets)
         # What command_loop.c reads.
         self.commands, self.guarded = self.dispatch.commands, self.dispatch.guarded
         self.quarantined = state.quarantined
@@ -425,10 +425,10 @@ class Executor(ABC):
         try:
             codec = self.dispatch.query_codecs.get((id, version))
             if codec is None or (message := codec.decode(body)) is None:
-                decode = from_clients(target.route, target.route.decoder(version))
+                decode = target.decode
+                if version != target.route.versions.current:
+                    decode = from_clients(target.route, target.route.decoder(version))
                 message = self._with_stack(decode, body)
-                if version == target.route.versions.current:
-                    self.ignored_fields.samples[target.route] = body
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)

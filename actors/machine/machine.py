@@ -74,7 +74,6 @@ from .upgrade.converting.preparation import Preparation
 from .upgrade.report import ReleaseReport
 from .upgrade.transfer import Transfer
 from .warnings.declaration_warnings import warn_about_declarations
-from .warnings.ignored_fields import IgnoredFields
 from .warnings.shared_counts import SharedCounts
 from .withdrawn_methods import WITHDRAWN, cancel_withdrawn_wills, is_withdrawn
 
@@ -457,11 +456,6 @@ class Machine:
     def check_counts(self) -> None:
         """Warn if the timers, actors or sessions have passed half of their limit."""
         self._counts.check(self.app, self.state, self.active_limits)
-
-    @property
-    def ignored_fields(self) -> IgnoredFields:
-        """Samples of the clients' messages, which may have fields that the app lacks."""
-        return self._executor.ignored_fields
 
     @property
     def web_loads(self) -> dict[bytes, WebLoad]:

@@ -23,12 +23,12 @@ from ..machine_state.state import State
 from ..message import message_versions
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import HANDLER_WORDS
+from ..schema.known_fields import known_values_only
 from ..schema.routes import ActorType, Decode, Route, known_fields_only
 from ..system_messages.operator_requests import Correct
 from ..system_messages.system_requests import SYSTEM
 from ..table import Table
 from .replay_only import nested_values
-from .warnings.ignored_fields import IgnoredFields
 
 GuardKind = IntEnum("GuardKind", "ANYONE USERS OWNER LISTED LISTED_BY_ACTOR", start=0)
 """Whom a guard allows, as guards.c distinguishes it."""
@@ -106,7 +106,7 @@ class Targets:
             for id, actor in app.actor_types.items()
             if checks_nested
         }
-        self.ignored_fields = IgnoredFields(app)
+        self._removed = app.removed
         self._actors = state.actors
         self._rules = rules
         self._rows = _rows(app, metrics)
@@ -125,8 +125,7 @@ class Targets:
             if not self._rules.any_integer:
                 decode = msgspec.msgpack.Decoder(route.message).decode
             if known_fields:
-                sampler = self.ignored_fields.sampler(route)
-                decode = from_clients(route, known_fields_only(route.message, decode, sampler))
+                decode = self.for_clients(route, known_fields_only(route.message, decode))
             targets[id] = Target(
                 decode,
                 self._actors.setdefault(route.actor.id, Table()),
@@ -138,6 +137,12 @@ class Targets:
                 self._states[route.actor.id],
             )
         return targets
+
+    def for_clients(self, route: Route, decode: Decode) -> Decode:
+        """Wrap the decoder of a request that comes from outside the cluster."""
+        if self._rules.unknown_values_refused:
+            decode = known_values_only(route, decode, self._removed)
+        return from_clients(route, decode)
 
     def for_corrections(self, app: App) -> dict[int, Target]:
         """By actor type."""

@@ -62,8 +62,8 @@ class AppWarning(UserWarning):
 
 
 class ReleaseWarning(UserWarning):
-    """Issued by `Folded` if a release drops values without a declaration, or seems to
-    contain a mistake; and if a rollback changes values or widens access. A filter for `AppWarning`
+    """Issued by `Folded` if a release seems to contain a mistake, and if a rollback
+    drops values or widens access. A filter for `AppWarning`
     does not match this warning. To make it fail a test:
 
     ```python
@@ -73,7 +73,7 @@ class ReleaseWarning(UserWarning):
 
     with warnings.catch_warnings():
         warnings.simplefilter("error", ReleaseWarning)
-        Folded(app).upgrade(App(actors=[Account], strict_releases=True))
+        Folded(app).upgrade(App(actors=[Account]))
     ```
     """
 

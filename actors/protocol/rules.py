@@ -480,6 +480,13 @@ class Rules:
     rollbacks_never_lower_version = Rule(16)
     """Every rollback keeps the cluster version. Before, one to a build that had last run under
     version 11 or earlier returned to that version."""
+    all_releases_strict = Rule(16)
+    """Every build is judged by what it declares (machine/upgrade/judging/), and one whose upcaster
+    retypes a number is refused if stored messages have that change too. Before, only a build with
+    `App(strict_releases=True)` was, and such messages kept their numbers."""
+    unknown_values_refused = Rule(16)
+    """A request is refused if its class lacks a query's argument or a nested field, unless that is
+    listed in `removed` or marked as omitted (schema/known_fields.py). Before, it was ignored."""
 
 
 def __getattr__(name: str) -> int:

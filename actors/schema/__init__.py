@@ -1,6 +1,7 @@
 """The routes and the schema of a whole app, and which changes to its classes are compatible.
 
 routes.py                which method handles a message, and how keys are encoded
+known_fields.py          refuses a request with a value that its classes lack
 access_rules.py          what `deny_by_default` refuses
 resp_commands.py         the commands that an app offers to Redis clients
 declared_values.py       removes the undeclared fields that hooks and defaults add

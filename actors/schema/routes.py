@@ -274,15 +274,9 @@ FIXMAP = 0x80
 _decode_names = msgspec.msgpack.Decoder(dict[str, msgspec.Raw]).decode
 
 
-def known_fields_only(
-    message: type, decode: Decode, on_decoded: Callable[[bytes], None] | None = None
-) -> Decode:
+def known_fields_only(message: type, decode: Decode) -> Decode:
     """Wrap `decode` for clients' commands: refuse a field that the class lacks, since ignoring it
-    would drop something that the sender intended. One that holds the sender's default is ignored.
-
-    `on_decoded` gets each accepted body. Another wrapper would leave `decode` less of the stack,
-    which could change a reply.
-    """
+    would drop something that the sender intended. One that its caller has omitted is ignored."""
     fields = attrs.fields(message)
     names = frozenset(field.name for field in fields)
     # If each field is required, a map of that length has no room for another.
@@ -302,8 +296,6 @@ def known_fields_only(
                         RUNNING_ENTRY.rules, message=message.__qualname__, field=min(unknown)
                     )
                 )
-        if on_decoded is not None:
-            on_decoded(body)
         return decoded
 
     return decode_known

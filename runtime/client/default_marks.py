@@ -1,5 +1,5 @@
 """A client marks the arguments that its caller has omitted, so that a build which lacks one can ignore
-it. Any other unknown argument is refused (`known_fields_only` in actors/schema/routes.py), even if it equals the default.
+it. Any other unknown argument is refused (actors/schema/known_fields.py), even if it equals the default.
 The web server and the importer mark them too, since they fill in the defaults of the build that they know.
 
 The client cannot leave such arguments out, since the build may have other defaults. Nor can it send a

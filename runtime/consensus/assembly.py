@@ -17,6 +17,7 @@ from ..protocol import slots
 from ..protocol.build_names import Build
 from ..protocol.build_offer import BuildOffer
 from ..replica.config import NS_PER_S
+from ..replica.identity import RESTORED_NAME
 from ..replica.memory_use import MemoryGauge
 from ..replica.request_costs import RequestCosts
 from ..replica.topology import JOURNAL, LOGIC, RINGS
@@ -458,4 +459,5 @@ class Assembly:
             part_bytes=part_bytes_for(self.config.limits.entry_bytes_max),
             random_bytes=self.startup.random_bytes,
             history_id=self.startup.random_bytes(HISTORY_ID_BYTES),
+            is_restored=(self.config.directory / RESTORED_NAME).exists(),
         )

@@ -9,7 +9,7 @@ The leader does not re-propose a build that an operator rolled back or aborted, 
 refused. The replicas first prepare their state for it (preparations.py). But if a leader has not
 served yet, and the voters offer a new build, the first entry of its term names that build.
 
-Logic may object to a strict build, and the leader then records a refusal instead. Logic has to know
+Logic may object to a build, and the leader then records a refusal instead. Logic has to know
 the active build for that, so at the start of a term, such a build waits until the log is applied.
 """
 
@@ -47,6 +47,8 @@ class Upgrades:
     random_bytes: Callable[[int], bytes] = field(default=os.urandom, kw_only=True)
     history_id: bytes = field(default=b"", kw_only=True)
     """This replica's random proposal, which counts only if the log has no id yet."""
+    is_restored: bool = field(default=False, kw_only=True)
+    """Whether this is the first start of a restored directory, at which logic objects to other code."""
     active: ActiveBuild = field(factory=ActiveBuild, init=False)
     """The active build, as last reported by logic."""
     proposed: int = field(default=0, init=False)

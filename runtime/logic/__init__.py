@@ -12,6 +12,7 @@ handler_logs.py       gives a handler's log records their position, actor and ca
 muting.py             keeps replays and followers from repeating log records and spans
 build_changes.py      reports that a build was activated or refused
 build_analysis.py     analyzes the offered build before the replica serves
+build_objections.py   what a restore, or a saved schema, says against the offered build
 preparer.py           prepares the state for another build, between entries
 reads.py              answers queries and subscriptions, with a recent time and within their budget
 timed_reads.py        holds those that wait for a newer time

@@ -31,8 +31,6 @@ if TYPE_CHECKING:
 REPORT_NS = 1_000_000_000
 TRACEBACK_NS = 60 * REPORT_NS
 WARNINGS_NS = REPORT_NS // 10
-SEARCH_PAUSE_FACTOR = 200
-"""A search for ignored fields is followed by a pause that is this many times as long."""
 NAMED_MAX = 5
 """The most handlers shown with their last failure, and the most tracebacks sent at once."""
 
@@ -103,7 +101,6 @@ class FailureReports:
     _dropped_timers: int = field(default=0, init=False)
     _due_ns: int = field(default=0, init=False)
     _warnings_due_ns: int = field(default=0, init=False)
-    _search_due_ns: int = field(default=0, init=False)
     _breakpoints_due_ns: dict[Place, int] = field(factory=dict[Place, int], init=False)
 
     def is_pending(self, machine: "Machine") -> bool:
@@ -192,18 +189,11 @@ class FailureReports:
         with reporting("A warning about the app"):
             HiddenState.of(machine.app).report_changes()
             machine.check_counts()
-            self._search_a_sample(machine)
             for warning in listener.take():
                 if warning.code == NEAR_LIMIT:
                     self.on_near_limit()
                 self.report({"warning": str(warning)})
             self._warnings_due_ns = now_ns + WARNINGS_NS
-
-    def _search_a_sample(self, machine: "Machine") -> None:
-        ignored = machine.ignored_fields
-        if ignored.samples and (began_ns := self.clock_ns()) >= self._search_due_ns:
-            ignored.check_next()
-            self._search_due_ns = began_ns + SEARCH_PAUSE_FACTOR * (self.clock_ns() - began_ns)
 
     def _report_queries(self, queries: dict[str, tuple[int, str]], now_ns: int) -> None:
         """Their messages go only to the output: no position says when they must be forgotten."""

@@ -26,6 +26,7 @@ from ..errors import OperatorError
 from ..protocol.build_names import Build
 from ..protocol.preparation import Goal, Progress, Stage
 from ..replica.running_command import IDLE, ORDINAL, PREPARING, RUNNING
+from .build_objections import RESTORED, LocalFiles
 from .query_guard import QueryInterrupted
 
 SLICE_ACTORS = 500
@@ -81,6 +82,7 @@ class Preparer:
     """The shared words in which the supervisor sees what logic is running."""
     clock_ns: Callable[[], int]
     phase: Phase = Phase.IDLE
+    files: LocalFiles | None = None
     _refusal: Progress | None = field(default=None, init=False)
     """Why the offered build could not be rolled out. As after an entry that refuses a build, it then
     waits for an operator, even if commands correct the data."""
@@ -95,6 +97,8 @@ class Preparer:
 
     def objection(self, machine: Machine) -> str:
         """Why a leader should not propose the offered build; empty if there is no reason."""
+        if self.files and self.files.keeps_restored_build(machine, self.offered):
+            return RESTORED
         is_other_code = machine.build is not None and not self.offered.is_called(machine.build.name)
         if not (is_other_code and Build.read(self.offered.names).needs_screening):
             return ""
@@ -102,8 +106,9 @@ class Preparer:
             self._screened_after = machine.state.build
             self._objection = "one of its upcasters hangs or crashes"
             if self.phase is not Phase.STOPPED:
+                saved = self.files and self.files.saved_schema()
                 with self._supervised(machine):
-                    mistakes = mistakes_in(machine, self.offered)
+                    mistakes = mistakes_in(machine, self.offered, saved)
                     self._objection = "; ".join(mistakes)  # It stands if the rest is interrupted.
                     self._objection = with_other_reasons(
                         machine, self.offered, mistakes, self._begin_slice

@@ -7,6 +7,7 @@ garbage collector. runtime/supervisor/child_main.py does that.
 import socket
 from collections.abc import Callable, Collection, Iterable
 from functools import partial
+from pathlib import Path
 
 import msgspec
 
@@ -24,6 +25,7 @@ from ..replica.wiring import Wiring
 from .build_analysis import analyze_app
 from .build_changes import BuildChanges
 from .build_check import BuildCheck
+from .build_objections import LocalFiles
 from .digest_child import DigestChild
 from .forked_child import ForkedChild
 from .preparer import Phase, Preparer
@@ -75,7 +77,8 @@ def start_logic(
     analyze_app(app)
     _report_on_sources(loader, report)
     phase = Phase.STOPPED if PREPARATION in crashed_queries else Phase.IDLE
-    preparer = Preparer(loader.offered, position.words, wiring.clock.monotonic_ns, phase)
+    files = LocalFiles(config.directory, Path(config.app_directory))
+    preparer = Preparer(loader.offered, position.words, wiring.clock.monotonic_ns, phase, files)
     digests = ReplayDigests(
         acknowledged.Acknowledged.read(config.directory), config.accept_difference
     )

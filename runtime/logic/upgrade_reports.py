@@ -5,11 +5,11 @@ from typing import Any
 
 from ...actors.app import App
 from ...actors.machine.machine import Machine
-from ...actors.machine.replay_only.releases.migration_history import MigrationHistory
 from ...actors.machine.upgrade.activation import ABORTED
 from ...actors.machine.upgrade.predicting import advice
 from ...actors.machine.upgrade.predicting.access_changes import widenings_between
 from ...actors.machine.upgrade.predicting.conversion_check import release_findings
+from ...actors.machine.upgrade.predicting.older_clients import added_arguments
 from ..replica.reporting import reporting
 
 NAMED_MAX = 10
@@ -50,12 +50,13 @@ def upgrade_warnings(
     with reporting("The report of an upgrade"):
         if machine.state.withdrawn_build:
             warnings += _of_lost_methods(old, new, called)
+            warnings += _of_lost_arguments(old, new)
         warnings += widenings_between(old, new, machine.state) if widenings is None else widenings
         if machine.state.withdrawn_build:
             warnings += machine.release.warnings
             warnings += _of_rollback(old, machine)
         else:
-            warnings += advice.warnings_in(machine.release) + advice.advice_for(new)
+            warnings += machine.release.warnings + advice.advice_for(new)
             warnings += (each.sentence for each in release_findings(old, new, machine.migrated))
     return warnings
 
@@ -88,15 +89,24 @@ def _of_lost_methods(old: App, new: App, called: Collection[int]) -> Iterator[st
     lost = sorted(
         name for id, name in _client_methods(old).items() if id in called and id not in kept
     )
-    if not lost:
-        return
-    names = ", ".join(lost[:NAMED_MAX])
-    if len(lost) > NAMED_MAX:
-        names += f" and {len(lost) - NAMED_MAX} more"
-    yield (
-        f"The withdrawn build has had calls of {names}, which this build lacks. Such calls now fail: "
-        "put back the old caller function, routes, clients and pages."
-    )
+    if lost:
+        yield (
+            f"The withdrawn build has had calls of {_listed(lost)}, which this build lacks. Such "
+            "calls now fail: put back the old caller function, routes, clients and pages."
+        )
+
+
+def _of_lost_arguments(old: App, new: App) -> Iterator[str]:
+    if lost := sorted(added_arguments(new.shared_schema(), old.shared_schema())):
+        yield (
+            f"This build lacks {_listed(lost)}. A call that passes such an argument now fails, and "
+            "one that relies on its default runs without it: put back the old clients and pages."
+        )
+
+
+def _listed(names: list[str]) -> str:
+    rest = len(names) - NAMED_MAX
+    return ", ".join(names[:NAMED_MAX]) + (f" and {rest} more" if rest > 0 else "")
 
 
 def _client_methods(app: App) -> dict[int, str]:
@@ -106,22 +116,9 @@ def _client_methods(app: App) -> dict[int, str]:
 
 def _of_rollback(old: App, machine: Machine) -> Iterator[str]:
     """Say what the next build has to do about the migrations that were rolled back."""
-    history = MigrationHistory(old, machine.app, machine.state)
     for name, route in old.migrations.items():
-        if route.message_id in machine.app.messages:
-            continue
-        if old.strict_releases:
+        if route.message_id not in machine.app.messages:
             yield (
                 f"The rollback does not undo the migration {name}. If the next build has it, it needs "
                 '`after_rollback="run"` or `after_rollback="skip"`.'
-            )
-        elif history.is_undone(name):
-            yield (
-                f"The rollback has dropped what the migration {name} wrote. The next build must "
-                "mark it `repeatable=True`, or restore those values in another one."
-            )
-        else:
-            yield (
-                f"The rollback does not undo the migration {name}. If the next build needs it "
-                "to run again, give it a new name and `again=True`."
             )

@@ -43,6 +43,8 @@ LOCK_NAME = "lock"
 BEGUN_NAME = "begun"
 FRESH_NAME = "fresh"
 """This file exists until the journal has been created."""
+RESTORED_NAME = "restored"
+"""This file keeps the restored build active at the first start (logic/build_objections.py)."""
 LOCK_WAIT_S = 3.0
 LOCK_POLL_S = 0.02
 

@@ -125,7 +125,10 @@ def test_after_a_failure_the_old_build_continues_with_its_state(build, rules, se
 
 
 def test_a_new_cluster_runs_none_and_a_rollback_repeats_none(build):
-    counting = USER + "\n@migration\ndef count() -> None:\n    User.at('ann').runs += 1"
+    counting = (
+        USER
+        + "\n@migration(after_rollback='skip')\ndef count() -> None:\n    User.at('ann').runs += 1"
+    )
     new = build(counting)
     assert with_users(new, {"ann": "Oslo"}).actor(new.User, "ann").runs == 0
 
@@ -178,7 +181,7 @@ class User(Actor[str], version=1):
     total: Decimal = Decimal(0)
     due: date | None = None
 
-    @upcast(from_version=0, types={types})
+    @upcast(from_version=0, types={types}, drops=["euros", "holds", "opened"])
     @staticmethod
     def convert(fields: Fields) -> Fields:
         return {result}
@@ -236,11 +239,11 @@ def test_one_that_computes_with_that_text_is_refused(build, total):
 
 
 @pytest.mark.parametrize("types", [None, '{"opened": date | None}'])
-def test_one_that_compares_that_text_gets_a_warning(build, types):
+def test_one_that_compares_that_text_is_refused(build, types):
     total = 'max(fields["euros"], fields["holds"][0]["euros"])'
     new = build(UPCAST.format(types=types, result=f'{{"total": {total}}}'))
     scenario = Scenario(build(ACCOUNT).app)
-    with pytest.warns(AppWarning, match=r"W205 User\.convert compares the text of a Decimal"):
+    with pytest.raises(UpgradeRefused, match=r"User\.convert tests the plain value of .* Decimal"):
         scenario.upgrade(new.app)
 
 

@@ -174,11 +174,6 @@ def summary_lines(summary: Summary) -> Iterator[str]:
         yield f"Whatever happened after {time_text(summary.last_time_ns)} is unknown."
     for first, last in summary.gaps:
         yield f"The list is INCOMPLETE: no usable log has entries {first} to {last}."
-    if summary.releases:
-        yield (
-            "PUT THE OLD CODE BACK on every machine before you start a replica. Otherwise the "
-            "release happens again at once, with its migrations."
-        )
     yield from summary.warnings
 
 

@@ -49,7 +49,7 @@ from ...runtime.protocol.snapshot_file import (
 from ...runtime.replica import acknowledged
 from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.durable_files import sync_directory, write_new
-from ...runtime.replica.identity import IDENTITY_NAME, Identity
+from ...runtime.replica.identity import IDENTITY_NAME, RESTORED_NAME, Identity
 from ..backups.forgotten import Summary, list_forgotten, summary_lines
 from ..backups.later_logs import LaterLogs
 from ..backups.manifest import UnusableBackup, verify
@@ -168,6 +168,7 @@ def _create_replica(
     """Restore, say how to go on, and return the fields for --json."""
     with _moved_when_complete(directory) as staging:
         restored = restore_history(history, index, staging)
+        write_new(staging / RESTORED_NAME, b"The first start keeps the restored build active.\n")
     if difference := _difference(directory):
         print(
             f"leftfold: {difference} The restored replica will not start until it has the "
@@ -198,8 +199,8 @@ def _name_build(history: History, index: int, *, is_quiet: bool) -> str | None:
         return None
     if build and not is_quiet:
         print(
-            f"Build {build} of the app is active at entry {index}. Starting with any other code is "
-            "a release.",
+            f"Build {build} of the app is active at entry {index}. It stays active if you start with "
+            "other code, until you run `leftfold upgrade --now`.",
             flush=True,
         )
     return build

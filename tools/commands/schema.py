@@ -32,6 +32,7 @@ from ...actors.machine.upgrade.predicting.rollback_conditions import (
     rollback_conditions,
 )
 from ...actors.machine.upgrade.predicting.schema_check import (
+    SAVED_NAME,
     check_saved,
     findings_for,
     is_frozen,
@@ -53,7 +54,7 @@ from ...runtime.replica.settings_file import SettingsFile
 from ..terminal.plurals import counted
 
 Schema = dict[str, Any]
-DEFAULT_FILE = Path("schema.json")
+DEFAULT_FILE = Path(SAVED_NAME)
 SCHEMA_BYTES_MAX = 64 << 20
 PLAIN_KINDS = {"handler": "command", "query": "query", "on_timer": "timer"}
 
@@ -144,7 +145,7 @@ def check(app: str, /, *, file: Path = DEFAULT_FILE, json: bool = False) -> int:
     findings += (Incompatibility("app", 0, False, warning) for warning in warnings)
     breaks = any(finding.breaks for finding in findings)
     is_current = is_frozen(old, loaded)
-    conditions = rollback_conditions(old, full_schema(loaded), is_strict=loaded.strict_releases)
+    conditions = rollback_conditions(old, full_schema(loaded))
     listed = [asdict(condition) for condition in conditions]
     way_back = {} if breaks else {"rollback_conditions": listed}
     _report(findings, json, compatible=not breaks, frozen=is_current, **way_back)

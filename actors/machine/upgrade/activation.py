@@ -44,8 +44,7 @@ from .converting.former_state import FormerState, serving_former_state
 from .converting.preparation import Preparation, Prepared, is_worthwhile
 from .converting.timer_successors import TimerSuccessors
 from .judge_protocol import Judge, MigrationRun, Verdict
-from .judges import attach_audit, compares_values, goes_back, transfer_for, try_upcasters
-from .judging.audit import Audit
+from .judges import compares_values, goes_back, transfer_for, try_upcasters
 from .judging.build_pair import BuildPair
 from .judging.message_rewrites import MessageRewrites
 from .judging.refusals import fitting
@@ -244,8 +243,16 @@ class Activation:
             if id in old.messages and old.versions.get(id, 0) != version:
                 report.converted.append(new.messages[id].__name__)
         losses = report.drops, machine.dropped_values, machine.given_up
-        changes = report.converted, report.loads_differently, machine.migrated
-        report.changes_values = any((*changes, *losses))
+        changes = report.converted, machine.migrated
+        report.changes_values = any((*changes, *losses)) or self._may_hide_changes()
+
+    def _may_hide_changes(self) -> bool:
+        """Whether other code has taken over under rules that let values change unreported."""
+        if self.transfer is None or self._is_same_build():
+            return False
+        rules = self.request.rules
+        is_strict = self.transfer.judge.new.is_strict_under(rules)
+        return not (is_strict and rules.values_compared)
 
     def _clear_reports(self) -> None:
         machine = self.machine
@@ -268,7 +275,7 @@ class Activation:
 
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
         try_upcasters(self.old_app, numbered, request.rules)
-        self.transfer, audit = _transfer(
+        self.transfer = _transfer(
             machine, numbered, request, self.old_state, is_rollout=not request.withdrawn
         )
         judge = self.transfer and self.transfer.judge
@@ -285,8 +292,6 @@ class Activation:
             prepared.actors,
             compares_types=judge is None or judge.compares_types,
         )
-        if audit is not None:
-            audit.report_changes(self.takeover.state, prepared.watches, machine.release)
         machine.app = app
         machine.state = self.takeover.state
         if judge is not None:
@@ -446,10 +451,9 @@ def _run_migrations(
         failure = executor.migrate(routes, review, on_timer_set)
     if failure and former is not None and former.lacked_a_field:
         failure += "; if this cluster has skipped a release, activate that one first"
-    if not failure and machine.app.strict_releases:  # The frozen rules refuse most of these.
+    if not failure and machine.app.is_strict_under(executor.rules):
         machine.release.warnings += _ended_schedules(machine, successors)
     if not failure and former is not None:
-        machine.release.warnings += former.warnings
         machine.dropped_values = dropped
     if keeps_causes and not failure:
         successors.pass_on_causes()
@@ -487,24 +491,22 @@ def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[s
 
 def _transfer(
     machine: Upgradable, new: App, request: Request, state: State, *, is_rollout: bool = False
-) -> tuple[Transfer | None, Audit | None]:
-    """Create the transfer to this build, and the audit of its judge. Older rules have neither."""
+) -> Transfer | None:
+    """Create the transfer to this build. Older rules have none."""
     record = request.record
     newer_rules = Rules(max(machine.active_rules.version, record.rules))
     if machine.build is None or not newer_rules.values_kept:
-        return None, None
-    is_going_back = goes_back(record, state)
-    transfer = transfer_for(
+        return None
+    return transfer_for(
         machine.app,
         new,
         state,
         request.rules,
-        is_rollback=is_going_back,
+        is_rollback=goes_back(record, state),
         is_rollout=is_rollout,
         may_drop=request.may_drop,
         dropped_classes=request.dropped_classes,
     )
-    return transfer, attach_audit(transfer.judge, request.rules, is_rollback=is_going_back)
 
 
 def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Preparation | None:
@@ -524,7 +526,7 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
         classes = tuple(actor.name for actor in machine.app.actor_types.values() if may_drop)
         request = Request(record, build, "", may_drop, classes)
         # Timers are judged at the switch, since that may take a look at each of them.
-        transfer, audit = _transfer(machine, new, request, evolve(state, timers=Timers()))
+        transfer = _transfer(machine, new, request, evolve(state, timers=Timers()))
         return Preparation(
             machine.app,
             new,
@@ -534,7 +536,6 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
             machine.indexes,
             transfer and transfer.judge,
             machine.load,
-            audit.watches if audit else {},
             None if may_drop else RefusalReasons.of(machine.app, new, state, record),
         )
     except ActorsError:  # The entry is refused before it converts anything.

@@ -4,7 +4,7 @@ A judge changes nothing. It refuses the build or returns a verdict with a plan, 
 out. judging/strict_judge.py and replay_only/releases/version_9.py implement it, and share no rule.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property
 from typing import Any, Protocol
@@ -16,10 +16,9 @@ from ...context import Output
 from ...machine_state.state import AppliedMigration, FormerEventClass, FormerKeyType, State
 from ...machine_state.timers import Timer
 from ...schema.field_compatibility import Schema
-from ...versions import Fields
 from .converting.build_change import Actors
-from .converting.findings import Check, Instances
-from .report import Drop, ReleaseReport
+from .converting.findings import Check
+from .report import ReleaseReport
 
 GiveUp = tuple[Callable[[State, Any], None], Any]
 """A thing that the new build must not decode, after the function that sees to that."""
@@ -73,18 +72,6 @@ class MigrationRun:
     """The keys of the actors that `former` was called for, by actor type."""
     replaced_schedules: set[int]
     """The ids of the new timers that were set with one of the times of a taken schedule."""
-
-
-class Auditor(Protocol):
-    """Counts what a release drops while the frozen rules judge it (judging/audit.py)."""
-
-    def losses_of(self, actor_type: int, stored: Fields, results: list[Fields]) -> Iterable[object]:
-        """What an actor loses, given its stored fields and the result of each upcaster."""
-        ...
-
-    def drops(self, losses: Mapping[int, Mapping[Any, Instances]]) -> Iterable[Drop]:
-        """All that the release drops, given the keys of the actors with each loss, by type."""
-        ...
 
 
 class Judge(Protocol):

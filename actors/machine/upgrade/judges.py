@@ -1,6 +1,7 @@
 """Chooses the judge of a release.
 
-the incoming build is strict, from cluster version 10 on   judging/strict_judge.py
+the incoming build has cluster version 16 or later         judging/strict_judge.py
+or it has version 10 or later, and `strict_releases=True`  judging/strict_judge.py
 otherwise, if either build has version 9 or later          replay_only/releases/version_9.py
 otherwise                                                  replay_only/releases/version_8.py
 
@@ -14,15 +15,11 @@ from ...app import App
 from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import NEWEST, Rules
-from ..replay_only.releases import stored_classes as frozen_classes
-from ..replay_only.releases.auditing import GuardedAudit
 from ..replay_only.releases.version_8 import Version8Handover
 from ..replay_only.releases.version_9 import Handover
 from .converting.build_change import rules_of
 from .converting.former_timers import FormerTimers
 from .inspecting import upcaster_trials
-from .judge_protocol import Judge
-from .judging.audit import Audit
 from .judging.build_pair import BuildPair
 from .judging.class_traits import classes_with_code
 from .judging.stored_classes import changed_classes
@@ -75,25 +72,10 @@ def compares_values(state: State, rules: Rules) -> bool:
     return rules.values_compared or rules_of(state.build).values_compared
 
 
-def attach_audit(judge: Judge, rules: Rules, *, is_rollback: bool) -> Audit | None:
-    """Have an audit find what this judge does not look for. None before cluster version 10, or if
-    there is nothing left for it."""
-    is_strict = isinstance(judge, StrictJudge)
-    if not rules.strict_releases or (is_strict and compares_values(judge.state, rules)):
-        return None
-    builds = BuildPair(judge.old, judge.new, rules, is_rollback=is_rollback, compares_values=True)
-    audit = Audit(builds, judge.state)
-    if isinstance(judge, Handover):
-        judge.audit = GuardedAudit(audit)
-    return audit
-
-
 def cache_changed_classes(old: App, new: App) -> None:
     """Find the classes that differ, so that no client waits while the judge of `new` does."""
     changed_classes(old, new)
     classes_with_code(new)
-    if not new.is_strict_under(NEWEST_RULES):
-        frozen_classes.changed_classes(old, new)
 
 
 def try_upcasters(old: App, new: App, rules: Rules) -> None:

@@ -34,20 +34,7 @@ class ReleaseReport:
     warnings: list[str] = Factory(list[str])
     """Whatever else the author should know, as sentences."""
     changes_values: bool = False
-    """Whether the build took over, and has converted, migrated, changed, dropped or given up anything."""
-    loads_differently: bool = False
-    """Whether a warning says that loading has changed values, as only a build that is not strict may."""
-
-    def note_change(self, warning: str) -> None:
-        """Warn that loading has changed values."""
-        self.loads_differently = True
-        if warning not in self.warnings:
-            self.warnings.append(warning)
-
-    @property
-    def undeclared(self) -> list[Drop]:
-        """The drops that the build does not name."""
-        return [drop for drop in self.drops if not drop.is_declared]
+    """Whether the build took over, and may have converted, migrated, dropped or given up anything."""
 
 
 def counted(count: int, noun: str) -> str:

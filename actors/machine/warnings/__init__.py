@@ -7,7 +7,6 @@ tested_results.py        results that are tested for truth while they are `GaveU
 hidden_state.py          state outside the fields
 second_references.py     one object in two places
 lost_writes.py           writes by nested queries, and to deleted actors
-ignored_fields.py        fields that a client sends, and the app lacks
 missed_runs.py           schedules that make up many runs at once
 shared_counts.py         timers, actors and sessions beyond half of their limit
 unanswered_effects.py    for tests: effects that are given up because time has passed

@@ -79,7 +79,8 @@ class Term:
         if lifecycle.is_alone or not lifecycle.serving:  # No client waits for the conversion.
             record = upgrades.at_term_start(is_alone=lifecycle.is_alone)
         has_log = self.raft.log.last_time_ns > 0
-        may_be_objected = self.build_entries.build.needs_screening and has_log
+        needs_screening = self.build_entries.build.needs_screening or upgrades.is_restored
+        may_be_objected = needs_screening and has_log
         upgrades.awaits_screening = record is not None and may_be_objected and not lifecycle.serving
         return None if upgrades.awaits_screening or upgrades.active.objection else record
 

@@ -285,6 +285,8 @@ def with_invoices(plan):
 def migrate(fold, replacement):
     method = "due" if "User.due" in replacement else "unrelated"
     source = MIGRATING.format(plan="now", method=method)
+    if method != "due":
+        source = source.replace("App(", 'App(removed=["User.due"], ')
     fold.advance(timedelta(minutes=1))
     fold.upgrade(build_of(source.replace("app = ", MIGRATION.format(replacement))).app)
     return fold

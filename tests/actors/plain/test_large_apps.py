@@ -8,9 +8,7 @@ import attrs
 from leftfold import Actor, App, Folded, command
 from leftfold.actors.codec.message_codec import codec_for
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.replay_only.releases import message_check, version_9
-from leftfold.actors.machine.replay_only.releases import stored_classes as frozen_classes
-from leftfold.actors.machine.upgrade.judging import stored_classes
+from leftfold.actors.machine.upgrade.judging import build_pair, stored_classes
 from leftfold.actors.machine.warnings import declaration_warnings
 from leftfold.actors.message import ID_MAX
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -72,12 +70,10 @@ def test_a_release_and_its_rollback_compare_only_the_changed_classes(monkeypatch
     machine.state.ids = {"Till.ring": 40_000}  # So both builds have to be renumbered.
     machine.apply_entry(1, 0, EntryKind.TERM_START, BuildRecord("old", NEWEST).encode())
     analyze_release(machine, offered)
-    caches = stored_classes._changes_between, frozen_classes._changes_between
-    comparisons = [cache.cache_info().misses for cache in caches]
+    comparisons = stored_classes._changes_between.cache_info().misses
     monkeypatch.delattr(App, "schema")
-    meanings = Mock(wraps=version_9.Meanings)
-    monkeypatch.setattr(version_9, "Meanings", meanings)
-    monkeypatch.setattr(message_check, "Meanings", meanings)
+    changes = Mock(wraps=build_pair.ClassChange)
+    monkeypatch.setattr(build_pair, "ClassChange", changes)
 
     for body, name in (offered.encode(), "new"), (b"", "old"):
         before = machine.app
@@ -85,5 +81,5 @@ def test_a_release_and_its_rollback_compare_only_the_changed_classes(monkeypatch
         report_upgrade(before, machine, upgrade_warnings(before, machine), print)
         assert machine.app.written is apps[name]
 
-    assert {call.args[0].name for call in meanings.call_args_list} == {"Shelf", "Shelf.stock"}
-    assert [cache.cache_info().misses for cache in caches] == comparisons
+    assert {call.args[0].name for call in changes.call_args_list} == {"Shelf"}
+    assert stored_classes._changes_between.cache_info().misses == comparisons

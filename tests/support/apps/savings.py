@@ -27,12 +27,12 @@ class Deposit(Command["Balance"]):
     cents: int
     note: str = ""
 
-    @upcast(from_version=0)
+    @upcast(from_version=0, drops=["euros"])
     @staticmethod
     def from_euros(fields: Fields) -> Fields:
         return in_cents(fields)
 
-    @upcast(from_version=1)
+    @upcast(from_version=1, drops=["owner"])
     @staticmethod
     def from_owner(fields: Fields) -> Fields:
         return {"payer": fields["owner"], "cents": fields["cents"]}
@@ -42,7 +42,7 @@ class Deposit(Command["Balance"]):
 class Balance:
     cents: int
 
-    @upcast(from_version=0)
+    @upcast(from_version=0, drops=["euros"])
     @staticmethod
     def from_euros(fields: Fields) -> Fields:
         return in_cents(fields)
@@ -55,7 +55,7 @@ class Lock(Command["Balance"]):
     cents: int
     seconds: int
 
-    @upcast(from_version=0)
+    @upcast(from_version=0, drops=["euros"])
     @staticmethod
     def from_euros(fields: Fields) -> Fields:
         return in_cents(fields)
@@ -67,7 +67,7 @@ class Unlock:
 
     cents: int
 
-    @upcast(from_version=0)
+    @upcast(from_version=0, drops=["euros"])
     @staticmethod
     def from_euros(fields: Fields) -> Fields:
         return in_cents(fields)
@@ -75,7 +75,7 @@ class Unlock:
 
 @message(id=5, version=1)
 class BalanceOf(Command["Balance"]):
-    @upcast(from_version=0)
+    @upcast(from_version=0, drops=["in_euros"])
     @staticmethod
     def without_unit(fields: Fields) -> Fields:
         return {}
@@ -85,7 +85,7 @@ class BalanceOf(Command["Balance"]):
 class Moved:
     cents: int
 
-    @upcast(from_version=0)
+    @upcast(from_version=0, drops=["euros"])
     @staticmethod
     def from_euros(fields: Fields) -> Fields:
         return in_cents(fields)
@@ -103,7 +103,7 @@ class Account:
     locked: int = 0
     lines: list[Line] = attrs.field(factory=list[Line])
 
-    @upcast(from_version=0)
+    @upcast(from_version=0, drops=["euros", "Line.text", "Line.euros"])
     @staticmethod
     def from_euros(fields: Fields) -> Fields:
         lines = [

@@ -1,5 +1,6 @@
 """Takes an installation through an app's releases: in order or skipping some, with rollbacks, and with
-an operator who sometimes consents to a loss. Each verdict and each value must be the model's."""
+an operator who sometimes consents to a loss. Each verdict and each value must be the model's.
+These are the frozen verdicts, which logs up to cluster version 15 need."""
 
 import dataclasses
 import importlib
@@ -9,14 +10,16 @@ from functools import partial
 from itertools import count
 from pathlib import Path
 from random import Random
+from unittest import mock
 
 from attrs import frozen
+from samples.releases import FROZEN
 
+from leftfold.actors import testing
 from leftfold.actors.machine.upgrade.predicting.rollback_conditions import (
     full_schema,
     rollback_conditions,
 )
-from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.testing import Scenario
 
 from .findings import Finding, Wrong, expect, gist
@@ -26,8 +29,6 @@ from .review_histories import EventKeyHistory, MigrationHistory, attempt, consen
 MODE = "releases"
 KEYS = ("ann", "bob", "cy")
 STEPS = 40
-UNFORESEEABLE = ("failed:", "a rollback", "retained event")
-"""Refusals with these words may depend on a history that a saved schema does not have."""
 _numbers = count()
 
 
@@ -50,7 +51,11 @@ def run_releases(case):
             told.clear()
             short_history(history.rng, load_source, told).run()
 
-    return findings_of(run, case.mode, told)
+    with (
+        mock.patch.object(testing, "NEWEST", FROZEN),
+        mock.patch.dict(testing.Folded.__init__.__kwdefaults__, rules=FROZEN),
+    ):
+        return findings_of(run, case.mode, told)
 
 
 def findings_of(run, mode, told):
@@ -76,14 +81,10 @@ def load_source(source):
 class History:
     def __init__(self, rng, told):
         self.rng, self.releases, self.told = rng, draw_releases(rng), told
-        self.modules = [self.load(*numbered) for numbered in enumerate(self.releases)]
+        self.modules = [load_source(source_of(release)) for release in self.releases]
         self.active, self.previous = rng.choice((0, 0, 1)), None
         self.model = Installation(self.releases[self.active])
         self.scenario = None
-        self.frozen = to_freeze(None, self.module.app)
-
-    def load(self, number, release):
-        return load_source(source_of(release))
 
     @property
     def module(self):
@@ -172,13 +173,8 @@ class History:
         number = self.active + self.rng.choice((1, 1, 1, 2, 2, 3))
         if number >= len(self.releases):
             return
-        app = self.modules[number].app
-        findings = findings_for(self.frozen, app.numbered(self.frozen["ids"]))
-        before, refusal = self.active, self.switch(number, partial(self.upgrade, number))
-        is_foreseeable = not any(words in refusal for words in UNFORESEEABLE)
-        if refusal and is_foreseeable and not any(each.breaks for each in findings):
-            # It cannot know which timers a migration takes, and only warns of them.
-            expect("verdict of `schema check`", "pending timer" in refusal and bool(findings), True)
+        before = self.active
+        self.switch(number, partial(self.upgrade, number))
         self.previous = self.previous if self.active == before else before
 
     def back(self):
@@ -210,6 +206,4 @@ class History:
             refusal = attempt(partial(activate, True), faults)
         if not refusal:
             self.model, self.active = after, number
-            app = self.module.app.numbered(self.frozen["ids"])
-            self.frozen = to_freeze(self.frozen, app)
         return first

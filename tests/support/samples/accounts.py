@@ -3,9 +3,9 @@
 import pytest
 
 from leftfold import Folded
+from leftfold.actors import testing
 from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
-from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import UpgradeRefused
 
@@ -23,9 +23,9 @@ class Account(Actor[str]{options}):
 """
 
 
-def started(old, *, rules=NEWEST, **actions):
+def started(old, *, rules=None, **actions):
     """A log in which each action has run on the account of its name."""
-    fold = Folded(old.app, rules=rules, strict=False)
+    fold = Folded(old.app, rules=rules or testing.NEWEST, strict=False)
     for key, action in actions.items():
         act(fold, old, key, action)
     return fold

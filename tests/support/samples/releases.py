@@ -7,6 +7,9 @@ from types import ModuleType
 
 import pytest
 
+from leftfold.actors import testing
+from leftfold.actors.protocol.rules import ALL_RELEASES_STRICT
+
 IMPORTS = """
 from dataclasses import dataclass, field
 from datetime import date, timedelta
@@ -17,6 +20,8 @@ from leftfold import *
 ACTIONS = {}
 """
 _numbers = count()
+FROZEN = ALL_RELEASES_STRICT - 1
+"""The last cluster version that gave the frozen verdicts."""
 
 
 @pytest.fixture
@@ -38,8 +43,15 @@ def release(monkeypatch):
 
 
 @pytest.fixture
+def frozen_verdicts(monkeypatch):
+    """Every `Folded` starts and releases under that version, so it writes the log of an older leftfold."""
+    monkeypatch.setattr(testing, "NEWEST", FROZEN)
+    monkeypatch.setitem(testing.Folded.__init__.__kwdefaults__, "rules", FROZEN)
+
+
+@pytest.fixture
 def strict(release):
-    """Like `release`, for an App with `strict_releases`."""
+    """Like `release`, for an App whose releases are strict under older cluster versions too."""
 
     def make(source, actors="Account", options=""):
         return release(source, actors, f"strict_releases=True, {options}")

@@ -27,7 +27,7 @@ from .hardware import Hardware
 from .loop import MS
 from .trials.generated import GeneratedApp
 from .trials.payouts import Payouts
-from .trials.releases import Releases, StrictReleases
+from .trials.releases import Releases
 from .trials.tallies import QuietTallies, Tallies
 from .weather import Weather
 
@@ -36,7 +36,6 @@ APPS = {
     "payouts": Payouts,
     "generated": GeneratedApp,
     "releases": Releases,
-    "strict": StrictReleases,
     "quiet": QuietTallies,
 }
 TURNS = ("tallies", "payouts", "tallies", "generated", "payouts", "tallies", "releases")

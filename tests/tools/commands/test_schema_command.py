@@ -105,7 +105,7 @@ def test_a_compatible_change_passes_and_asks_to_be_frozen(leftfold: Leftfold) ->
     )
     assert leftfold("freeze", "bank:app", source=GROWN)[0] == 0
     code, out, _ = leftfold("check", "bank:app", source=BANK)
-    assert code == 0 and "warning: Balance (message 2): Balance.at is gone" in out
+    assert code == 0 and "warning: Balance.at is gone" in out
 
 
 def test_a_retired_id_is_remembered_across_freezes(leftfold: Leftfold) -> None:

@@ -136,13 +136,7 @@ def print_effects_on_data(console: Console, report: dict[str, Any]) -> None:
 
 def _print_drops(console: Console, report: dict[str, Any]) -> None:
     for drop in (Drop(**fields) for fields in report["drops"]):
-        if drop.is_declared:
-            console.print(f"It drops {drop}, as declared.")
-        else:
-            console.print(
-                f"warning: It drops {drop}, without a declaration. If that is intended, write "
-                f"{drop.declaration}."
-            )
+        console.print(f"It drops {drop}, as declared.")
     for problem in report["dropped"]:
         console.print(f"warning: Some stored values would be dropped: {problem}.")
     for problem in report["given_up"]:

@@ -167,9 +167,7 @@ def _activation(
         if is_withdrawn:
             conversion.warnings.append(WITHDRAWN)
         new_schema = full_schema(machine.app)
-        conversion.rollback_conditions = rollback_conditions(
-            old_schema, new_schema, is_strict=machine.app.strict_releases
-        )
+        conversion.rollback_conditions = rollback_conditions(old_schema, new_schema)
         conversion.rollback_refused = _roll_back(machine)
     yield msgspec.json.encode(conversion) + b"\n"
     yield b""

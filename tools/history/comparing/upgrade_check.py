@@ -170,11 +170,11 @@ class UpgradeCheck:
 
     @property
     def is_safe(self) -> bool:
-        """Whether the cluster would accept the build, and drop only what it names, and whether its
+        """Whether the cluster would accept the build, and whether its
         backfills succeed and the invariants still hold. Nor may it repeat a conversion, or come with
         a Python or a library under which a replica could not replay its log."""
         stops_replicas = self.replay.changes and not self.replay.passes
-        is_harmful = self.undeclared or self.errors or stops_replicas
+        is_harmful = self.errors or stops_replicas
         return self.verdict == "accepted" and not is_harmful and self.trial.passes
 
     @property
@@ -260,7 +260,8 @@ def check_upgrade(
     result.warnings += warnings
     if builds is None:  # `leftfold dev` takes each save in turn, and its replica prints warnings.
         result.warnings += declaration_warnings(app)
-        result.warnings += _out_of_order(app, saved, result.conversion)
+        for finding in _out_of_order(app, saved, result.conversion):
+            (result.errors if finding.breaks else result.warnings).append(finding.sentence)
         if result.active_schema is not None:
             settings = SettingsFile.find(directory=sources)
             result.warnings += login_warnings(result.active_schema, app, settings)
@@ -271,15 +272,17 @@ def check_upgrade(
     return result
 
 
-def _out_of_order(app: App, saved: Schema | None, conversion: Conversion) -> list[str]:
+def _out_of_order(app: App, saved: Schema | None, conversion: Conversion) -> list[Incompatibility]:
     if not conversion.old_schema:
         return []
     new = app.numbered(conversion.ids)
     try:
         findings = reordered_conversions(saved, conversion.old_schema, new, conversion.migrations)
-        return [finding.sentence for finding in findings]
+        return list(findings)
     except DefinitionError as error:
-        return [f"The app does not fit the saved schema: {error}."]
+        return [
+            Incompatibility("app", 0, False, f"The app does not fit the saved schema: {error}.")
+        ]
 
 
 def _check_activation(side: Side, app: App, last: int, builds: Builds | None) -> UpgradeCheck:

@@ -1,5 +1,5 @@
-"""The frozen verdicts on a change of build: those of cluster versions 7 to 9, which later versions
-still give for an app without `strict_releases`.
+"""The frozen verdicts on a change of build: those of cluster versions 7 to 9, which versions up to 15
+also gave for an app without `strict_releases`.
 
 They infer the author's consent from source, bytecode and samples. A log does not record that a build
 was accepted, so each replay computes the verdict again: change nothing here that could alter one.
@@ -18,7 +18,6 @@ meanings.py           whether one stored value means the same to another build
 item_origins.py       pairs the items of a collection with an upcaster's results
 actor_check.py        applies that check to actors
 findings.py           what it has found in them
-auditing.py           lets today's rules count their losses, without a say
 key_check.py          applies it to their keys
 event_keys.py         applies it to the keys of retained events
 message_check.py      applies it to the rest of the inventory
@@ -28,5 +27,4 @@ migration_history.py  which migrations count as having run
 migration_review.py   judges what they have done, before it is committed
 migration_code.py     what follows from the code of a migration or an upcaster
 copied_fields.py      tells the source of a migration's copy from its target
-frozen_schema.py      predicts the verdict from a saved schema
 """

@@ -17,7 +17,6 @@ from ....versions import Fields
 from ... import adoption
 from ...upgrade.converting.findings import Instances
 from ...upgrade.converting.rewritten_fields import RewrittenFields
-from .auditing import Observer
 from .findings import Findings
 from .inventory import Harm
 from .key_check import KeyCheck
@@ -35,7 +34,6 @@ class ActorCheck:
     keys: KeyCheck | None
     rewritten: RewrittenFields | None
     """None unless a migration follows, and before cluster version 10."""
-    observe: Observer | None
     findings: Findings = Factory(Findings)
 
     @property
@@ -83,9 +81,8 @@ class ActorCheck:
         body = encode(instance)
         stored = decode_any(body)
         between: list[Fields] = []
-        is_followed = self.rewritten or self.observe
         upcast = self.new.versions.lift(
-            self.old.version, decode_any(body), between=between if is_followed else None
+            self.old.version, decode_any(body), between=between if self.rewritten else None
         )  # It may change its copy.
         converted = self.new.decode(encode(upcast))
         # The decoder has just read it all, and so has the last word on what is unreadable.
@@ -95,16 +92,12 @@ class ActorCheck:
             unchanged.append(key)
         if self.rewritten:
             self.findings.rewritten.add(key, self.rewritten.of(stored, [*between, upcast]))
-        if self.observe:
-            self.findings.audited.add(key, self.observe(stored, [*between, upcast]))
         return converted
 
     def _read(self, key: bytes, instance: object) -> object | None:
         fields = {name: getattr(instance, name) for name in self.meanings.risky_fields}
         stored = decode_any(encode(fields))
         problems = self.meanings.problems(stored, stored)
-        if problems and self.observe:
-            self.findings.audited.add(key, self.observe(stored, []))
         self.findings.add(key, problems)
         if self.new.version < self.old.version:
             self.findings.add_hash(key, instance)

@@ -30,8 +30,6 @@ class Findings:
 
     holders: Holders[Problem] = Factory(Holders[Problem])
     """By problem."""
-    audited: Holders[object] = Factory(Holders[object])
-    """By the losses that an audit has seen (auditing.py). No verdict reads them."""
     rewritten: Holders[str] = Factory(Holders[str])
     """By field that an upcaster has returned with another value; empty unless a migration follows."""
     hashes: Instances = Factory(Instances)
@@ -51,7 +49,7 @@ class Findings:
 
     def forget(self, keys: Collection[bytes]) -> None:
         """Remove the results for actors that have changed, or were deleted."""
-        for holders in self.holders, self.audited, self.rewritten:
+        for holders in self.holders, self.rewritten:
             holders.forget(keys)
         if self.hashes:
             for key in keys:
@@ -63,7 +61,6 @@ class Findings:
         return [
             self.hashes,
             *self.holders.values(),
-            *self.audited.values(),
             *self.rewritten.values(),
         ]
 

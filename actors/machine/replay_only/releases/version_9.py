@@ -45,7 +45,6 @@ from ...upgrade.inspecting.upcaster_trials import (
 from ...upgrade.judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
 from ...upgrade.report import ReleaseReport, counted
 from .actor_check import ActorCheck
-from .auditing import GuardedAudit
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Check, Findings
 from .former_events import FormerEvents
@@ -77,8 +76,6 @@ class Handover:
     """The names of the classes whose actors an operator wants a rollback to drop."""
     rules: Rules = Rules(NEWEST)  # noqa: RUF009 (it is frozen)
     """The rules of the new build."""
-    audit: GuardedAudit | None = None
-    """Counts what the release drops, from cluster version 10 on."""
     dropped: list[str] = Factory(list[str])
     """What is lost by the operator's consent, or because a migration has passed over its actor."""
     _given_up: list[str] = Factory(list[str])
@@ -131,10 +128,7 @@ class Handover:
         return self.dropped[known:]
 
     def report_drops(self, report: ReleaseReport) -> None:
-        """Fill in what the audit has counted, as far as `judge` has come."""
-        if self.audit is not None:
-            audited = {id: check.findings.audited for id, check in self.checks.items()}
-            self.audit.report(audited, report)
+        """These rules count no drops."""
 
     def judge_timers(self, outputs: Iterable[Output]) -> None:
         """Raises BuildRefused for the timers that the migrations with these outputs have left."""
@@ -219,8 +213,7 @@ class Handover:
             meanings = Meanings(was, now, intent, may_rename=after.version <= before.version)
             is_followed = self.rules.upcasts_followed and self.pending
             rewritten = RewrittenFields(now.body) if is_followed else None
-            observe = self.audit and self.audit.observer_for(id)
-            check = ActorCheck(before, after, self.new, meanings, keys, rewritten, observe)
+            check = ActorCheck(before, after, self.new, meanings, keys, rewritten)
             if meanings.risks or check.converts or check.keys:
                 checks[id] = check
         return checks

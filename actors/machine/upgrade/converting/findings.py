@@ -68,16 +68,6 @@ class Findings(Protocol):
         ...
 
 
-class Watch(Protocol):
-    """Compares the actors of one type before and after their conversion, for a report."""
-
-    def compare(self, before: Instances, after: Instances) -> None:
-        """Look at the actors in `after`. It raises nothing."""
-
-    def forget(self, keys: list[bytes]) -> None:
-        """Remove the results for actors that have changed, or were deleted."""
-
-
 class Check(Protocol):
     """A judge's check of one actor type, as a preparation runs it."""
 

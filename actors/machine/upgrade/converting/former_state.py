@@ -32,7 +32,7 @@ from ....errors import BuildRefused, ContextMisuse
 from ....fields.hooks import state_decoder
 from ....machine_state.timers import Timer
 from ....migration import FormerTimer, Migrating
-from ....schema.field_compatibility import Fault, FieldComparison, Schema
+from ....schema.field_compatibility import FieldComparison, Schema
 from ....schema.routes import ActorType, encode_body
 from ....schema.schema import Description
 from ....snapshot.writer import named
@@ -98,7 +98,6 @@ class FormerState:
     _successors: TimerSuccessors
     _is_strict: bool
     _by_name: bool
-    warnings: list[str] = Factory(list[str])
     seen: defaultdict[int, set[bytes]] = Factory(lambda: defaultdict(set))
     """The keys of the actors that `former` was called for, by actor type."""
     lacked_a_field: bool = False
@@ -257,8 +256,6 @@ class FormerState:
             return lambda items: cls(*map(copy, items))
         names: list[Any] = new_field_names(cls, heir)
         if not self._by_name:
-            if names != [*heir._fields[: len(names)]]:
-                self._object_to(f"a migration reads a {cls.__name__}, whose fields have changed")
             return lambda items: heir(*map(copy, items))
         if None in names or not {*heir._fields} <= {*names, *heir._field_defaults}:
             namespace = type(cls.__name__, (FormerKey,), {})
@@ -287,26 +284,17 @@ class FormerState:
             except (TypeError, msgspec.ValidationError):  # A member or an item has no namesake.
                 return namespace(**fields)
 
-        def faults(*, compares_names: bool) -> list[Fault]:
-            comparison = FieldComparison(old, new, compares_names=compares_names)
-            return [fault for fault in comparison.fields(was, now, "") if fault.breaks]
-
-        found = faults(compares_names=self._by_name)
+        comparison = FieldComparison(old, new, compares_names=self._by_name)
+        found = [fault for fault in comparison.fields(was, now, "") if fault.breaks]
         if found:
             is_curable = self._by_name and all(fault.is_about_names for fault in found)
             return by_name if is_curable else as_namespace
-        if not self._by_name and faults(compares_names=True):
-            self._object_to(f"a migration reads a {cls.__name__}, in which names have changed")
         return lambda record: decode(encode_body(record))
 
     def _object_to(self, reason: str) -> None:
-        """A value would travel by number or by position, and get another name."""
+        """A value would travel by number or by position, and get another name. Older rules let it."""
         if self._by_name:
             self._refuse(reason)
-        finding, _, _ = reason.partition(": ")
-        warning = f"{finding[0].upper()}{finding[1:]}, so a value may have changed its meaning."
-        if warning not in self.warnings:
-            self.warnings.append(warning)
 
     @cached_property
     def _new_classes(self) -> list[type]:

@@ -10,10 +10,9 @@ left for the switch, where its unchanged fields are moved and not copied.
 """
 
 import decimal
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable
 from contextlib import AbstractContextManager, contextmanager
 from itertools import accumulate, islice
-from typing import Any
 
 import attrs
 import msgspec
@@ -37,7 +36,7 @@ from ..judges import try_upcasters
 from ..predicting.refusal_reasons import RefusalReasons
 from . import build_change
 from .build_change import Actors, Indexes
-from .findings import Check, Findings, Instances, Watch, converting
+from .findings import Check, Findings, Instances, converting
 from .kept_types import Plan, plans_for
 
 VALUES_PER_ACTOR = 16
@@ -78,8 +77,6 @@ class Prepared:
     """The converted actors, by type."""
     findings: dict[int, Findings] = Factory(dict[int, Findings])
     """What the judge's checks have found in those actors, by type."""
-    watches: dict[int, Any] = Factory(dict[int, Any])
-    """The watches that have seen those actors, by type."""
 
 
 @define(eq=False)
@@ -105,7 +102,6 @@ class Copy:
     """The indexes that cannot be taken over from the old build."""
     checker: Check | None
     """Examines each actor before it is converted, if its class has changed in a risky way."""
-    watch: Watch | None
     instances: Instances = Factory(Instances)
     """The converted actors. Each one in `huge` has the placeholder 0, which keeps its position."""
     changed: Table[bytes, None] = Factory(Table[bytes, None])
@@ -201,12 +197,6 @@ class Copy:
         return cost
 
     def _converted(self, batch: Instances, *, moves: bool) -> Instances:
-        converted = self._with_new_classes(batch, moves=moves)
-        if self.watch is not None:
-            self.watch.compare(batch, converted)
-        return converted
-
-    def _with_new_classes(self, batch: Instances, *, moves: bool) -> Instances:
         if self.checker is not None:
             batch = self.checker.examine(batch)
             if self.checker.converts:
@@ -234,8 +224,6 @@ class Copy:
     def _forget_findings(self, keys: list[bytes]) -> None:
         if self.checker is not None:
             self.checker.findings.forget(keys)
-        if self.watch is not None:
-            self.watch.forget(keys)
 
     def _some(self, keys: Iterable[bytes]) -> Instances:
         return Table((key, self.instances[key]) for key in keys if key in self.instances)
@@ -283,7 +271,6 @@ class Preparation:
     old_indexes: Indexes
     judge: Judge | None
     load: reader.LoadBuild
-    watches: Mapping[int, Watch]
     reasons: RefusalReasons | None
     """With these, a failure waits until each type was examined, and then lists all reasons."""
     copies: dict[int, Copy] = Factory(dict[int, Copy])
@@ -316,7 +303,6 @@ class Preparation:
                 lambda batch, id=id: self._recoded(id, batch),
                 {name: index for name, index in empty.items() if name not in kept},
                 self.judge.checks.get(id) if self.judge else None,
-                self.watches.get(id),
             )
 
     def check(self) -> None:
@@ -449,8 +435,6 @@ class Preparation:
                 prepared.actors[id] = copy.result()
                 if copy.checker is not None:
                     prepared.findings[id] = copy.checker.findings
-                if copy.watch is not None:
-                    prepared.watches[id] = copy.watch
         return prepared
 
     def _with_only(self, id: int, instances: Instances) -> State:

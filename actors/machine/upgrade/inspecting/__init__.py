@@ -7,4 +7,5 @@ code_reading.py     what a migration or an upcaster reads, and a migration's ide
 upcaster_trials.py  tries upcasters on samples
 upcaster_state.py   finds what an upcaster keeps between its calls
 upcaster_caches.py  tries whether that is only a cache
+upcaster_comparisons.py  finds where an upcaster takes a plain value for a typed one
 """

@@ -90,7 +90,7 @@ def check_upcasters(old: App, new: App, *, may_refuse: bool, is_isolated: bool =
     Unless it `is_isolated`, each run may leave a trace, so none is saved."""
     schema = old.shared_schema()
     remedy = 'Name the type of that field, as in @upcast(..., types={"euros": Decimal})'
-    for _, _, was, now in _versioned(schema, new):
+    for _, _, was, now in upcast_classes(schema, new):
         variants = [*range(VARIANTS)]
         if is_isolated:
             distinct = _distinct_variants(schema, was, VARIANTS)
@@ -102,7 +102,7 @@ def check_upcasters(old: App, new: App, *, may_refuse: bool, is_isolated: bool =
             if may_refuse:
                 raise UpcastFailed(f"{problem}. {remedy}")
             warn("W205", problem, remedy, at=step[1])
-        elif step := _comparing_step(schema, was, now, variants):
+        elif not is_isolated and (step := _comparing_step(schema, was, now, variants)):
             problem = f"{step[0]} compares the text of a Decimal, so 9 would be greater than 10"
             warn("W205", problem, remedy, at=step[1])
 
@@ -114,7 +114,7 @@ def impure_upcasters(
 
     `stored_actors` returns a few actors of a type, for an upcaster that rejects made-up values.
     """
-    for table, id, was, now in _versioned(old, new):
+    for table, id, was, now in upcast_classes(old, new):
         problem = _kept_state(was, now) or _varying_result(old, was, now)
         if not problem and (trial := _cache_trial(was, now)):
             trial.compare(
@@ -185,7 +185,7 @@ def invented_fields(
     The conversion checks the actors' own fields again, on the real data (versions.py).
     """
     schema = new.shared_schema()
-    for table, id, was, now in _versioned(old, new):
+    for table, id, was, now in upcast_classes(old, new):
         if problem := _invention(old, was, schema, schema[table][id], now, allowed):
             yield Incompatibility(table.removesuffix("s"), int(id), True, problem)
 
@@ -245,16 +245,22 @@ def _objects(schema: Schema, type_: Any, value: Any) -> Iterator[tuple[str, dict
             yield from _objects(schema, *part)
 
 
-def upcast_samples(old: Schema, was: Schema, now: Versions) -> Iterator[tuple[Any, Any]]:
-    """Yield made-up objects of an old class, each with what the upcasters make of it."""
+def samples_of(old: Schema, was: Schema) -> Iterator[Fields]:
+    """Yield made-up objects of an old class."""
     variants = max([VARIANTS, *map(len, old["enums"].values())])  # Each member gets its turn.
     for variant in _distinct_variants(old, was, variants).values():
+        yield _record(old, was, variant, 0)
+
+
+def upcast_samples(old: Schema, was: Schema, now: Versions) -> Iterator[tuple[Any, Any]]:
+    """Yield made-up objects of an old class, each with what the upcasters make of it."""
+    for sample, copy in zip(samples_of(old, was), samples_of(old, was), strict=True):
         try:
             with localcontext():
-                upcast = now.lift(was["version"], _record(old, was, variant, 0))
+                upcast = now.lift(was["version"], copy)  # It may change what it gets.
         except UpcastFailed:  # It need not cope with a sample.
             continue
-        yield _record(old, was, variant, 0), upcast
+        yield sample, upcast
 
 
 def classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
@@ -265,7 +271,7 @@ def classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
         yield "message", id, message_versions(cls)
 
 
-def _versioned(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:
+def upcast_classes(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:
     """The classes that the new build upcasts: each one's table, id, old description and upcasters."""
     versions = {
         "actors": {id: actor.versions for id, actor in new.actor_types.items()},

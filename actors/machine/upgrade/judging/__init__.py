@@ -1,4 +1,4 @@
-"""The rules of `App(strict_releases=True)`. A stored value keeps its meaning, and disappears only if
+"""The rules of a release. A stored value keeps its meaning, and disappears only if
 the build names it or an operator consents.
 
 A verdict depends on declarations, schemas and stored values, and never on source, bytecode or
@@ -27,5 +27,6 @@ event_keys.py       applies it to the keys of retained events
 message_check.py    applies it to the rest of the inventory
 message_rewrites.py takes lost fields out of stored messages
 former_events.py    applies it to the events that only an earlier build describes
-audit.py            counts what a release drops or changes, also under the frozen rules
+unit_changes.py     the messages that an actor's change of unit may leave behind
+drops.py            counts what a release drops
 """

@@ -15,6 +15,7 @@ from .class_change import ClassChange
 from .class_traits import classes_with_code, equates_more
 from .declarations import Declarations
 from .stored_classes import StoredClass, StoredClasses, changed_classes
+from .unit_changes import UnitChanges
 
 
 @lru_cache(2)
@@ -78,8 +79,14 @@ class BuildPair:
         """The change of a message class that both builds have."""
         return self._change("messages", id, message_versions(self.new.messages[id]))
 
+    @cached_property
+    def _unit_changes(self) -> UnitChanges:
+        return UnitChanges.between(self.old_classes, self.new_classes, self.new)
+
     def _change(self, table: str, id: int, versions: Versions) -> ClassChange:
         was = StoredClass(self.old_classes, table, str(id))
         now = StoredClass(self.new_classes, table, str(id))
         declared = Declarations.of(self.removed, versions, was.body["version"])
+        if table == "messages" and self.rules.all_releases_strict:
+            declared = self._unit_changes.applied_to(now, declared)
         return ClassChange(was, now, declared, by_name=self.compares_values)

@@ -19,6 +19,9 @@ CHANGES = "would change when it is loaded"
 BY_POSITION = "since a NamedTuple is stored by position"
 LOSSES = (Harm.DROPPED, Harm.REPLACED)
 
+Retyping = tuple[str, str]
+"""The old and the new type of a number, such as "int" and "Decimal"."""
+
 
 @frozen(order=True, cache_hash=True)
 class Problem:
@@ -36,6 +39,8 @@ class Problem:
     """What declares it; empty if nothing can."""
     is_upcast: bool = False
     """Whether an upcaster gets the value."""
+    alternative: str = ""
+    """What the author may write instead of converting the value, although the field stays unnamed."""
 
     @property
     def is_loss(self) -> bool:
@@ -69,6 +74,8 @@ class Declarations:
     """Whether any upcaster of the class runs. Only then can the next two have names."""
     drops: frozenset[str] = frozenset()
     reinterprets: frozenset[str] = frozenset()
+    unit_changes: frozenset[Retyping] = frozenset()
+    """For a message: the changes of type that may be changes of unit (unit_changes.py)."""
 
     @staticmethod
     def of(removed: frozenset[str], versions: Versions, stored_version: int) -> "Declarations":

@@ -132,10 +132,6 @@ class MessageCheck:
     def _rewrites(self) -> MessageRewrites:
         return MessageRewrites(self.builds)
 
-    def is_misplaced(self, problem: Problem) -> bool:
-        """Whether a problem is among the `misplaced` risks of a class."""
-        return any(problem in each.misplaced for each in self._changes.values() if each)
-
     def _change_of(self, id: int) -> ClassChange | None:
         """None if the message is gone, or no longer goes to the same kind of method and actor."""
         if id not in self._changes:

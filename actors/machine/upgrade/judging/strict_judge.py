@@ -1,4 +1,4 @@
-"""Decides whether a strict build may take over the state. judge_protocol.py describes its steps.
+"""Decides whether a build may take over the state. judge_protocol.py describes its steps.
 
 It goes through the actors and the inventory, and looks at values only where a class has changed in a
 way that could harm them. A *fault* always refuses the build. An *obstacle* is a problem of stored
@@ -24,9 +24,9 @@ from ..converting.rewritten_fields import RewrittenFields
 from ..judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
 from ..report import Drop, ReleaseReport, counted
 from .actor_check import ActorCheck
-from .audit import drops_of_actors, drops_of_messages
 from .build_pair import BuildPair
 from .declarations import GONE, REQUIRED, Problem, removal_of
+from .drops import drops_of_actors, drops_of_messages
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
 from .former_events import FormerEvents
@@ -226,7 +226,7 @@ class StrictJudge:
                 yield Drop(name, len(instances), "actor", name in self._builds.removed, declaration)
         for id, check in self.checks.items():
             yield from drops_of_actors(self.old.actor_types[id].name, check.findings.holders)
-        yield from drops_of_messages(self._messages, with_methods=True)
+        yield from drops_of_messages(self._messages)
 
     def _overcome(self, obstacles: list[Obstacle], faults: Collection[str] = ()) -> list[str]:
         """Return what the operator's consent drops. Raises for a fault, or if any obstacle remains."""
@@ -443,6 +443,8 @@ class StrictJudge:
                 remedy = part.rollback_remedy or f"wait until no such {part.noun} is left"
             elif problem.change == REQUIRED:
                 remedy = defaulting(problem)
+            elif problem.alternative:
+                remedy = f"{problem.alternative}; otherwise {part.remedy}"
             elif problem.harm is Harm.CHANGED:
                 remedy = f"{leaving_alone(problem)}, or wait until no such {part.noun} is left"
             else:

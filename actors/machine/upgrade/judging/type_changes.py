@@ -24,6 +24,7 @@ load_check.py notices if it changes one.
 from collections.abc import Callable, Iterator
 from datetime import datetime
 from functools import cached_property
+from itertools import product
 from types import NoneType
 from typing import Any
 
@@ -49,11 +50,13 @@ from .declarations import (
     Declarations,
     Place,
     Problem,
+    Retyping,
 )
 from .inventory import Harm
 from .new_homes import NewHomes
 from .stored_classes import StoredClass
 
+NUMBERS = frozenset(("int", "float", "Decimal"))
 SETS = ("set", "frozenset")
 ARRAYS = ("list", "sequence", "tuple", *SETS)
 PLAIN_CLASSES: dict[str, tuple[type, ...]] = {
@@ -127,6 +130,8 @@ class TypeChanges:
         """The risks that duplicates are merged, or that an integer is rounded."""
         self.retypes = False
         """Whether any value is read as a type that is not simply wider."""
+        self.retypings: set[Retyping] = set()
+        """How the types of numbers change, also from a field that is gone to one that is new."""
         self._by_name = by_name
         self.renames: dict[tuple[str, str], set[str]] = {}
         """By old class and field, the new names that only the old build knows to be the same
@@ -200,6 +205,8 @@ class TypeChanges:
         field = Field(
             where, self._risk(where.problem(GONE, Harm.REPLACED if is_replaced else Harm.DROPPED))
         )
+        new_numbers = {kind for now in added for kind in _numbers_in(now["type"])}
+        self.retypings.update(product(_numbers_in(was["type"]), new_numbers))
         inside = set(_classes_in(was["type"]))
         has_new_home = any(inside <= set(_classes_in(now["type"])) for now in added)
         if inside and has_new_home and self.declared.is_upcast:
@@ -253,6 +260,7 @@ class TypeChanges:
     def _compare_reshaped(self, choice: Choice, old: Type, new: Type, where: Place) -> Verdict:
         """An upcaster has to give these values another shape, as from `Line` to `list[Line]`. Their
         classes are compared with those of the same names, so that no field is lost on the way."""
+        self.retypings.update(product(_numbers_in(old), _numbers_in(new)))
         inside = set(_classes_in(old))
         if inside <= set(_classes_in(new)):
             self._compare_alternative(choice, old, old, where)
@@ -345,10 +353,23 @@ class TypeChanges:
                 least = new_limits.get("min_length", len(others))
                 return Harm.UNREADABLE, lambda items: not least <= len(items) <= len(others)
         elif (kind, inner) != (other, others):
+            if {kind, other} <= NUMBERS:
+                choice.tests += self._compare_numbers((kind, other), where)
             return self._compare_scalars(old, new)
         if not within(limits, new_limits, kind):
             return Harm.UNREADABLE, _left_to_the_decoder
         return None
+
+    def _compare_numbers(self, retyping: Retyping, where: Place) -> Iterator[Test]:
+        self.retypings.add(retyping)
+        if retyping in self.declared.unit_changes:
+            change = "was {} and is now {}, like a field of an upcast actor, but is not converted"
+            problem = where.problem(change.format(*retyping), Harm.MISREAD)
+            alternative = (
+                f'if its unit stays the same, add "{self._new.name}" to `reinterprets` in the '
+                "actor's upcaster"
+            )
+            yield self._risk(evolve(problem, alternative=alternative)), bool  # Zero has no unit.
 
     def _compare_scalars(self, old: Type, new: Type) -> Verdict:
         kind, _, old_limits = split_type(old)
@@ -474,6 +495,18 @@ def _classes_in(type_: Type) -> Iterator[tuple[str, str]]:
             yield from _classes_in(part)
     elif kind in ARRAYS:
         yield from _classes_in(inner)
+
+
+def _numbers_in(type_: Type) -> Iterator[str]:
+    """Yield the kind of each number that a type spells out."""
+    kind, inner, _ = split_type(type_)
+    if kind in NUMBERS:
+        yield kind
+    elif kind in ("dict", "tuple", "union"):
+        for part in inner:
+            yield from _numbers_in(part)
+    elif kind in ARRAYS:
+        yield from _numbers_in(inner)
 
 
 def _count_classes(schema: Schema, type_: Type) -> int:

@@ -5,32 +5,12 @@ from ....notices.app_warnings import warn
 from ....schema.compatibility import compare
 from ..judging.message_check import name_of_method
 from ..judging.stored_classes import changed_classes
-from ..report import ReleaseReport
 from .older_clients import with_rename_kept
-
-SWITCH = (
-    "This app has upcasters, migrations or removals, and leftfold guesses from its code which stored "
-    "values a release may drop. Write App(..., strict_releases=True), so that a release drops only what "
-    "it names. That works in any release, and `leftfold schema check` prints what else to add."
-)
 
 
 def advice_for(app: App) -> list[str]:
     """What the author should change, whichever build is active."""
-    advice = [f"{sentence}." for sentence in app.stray_migrations()]
-    if not app.strict_releases and (app.migrations or app.removed or app.has_upcasters):
-        advice.append(SWITCH)
-    return advice
-
-
-def warnings_in(report: ReleaseReport) -> list[str]:
-    """What the author should know about a release that has taken effect."""
-    undeclared = (
-        f"The release drops {drop}, without declaring that. If it is intended, write "
-        f"{drop.declaration}."
-        for drop in report.undeclared
-    )
-    return [*undeclared, *report.warnings]
+    return [f"{sentence}." for sentence in app.stray_migrations()]
 
 
 def warn_of_broken_methods(old: App, new: App) -> None:

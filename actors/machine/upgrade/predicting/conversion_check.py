@@ -1,7 +1,8 @@
 """Finds the conversions that a release would skip, repeat or run out of order.
 
-A cluster accepts these releases, since its verdict may not depend on source. So `schema check` and
-`upgrade --check` report them. Only a certain repetition is an error.
+A judge accepts these releases, since its verdict may not depend on source. So `schema check` and
+`upgrade --check` report them. A certain repetition is an error, and so is a conversion that would
+overtake one of an earlier release, which screening refuses too.
 """
 
 from collections.abc import Collection, Iterator
@@ -82,7 +83,7 @@ def _changed_upcaster(step: Step, was: Record, now: Record, later: list[Record])
 
 
 def _missing_migrations(old: App, new: App) -> Iterator[Incompatibility]:
-    for name, route in old.migrations.items() if new.strict_releases else ():
+    for name, route in old.migrations.items():
         if route.message_id not in new.messages and name not in new.past_migrations:
             yield _warning(
                 _step_of(old, name),
@@ -165,7 +166,8 @@ def reordered_conversions(
         elif (sentence := _overtaking(ahead, behind, first in due)) and (
             classes(first) & classes(second)
         ):
-            yield _warning(second, sentence)
+            skips_a_release = first in due and ahead.release > behind.release
+            yield Incompatibility(second.kind, second.id, skips_a_release, sentence)
 
 
 def overtaken_migrations(saved: Schema, app: App) -> Iterator[Incompatibility]:
@@ -221,6 +223,8 @@ def _overtaking(ahead: Record, behind: Record, is_at_once: bool) -> str:
             remedy += ", or declare it with `after=`"
     else:
         remedy = "add a migration that corrects the values"
+    if is_at_once and ahead.release > behind.release:
+        return f"{ahead.name} would run before {behind.name}, {origin}: {remedy}."
     return (
         f"{ahead.name} {'would run' if is_at_once else 'has run'} before {behind.name}, {origin}. "
         f"Other clusters may have run them in the opposite order. If that order matters, {remedy}."

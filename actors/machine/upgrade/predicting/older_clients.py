@@ -38,6 +38,16 @@ def client_warnings(old: Schema, new: Schema) -> list[Incompatibility]:
     return [Incompatibility("message", int(id), False, sentence) for sentence, id in found.items()]
 
 
+def added_arguments(old: Schema, new: Schema) -> Iterator[str]:
+    """Yield the full names of the optional arguments that clients' requests have gained."""
+    for id, now in new["messages"].items():
+        was = old["messages"].get(id)
+        if was and was["version"] == now["version"] and _is_from_clients(now):
+            known = _heirs(was, now).values()
+            added = (field for field in now["fields"] if field["default"] and field not in known)
+            yield from (f"{now['name']}.{field['name']}" for field in added)
+
+
 def with_rename_kept(finding: Incompatibility, old: Schema, new: Schema) -> Incompatibility:
     """Correct the advice for a reverted rename. A `Was` in the other direction would change the name
     under which messages carry the field. The original sentence can reach a log, so it has to stay."""
@@ -84,13 +94,12 @@ def _heirs(was: Schema, now: Schema) -> dict[str, Schema]:
 
 
 def _lost_arguments(was: Schema, now: Schema) -> Iterator[str]:
-    """Declaring a removal does not help, since clients send even an argument that has its default, and
-    those before 0.10.0 do not mark it."""
+    """Declaring a removal does not help, since no command runs without an argument that was passed."""
     heirs = _heirs(was, now)
     for name in (field["name"] for field in was["fields"] if field["name"] not in heirs):
         yield (
             f"{now['name']} no longer takes {name}, so calls from older clients will be "
-            "refused if they pass it, or run a leftfold before 0.10.0. Update those clients before "
+            "refused if they pass it. Update those clients before "
             f"the release, which works if {name} has a default in the active build."
         )
 

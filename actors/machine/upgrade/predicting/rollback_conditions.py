@@ -18,6 +18,7 @@ from ..judging.inventory import EFFECTS, Harm, Part, Stake, effect_classes, part
 from ..judging.key_check import key_risks, key_schema
 from ..judging.stored_classes import StoredClasses
 from ..judging.type_changes import TypeChanges
+from .older_clients import added_arguments
 
 DROP_VALUES = "--drop-values"
 
@@ -52,12 +53,18 @@ def full_schema(app: App) -> Schema:
     return schema
 
 
-def rollback_conditions(old: Schema, new: Schema, *, is_strict: bool = False) -> list[Condition]:
+def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
     """The conditions for a return from `new` to `old`, with those that no flag overcomes first.
-    Both schemas come from `full_schema`. `is_strict`: whether the strict judge would decide."""
+    Both schemas come from `full_schema`."""
     previous = StoredClasses(old)
     active = StoredClasses(new)
-    conditions = [*_of_actors(active, previous), *_of_messages(active, previous, is_strict)]
+    conditions = [*_of_actors(active, previous), *_of_messages(active, previous)]
+    conditions += (
+        Condition(
+            f"but refuses calls that pass {name}, and runs the others without it", blocks=False
+        )
+        for name in added_arguments(old, new)
+    )
     return sorted(
         dict.fromkeys(conditions), key=lambda each: (not each.blocks, each.flag is not None)
     )
@@ -132,12 +139,10 @@ def _risks(changes: TypeChanges) -> set[Problem]:
     return risks
 
 
-def _of_messages(
-    active: StoredClasses, previous: StoredClasses, is_strict: bool
-) -> Iterator[Condition]:
+def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
     parts = {
         part: part.classes(active.schema)
-        for part in parts_at_stake(guards_given_up=is_strict)
+        for part in parts_at_stake(guards_given_up=True)
         if part.stake is not Stake.SPARE
     }
     events = {id for actor in active.schema["actors"].values() for id in actor["emits"]}

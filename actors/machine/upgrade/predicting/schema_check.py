@@ -13,11 +13,10 @@ import msgspec
 from attrs import evolve
 
 from ....app import App
+from ....machine_state.state import AppliedMigration
 from ....message import message_names
 from ....schema.compatibility import Incompatibility, about, compare, kept
 from ....schema.field_compatibility import Schema
-from ...replay_only.releases import frozen_schema
-from ...replay_only.releases.frozen_schema import applied_migrations
 from ..inspecting.code_reading import described, mark_of, names_used_by
 from ..inspecting.upcaster_trials import classes_of, upcast_samples
 from ..judging.class_change import ClassChange
@@ -28,6 +27,7 @@ from ..judging.message_check import name_of_method
 from ..judging.migration_rules import dependencies, returning_fault
 from ..judging.refusals import declaring, removing_class, upcasting
 from ..judging.stored_classes import StoredClasses
+from ..judging.unit_changes import UnitChanges
 from .conversion_check import (
     changed_conversions,
     overtaken_migrations,
@@ -47,6 +47,9 @@ from .declared_access import ACCESS, current_in, saved_access, with_access
 from .older_clients import with_rename_kept
 from .rollback_conditions import full_schema
 from .screening import faulty_upcasters, repeated_migrations
+
+SAVED_NAME = "schema.json"
+"""The usual name of a saved schema, which lies beside the code."""
 
 
 def to_freeze(old: Schema | None, app: App) -> Schema:
@@ -72,6 +75,11 @@ def is_frozen(old: Schema, app: App) -> bool:
     return schema == old
 
 
+def applied_migrations(schema: Schema) -> dict[str, AppliedMigration]:
+    """The migrations that a saved schema lists. Raises ValueError if that part of it is damaged."""
+    return msgspec.convert(schema.get("migrations", {}), dict[str, AppliedMigration])
+
+
 def check_saved(schema: Schema) -> None:
     """Raises ValueError if one of the keys that `to_freeze` adds is damaged."""
     applied_migrations(schema)
@@ -82,29 +90,12 @@ def check_saved(schema: Schema) -> None:
 
 def findings_for(old: Schema, app: App) -> list[Incompatibility]:
     """What a cluster with the saved schema would make of this App, which has that schema's ids."""
-    findings = _by_strict_rules(old, app) if app.strict_releases else _by_frozen_rules(old, app)
+    findings = _refusals(old, app)
     findings = (with_rename_kept(finding, old, app.shared_schema()) for finding in findings)
     return [*findings, *_changed_keys(old, full_schema(app)), *_conversion_findings(old, app)]
 
 
-def _by_frozen_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
-    findings = frozen_schema.findings_for(old, app)
-    for finding in findings:
-        if finding.breaks and (name := _missing_name(finding, old, app)):
-            line = f'App(..., strict_releases=True, removed=["{name}"])'
-            yield evolve(finding, sentence=f"{finding.sentence} To remove it, write {line}.")
-        else:
-            yield finding
-    for kind, id, problem in _unnamed_problems(old, app):
-        said = (each.sentence for each in findings if (each.kind, each.id) == (kind, id))
-        if problem.is_loss and not any(f"{problem.subject} " in sentence for sentence in said):
-            sentence = (
-                f"{problem}, and nothing declares the loss of its values; {declaring(problem)}."
-            )
-            yield Incompatibility(kind, id, False, sentence)
-
-
-def _by_strict_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
+def _refusals(old: Schema, app: App) -> Iterator[Incompatibility]:
     changes = list(_changed_types(old, app))
     unnamed = list(_unnamed_problems(old, app))
     yield from (_with_reinterprets(each, unnamed) for each in changes)
@@ -112,13 +103,16 @@ def _by_strict_rules(old: Schema, app: App) -> Iterator[Incompatibility]:
     stored = TIMERS.classes(old) | EFFECTS.classes(old) | EVENTS.classes(old)
     for kind, id, problem in unnamed:
         was = old[f"{kind}s"][str(id)]
-        if problem.declaration:
+        if problem.alternative:
+            remedy = f"{problem.alternative}; otherwise convert it, or keep its type"
+        elif problem.declaration:
             remedy = declaring(problem)
         elif (kind, id) not in broken:
             remedy = upcasting(problem, was["name"], was["version"])
         else:
             continue
-        breaks = kind == "actor" or id in stored or problem.harm is not Harm.DROPPED
+        harms_only_stored = problem.harm is Harm.DROPPED or problem.alternative
+        breaks = kind == "actor" or id in stored or not harms_only_stored
         subject = was["name"].replace(":reply", "'s reply")
         sentence = f"{about(subject, str(problem))}; {remedy}."
         yield Incompatibility(
@@ -204,12 +198,15 @@ def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem
     """Yield each loss and each change of meaning that is not declared, after its class's kind and id."""
     old_classes = StoredClasses(old)
     new_classes = StoredClasses(app.shared_schema(), app)
+    unit_changes = UnitChanges.between(old_classes, new_classes, app)
     for kind, id, versions in classes_of(app):
         was = old_classes.find(f"{kind}s", id)
         now = new_classes.find(f"{kind}s", id)
         if was is None or now is None or versions.refusal(was.body["version"]):
             continue
         declared = Declarations.of(app.removed, versions, was.body["version"])
+        if kind == "message":
+            declared = unit_changes.applied_to(now, declared)
         change = ClassChange(was, now, declared, by_name=True)
         problems = set(change.risks)
         if change.declared.is_upcast:
@@ -263,15 +260,14 @@ def _conversion_findings(old: Schema, app: App) -> Iterator[Incompatibility]:
     yield from undeclared_order(app, running)
     yield from reordered_conversions(old, old, app, running)
     yield from overtaken_migrations(old, app)
-    if app.strict_releases:
-        undeclared = [name for name in returning if not mark_of(app.migrations[name]).on_return]
-        # A cluster skips a past one, unless something that was removed returns with it.
-        skipped = () if _gains_fields(old, app) else old.get("past_migrations", ())
-        refused = [name for name in undeclared if name not in skipped]
-        for name in refused:
-            yield Incompatibility("message", app.ids[name], True, returning_fault(name))
-        yield from skipped_migrations(old, app, [*running, *refused])
-        yield from rerun_migrations(returning, app, running)
+    undeclared = [name for name in returning if not mark_of(app.migrations[name]).on_return]
+    # A cluster skips a past one, unless something that was removed returns with it.
+    skipped = () if _gains_fields(old, app) else old.get("past_migrations", ())
+    refused = [name for name in undeclared if name not in skipped]
+    for name in refused:
+        yield Incompatibility("message", app.ids[name], True, returning_fault(name))
+    yield from skipped_migrations(old, app, [*running, *refused])
+    yield from rerun_migrations(returning, app, running)
 
 
 def _gains_fields(old: Schema, app: App) -> bool:

@@ -1,4 +1,4 @@
-"""Looks for the mistakes in a strict build that only its code, or a trial on samples, can show.
+"""Looks for the mistakes in a build that only its code, or a trial on samples, can show.
 
 These are guesses, so no entry depends on them. The leader asks before it proposes a build, and puts
 an objection into the log as a plain refusal, which replays without any rule.
@@ -11,7 +11,7 @@ from itertools import islice
 
 from ....app import App
 from ....codec.integers import decode_any, encode
-from ....errors import ActorsError, UpcastFailed
+from ....errors import ActorsError, DefinitionError, UpcastFailed
 from ....machine_state.state import AppliedMigration, State
 from ....protocol.build_record import BuildRecord
 from ....protocol.rules import Rules
@@ -23,17 +23,20 @@ from ..converting.build_change import ids_with
 from ..converting.findings import converting
 from ..inspecting import upcaster_trials
 from ..inspecting.code_reading import applied_by, described, repeated_migration
+from ..inspecting.upcaster_comparisons import wrong_comparisons
 from ..judging.declarations import Declarations
+from .conversion_check import reordered_conversions
 from .refusal_reasons import RefusalReasons
 
 
 def objection_to(machine: Upgradable, record: BuildRecord) -> str:
-    """Why this build should not be proposed; empty if screening finds nothing, or it is not strict."""
+    """Why this build should not be proposed; empty if screening finds nothing."""
     return with_other_reasons(machine, record, mistakes_in(machine, record))
 
 
-def mistakes_in(machine: Upgradable, record: BuildRecord) -> list[str]:
-    """What screening finds in this build. It looks at hardly any stored value."""
+def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None = None) -> list[str]:
+    """What screening finds in this build. It looks at hardly any stored value. `saved` is the
+    schema that was frozen for it, which tells whether this cluster would skip releases."""
     if machine.load is None or machine.build is None:
         return []
     old, state, rules = machine.app, machine.state, Rules(record.rules)
@@ -52,9 +55,20 @@ def mistakes_in(machine: Upgradable, record: BuildRecord) -> list[str]:
             *faulty_upcasters(schema, new, partial(_some_actors, old, state, rules)),
             *repeated_migrations(new, state.ids, applied_by(old, state)),
         ]
+        if saved and state.actors_count:
+            found += _skipped_releases(saved, schema, new, new.migrations_after(state.ids))
         mistakes += (each.sentence for each in found)
         mistakes += (sentence[0].lower() + sentence[1:] for sentence in new.stray_migrations())
     return mistakes
+
+
+def _skipped_releases(
+    saved: Schema, active: Schema, new: App, running: list[str]
+) -> list[Incompatibility]:
+    try:
+        return [each for each in reordered_conversions(saved, active, new, running) if each.breaks]
+    except DefinitionError:  # The file describes another app.
+        return []
 
 
 def with_other_reasons(
@@ -88,13 +102,14 @@ def _loaded(machine: Upgradable, record: BuildRecord) -> Generator[App]:
 def faulty_upcasters(
     old: Schema, new: App, stored_actors: Callable[[int], list[Fields]] | None = None
 ) -> Iterator[Incompatibility]:
-    """Yield the upcasters that keep state or invent a field."""
+    """Yield the upcasters that keep state, invent a field, or compare a plain value with a typed one."""
     named = set(new.removed)
     for _, _, versions in upcaster_trials.classes_of(new):
         named |= Declarations.of(new.removed, versions, 0).drops
     field_names = {name.rpartition(".")[2] for name in named}
     yield from upcaster_trials.impure_upcasters(old, new, stored_actors)
     yield from upcaster_trials.invented_fields(old, new, field_names)
+    yield from wrong_comparisons(old, new)
 
 
 def repeated_migrations(

@@ -287,12 +287,12 @@ class Account(Actor[str], allow="{allow}"):
 
 def test_a_rollback_names_what_it_opens_and_what_it_changes(release):
     fold = Folded(release(BILLS.format(total=119, allow="users")).app)
-    new = release(BILLS.format(total=121, allow="owner"), options="strict_releases=True")
+    new = release(BILLS.format(total=121, allow="owner"))
     fold.upgrade(new.app)
     fold.at(new.Account, "ann", caller="ann").buy()
 
     with pytest.warns(ReleaseWarning) as caught:
-        fold.roll_back()
+        fold.roll_back(drop_values=True)
 
     changed, opened = (str(each.message) for each in caught)
     assert opened == "Access widens for Account.buy: from the owner to all users."

@@ -6,22 +6,19 @@ from unittest.mock import patch
 
 import pytest
 from samples.accounts import account, act, errors, migration, started, try_again, upcaster
-from samples.releases import release  # noqa: F401 (a fixture)
+from samples.releases import FROZEN, frozen_verdicts, release  # noqa: F401 (fixtures)
 
 from leftfold import DefinitionError, Folded, former, upcast
 from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.machine.replay_only.releases import actor_check
-from leftfold.actors.machine.replay_only.releases.auditing import UNCOUNTED
 from leftfold.actors.machine.upgrade.judging.actor_check import ActorCheck
-from leftfold.actors.machine.upgrade.judging.audit import Audit
-from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
+from leftfold.actors.machine.upgrade.predicting.schema_check import to_freeze
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import UpgradeRefused
 
-# ruff: noqa: F811 (tests take that fixture)
-pytestmark = pytest.mark.filterwarnings("ignore:W206")
+# ruff: noqa: F811 (tests take those fixtures)
+pytestmark = [pytest.mark.filterwarnings("ignore:W206"), pytest.mark.usefixtures("frozen_verdicts")]
 
 
 SAVINGS = "savings: int = 5"
@@ -44,7 +41,7 @@ def test_a_dropped_field_is_refused_with_its_count_and_the_remedy(release):
     assert fold.machine.dropped_values == [
         "Account.savings is gone, and 2 Account actors hold a value in it"
     ]
-    assert fold.machine.state.build == BuildRecord("1", NEWEST).encode()
+    assert fold.machine.state.build == BuildRecord("1", FROZEN).encode()
     fold.check_replay()
 
 
@@ -130,7 +127,6 @@ def test_an_upcaster_is_consent_if_it_sees_to_the_field(release, code, options, 
     else:
         with pytest.raises(UpgradeRefused, match=r'drops=\["savings"\]'):
             fold.upgrade(new.app)
-    assert bool(errors(old, new)) != is_consent
 
 
 @pytest.mark.parametrize(
@@ -159,7 +155,6 @@ def test_so_is_an_applied_migration_that_reads_it(release, code, is_consent):
     else:
         with pytest.raises(UpgradeRefused, match="savings is gone"):
             fold.upgrade(last.app)
-    assert bool(errors(between, last)) != is_consent
     fold.check_replay()
 
 
@@ -200,7 +195,7 @@ def test_an_upcaster_waits_for_the_migration_that_it_names(release):
     fold.upgrade(second.app)
     fold.upgrade(third.app)
     assert fold.actor(third.Account, "a").cents == 7
-    assert ("relies on" in errors(first, third), errors(second, third)) == (True, "")
+    assert "relies on" in errors(first, third)
     with pytest.raises(DefinitionError, match="as a string"):
         upcast(from_version=0, after=second.merge)
 
@@ -341,7 +336,7 @@ def test_a_migration_moves_or_cancels_timers_whose_method_is_gone(release, code,
     fold.advance(timedelta(1) - timedelta(seconds=1))
     assert fold.actor(new.Account, "a").cents == 0
     fold.advance(seconds=1)
-    assert (fold.actor(new.Account, "a").cents, errors(old, new)) == (cents, "")
+    assert fold.actor(new.Account, "a").cents == cents
     fold.check_replay()
 
 
@@ -432,7 +427,7 @@ def test_a_new_field_of_the_same_type_is_no_obstacle_once_the_loss_is_judged(rel
     fold.upgrade(new.app)
     act(fold, new, "a", "self.points = 1")
     fold.roll_back(drop_values=True)
-    assert (fold.actor(old.Account, "a").cents, errors(old, new)) == (7, "")
+    assert fold.actor(old.Account, "a").cents == 7
 
 
 def test_no_consent_is_asked_for_where_it_would_not_help(release):
@@ -486,19 +481,6 @@ def test_the_state_does_not_depend_on_whether_a_replica_imports_the_same_code_ag
     assert folds[0].machine.state_digest() == folds[1].machine.state_digest()
 
 
-def test_the_schema_check_of_a_split_speaks_of_the_migration(release):
-    old = release(account(SAVINGS))
-    assert "read it with `former` in a migration" in errors(old, release(account()))
-
-    new = release(account() + migration("move", "each.cents += former(each).savings"))
-    frozen = to_freeze(None, old.app)
-    (finding,) = findings_for(frozen, new.app.numbered(frozen["ids"]))
-    assert not finding.breaks
-    assert finding.sentence.endswith(
-        ".savings is gone; only what a migration takes from it is kept."
-    )
-
-
 # What today's rules must not change
 
 NOTE = "note: str = ''"
@@ -506,7 +488,7 @@ NOTE_AS_DECIMAL = account("note: Decimal = Decimal(0)", upcaster("fields.clear()
 
 
 @pytest.mark.parametrize(
-    ("rules", "reason"), [(9, "does not fit the class"), (NEWEST, "Account.note is left out")]
+    ("rules", "reason"), [(9, "does not fit the class"), (FROZEN, "Account.note is left out")]
 )
 def test_a_text_is_no_default_of_a_decimal(release, rules, reason):
     fold = started(release(account(NOTE)), rules=9, a="self.note = 'none'")
@@ -527,18 +509,17 @@ def test_an_event_may_hold_a_text_in_a_field_that_has_become_a_decimal(release, 
     fold = Folded(first.app, strict=False)
     fold.at(first.Account, "a").tell("none")
     second = release(noted("note: Decimal = Decimal(0)", upcaster("pass"), "(version=1)"))
-    with pytest.warns(match="Noted cannot be read"):
-        fold.upgrade(second.app)
+    fold.upgrade(second.app)
     last = release(noted("", upcaster("pass"), "(version=1)"), options=options)
     fold.upgrade(last.app)
     assert fold.app.written is last.app
-    assert UNCOUNTED not in fold.machine.release.warnings
 
 
-@pytest.mark.parametrize("method", ["losses_of", "drops"])
-def test_an_audit_that_fails_has_no_say(release, method):
-    new = release(account("", upcaster("del fields['savings']"), ", version=1"))
-    fold = started(release(account(SAVINGS)), a="self.savings = 7")
-    with patch.object(Audit, method, side_effect=KeyError), pytest.warns(match="could not count"):
-        fold.upgrade(new.app)
-    assert fold.app.written is new.app
+def test_a_release_that_may_have_changed_values_unseen_keeps_the_former_state(release):
+    fold = started(release(account()), a="self.cents = 1")
+
+    fold.upgrade(release(account(SAVINGS)).app)
+    assert fold.machine.release.changes_values
+
+    fold.upgrade(release(account(SAVINGS), options="strict_releases=True").app)
+    assert not fold.machine.release.changes_values

@@ -65,7 +65,7 @@ def test_one_outlives_a_removed_field(strict):
 def test_a_rollback_needs_consent_to_drop_its_field_as_predicted(strict):
     old, new = strict(refunds()), strict(refunds("note: str = ''"))
     schemas = old.app.schema(), new.app.numbered(old.app.ids).schema()
-    assert "given-up effect" in str(rollback_conditions(*schemas, is_strict=True))
+    assert "given-up effect" in str(rollback_conditions(*schemas))
     fold = started(old)
     fold.upgrade(new.app)
     give_up(fold, new, "5, 'late'")

@@ -2,7 +2,7 @@
 
 import pytest
 from samples.accounts import account, act, migration, started, try_again, upcaster
-from samples.releases import release  # noqa: F401 (a fixture)
+from samples.releases import frozen_verdicts, release  # noqa: F401 (fixtures)
 
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.quarantines import QuarantineRecord
@@ -13,8 +13,11 @@ from leftfold.actors.protocol.failure import Code
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import UpgradeRefused
 
-# ruff: noqa: F811 (tests take that fixture)
-pytestmark = pytest.mark.filterwarnings("ignore:W20[26]")
+# ruff: noqa: F811 (tests take those fixtures)
+pytestmark = [
+    pytest.mark.filterwarnings("ignore:W20[26]"),
+    pytest.mark.usefixtures("frozen_verdicts"),
+]
 
 V1 = ", version=1"
 LAMP = (

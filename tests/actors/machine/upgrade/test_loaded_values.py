@@ -20,7 +20,6 @@ from leftfold.actors.machine.upgrade.judging.load_check import LoadCheck
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.error_texts import would_drop_values
 from leftfold.actors.protocol.rules import NEWEST
-from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import ReleaseWarning, UpgradeRefused
 
 # ruff: noqa: F811 (tests take those fixtures)
@@ -269,23 +268,6 @@ def test_a_timer_has_its_original_value_again_once_a_rollback_is_undone(strict):
 # Apps that are not strict
 
 
-@pytest.mark.parametrize("holder", HOLDERS)
-def test_any_other_app_gets_a_warning(release, holder):
-    fold = started(release(billing(119)), a=HOLDERS[holder])
-    new = release(billing(121))
-    with pytest.warns(ReleaseWarning, match=f"1 {holder} holds.*from 11900 to 12100"):
-        fold.upgrade(new.app)
-    assert fold.machine.release.changes_values
-    assert grosses(fold, new) == [12_100]
-
-
-def test_the_warning_covers_what_an_upcaster_returns(release):
-    fold = started(release(line(119) + account(LINES)), a=ADD_LINE)
-    with pytest.warns(ReleaseWarning) as caught:
-        fold.upgrade(release(line(121) + upcast_account(LINES, "pass")).app)
-    assert any("from 11900 to 12100" in str(each.message) for each in caught)
-
-
 def test_a_replica_that_prepares_compares_in_advance(release):
     old, new = release(billing(119)), release(billing(121))
     fold = started(old, a=ADD_LINE, b=ADD_LINE)
@@ -294,14 +276,8 @@ def test_a_replica_that_prepares_compares_in_advance(release):
     record = BuildRecord("1", NEWEST).encode()
     with patch.object(preparation, "SMALL_ACTORS", 0):
         begun = fold.machine.begin_preparing(record)
-    while begun.backlog:
-        fold.machine.prepare_slice(2)
-    act(fold, old, "b", "self.lines.clear()")
     fold.machine.prepare_slice(2)
-    with patch.object(LoadCheck, "changes") as changes:
-        fold.apply(EntryKind.UPGRADE, record)
-    assert not changes.called
-    assert "1 Account actor holds" in fold.machine.release.warnings[0]
+    assert "would change when it is loaded" in begun.failure
 
 
 # All reasons at once

@@ -2,12 +2,13 @@
 
 import pytest
 from samples.accounts import account, started, upcaster
-from samples.releases import release  # noqa: F401 (a fixture)
+from samples.releases import frozen_verdicts, release  # noqa: F401 (fixtures)
 
 from leftfold.actors.machine.upgrade.predicting.rollback_conditions import rollback_conditions
 from leftfold.testing import UpgradeRefused
 
-# ruff: noqa: F811 (tests take that fixture)
+# ruff: noqa: F811 (tests take those fixtures)
+pytestmark = pytest.mark.usefixtures("frozen_verdicts")
 STATUS = "from collections import deque\nclass Status(Enum):\n    HELD = 1\n    PAID = 2\n"
 SHIFTED = STATUS.replace("PAID = 2", "CHARGING = 2\n    PAID = 3")
 V1 = ", version=1"

@@ -13,7 +13,7 @@ from samples.accounts import (
     upcaster,
     upgrade_under_version_10,
 )
-from samples.releases import release, strict  # noqa: F401 (fixtures)
+from samples.releases import FROZEN, frozen_verdicts, release, strict  # noqa: F401 (fixtures)
 
 from leftfold.actors.codec.integers import decode_any
 from leftfold.actors.machine.upgrade.judging import inventory
@@ -22,7 +22,6 @@ from leftfold.actors.machine_state.retained_events import position_of
 from leftfold.actors.machine_state.streams import Hold
 from leftfold.actors.machine_state.timer_causes import cause_of
 from leftfold.actors.post import EncodedCommand
-from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.schema.routes import reply_types
 from leftfold.testing import CommandFailed
 
@@ -321,8 +320,9 @@ def test_a_refused_release_leaves_the_events_whole(strict):
 
 
 @pytest.mark.parametrize("is_strict", [True, False])
+@pytest.mark.usefixtures("frozen_verdicts")
 def test_version_10_and_other_apps_keep_their_events(strict, release, is_strict):
-    build, rules = (strict, 10) if is_strict else (release, NEWEST)
+    build, rules = (strict, 10) if is_strict else (release, FROZEN)
     fold = started(build(shop(DISCOUNT)), rules=rules, a="self.sell()")
     before = fold.machine.state.events.all()
     if is_strict:

@@ -3,13 +3,13 @@
 from unittest.mock import patch
 
 import pytest
-from samples.accounts import account, errors, migration, started, try_again, upcaster
-from samples.releases import release  # noqa: F401 (a fixture)
+from samples.accounts import account, migration, started, try_again, upcaster
+from samples.releases import frozen_verdicts, release  # noqa: F401 (fixtures)
 
 from leftfold.testing import UpgradeRefused
 
-# ruff: noqa: F811 (tests take that fixture)
-pytestmark = pytest.mark.filterwarnings("ignore:W206")
+# ruff: noqa: F811 (tests take those fixtures)
+pytestmark = [pytest.mark.filterwarnings("ignore:W206"), pytest.mark.usefixtures("frozen_verdicts")]
 
 
 def upgrade(fold, new):
@@ -138,7 +138,6 @@ def test_after_is_consent_for_the_fields_that_its_backfill_has_read(release, rul
     fold.advance()
     with pytest.raises(UpgradeRefused, match=r'drops=\["y"\]'):
         fold.upgrade(release(account("", hands_on, ", version=1")).app)
-    assert "x is gone" not in errors(copying, new)
     fold.upgrade(new.app)
     assert fold.actor(new.Account, "a").cents == 5
     fold.check_replay()

@@ -480,11 +480,3 @@ def test_leftovers_are_freed_a_few_at_a_time():
     assert len(instances) == 1 and leftovers
     leftovers.free(2)
     assert not instances and not leftovers
-
-
-def test_a_missing_timer_method_is_reported_with_its_remedies(monkeypatch):
-    monkeypatch.setitem(CHANGES, "renamed timer", [("tick", "tock")])
-
-    _, begun = prepared_with("renamed timer", 1)
-
-    assert "`was=`" in begun.failure and "`take_timers`" in begun.failure

@@ -2,12 +2,12 @@
 
 import pytest
 from samples.accounts import account, act, migration, started, try_again
-from samples.releases import release  # noqa: F401 (a fixture)
+from samples.releases import frozen_verdicts, release  # noqa: F401 (fixtures)
 
 from leftfold.testing import UpgradeRefused
 
-# ruff: noqa: F811 (tests take that fixture)
-pytestmark = pytest.mark.filterwarnings("ignore:W206")
+# ruff: noqa: F811 (tests take those fixtures)
+pytestmark = [pytest.mark.filterwarnings("ignore:W206"), pytest.mark.usefixtures("frozen_verdicts")]
 
 BACKFILL = """
     @timer

@@ -8,8 +8,7 @@ from samples.releases import release, strict  # noqa: F401 (fixtures)
 
 from leftfold import DefinitionError
 from leftfold.actors.machine.upgrade.inspecting import code_reading
-from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
-from leftfold.testing import AppWarning, ReleaseWarning, UpgradeRefused
+from leftfold.testing import AppWarning, UpgradeRefused
 
 # ruff: noqa: F811 (tests take those fixtures)
 pytestmark = pytest.mark.filterwarnings("ignore:W206")
@@ -400,27 +399,6 @@ def test_the_entry_reads_no_code_and_tries_no_sample(strict, monkeypatch):
     monkeypatch.delattr(code_reading, "ast")
     fold.upgrade(new.app)
     assert [*new.ACTIONS] == [7]
-
-
-@pytest.mark.parametrize(
-    "source",
-    [
-        account() + migration("read", "former(each).note"),
-        upcast_account("", "del fields['note']"),
-        upcast_account(NOTE, "del fields['note']"),
-    ],
-)
-def test_another_app_is_warned_of_each_undeclared_loss(release, source):
-    old, new = release(account(NOTE)), release(source)
-    fold = started(old, a="self.note = 'a'", b="self.note = 'b'", c="self.cents = 1")
-    with pytest.warns(ReleaseWarning) as warned:
-        fold.upgrade(new.app)
-    loss, switch = (str(each.message) for each in warned)
-    assert "drops Account.note, in 2 Account actors" in loss
-    assert "strict_releases=True" in switch
-    assert not issubclass(ReleaseWarning, AppWarning)
-    (finding,) = findings_for(to_freeze(None, old.app), new.app)
-    assert "Account.note" in finding.sentence and not finding.breaks
 
 
 def test_text_that_is_no_number_may_be_dropped_from_a_field_that_becomes_a_decimal(strict):

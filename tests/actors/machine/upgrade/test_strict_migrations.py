@@ -2,12 +2,13 @@
 
 import sys
 from types import ModuleType
+from unittest.mock import patch
 
 import pytest
 from samples.accounts import account, errors, migration, refusal, started, upcaster
-from samples.releases import release, strict  # noqa: F401 (fixtures)
+from samples.releases import FROZEN, release, strict  # noqa: F401 (fixtures)
 
-from leftfold import DefinitionError, Folded
+from leftfold import DefinitionError
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.testing import ReleaseWarning
@@ -88,11 +89,12 @@ def test_a_cluster_may_be_younger_than_a_past_migration(strict):
     assert not fold.machine.migrated
 
 
-def test_the_switch_asks_for_nothing_that_has_run(release, strict):
-    fold = started(release(account("note: str = ''")), a="self.note = 'a'")
+def test_the_switch_asks_for_nothing_that_has_run(release):
+    fold = started(release(account("note: str = ''")), rules=FROZEN, a="self.note = 'a'")
     source = account("", upcaster("del fields['note']"), ", version=1") + migration("bonus", "pass")
+    with patch("leftfold.actors.testing.NEWEST", FROZEN):
+        fold.upgrade(release(source).app)
     fold.upgrade(release(source).app)
-    fold.upgrade(strict(source).app)
     assert not fold.machine.release.changes_values
 
 
@@ -145,15 +147,13 @@ def test_a_field_that_former_lacks_points_to_a_skipped_release(release):
     assert "has skipped a release" in refusal(fold, new)
 
 
-def test_a_migration_that_no_app_picks_up_is_named(release, strict, monkeypatch):
+def test_a_migration_that_no_app_picks_up_is_named(strict, monkeypatch):
     module = ModuleType("repairs")
     monkeypatch.setitem(sys.modules, "repairs", module)
     exec("from leftfold import migration\n@migration\ndef mend() -> None: ...", vars(module))  # noqa: S102
     source = "import repairs\n" + account()
     with pytest.raises(DefinitionError, match=r"repairs\.mend will never run"):
         strict(source)
-    with pytest.warns(ReleaseWarning, match=r"repairs\.mend will never run"):
-        Folded(release(source).app)
     assert [*strict(source, options="functions=[repairs.mend]").app.migrations] == ["mend"]
 
 

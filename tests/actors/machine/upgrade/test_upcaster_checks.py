@@ -2,11 +2,12 @@
 
 import pytest
 from samples.accounts import account, errors, started, upcaster
-from samples.releases import release  # noqa: F401 (a fixture)
+from samples.releases import frozen_verdicts, release  # noqa: F401 (fixtures)
 
 from leftfold.testing import UpgradeRefused
 
-# ruff: noqa: F811 (tests take that fixture)
+# ruff: noqa: F811 (tests take those fixtures)
+pytestmark = pytest.mark.usefixtures("frozen_verdicts")
 V1 = ", version=1"
 LINE = """
 Status = Enum("Status", {!r})

@@ -10,9 +10,7 @@ from samples.accounts import (
     upcaster,
     upgrade_under_version_10,
 )
-from samples.releases import release, strict  # noqa: F401 (fixtures)
-
-from leftfold.testing import ReleaseWarning
+from samples.releases import frozen_verdicts, release, strict  # noqa: F401 (fixtures)
 
 # ruff: noqa: F811 (tests take those fixtures)
 pytestmark = pytest.mark.filterwarnings("ignore:W206", "ignore:This app has upcasters")
@@ -91,12 +89,11 @@ def test_version_10_goes_by_number(strict):
     assert fold.actor(new.Account, "a").y is new.Status.DONE
 
 
-def test_any_other_app_goes_by_number_and_gets_a_warning(release):
+@pytest.mark.usefixtures("frozen_verdicts")
+def test_under_the_frozen_verdicts_it_goes_by_number(release):
     fold = started(release(BEFORE + holding("Status")), a="self.x = Status.SENT")
     new = release(AFTER + holding("Status", "y") + COPY)
-    with pytest.warns(ReleaseWarning) as caught:
-        fold.upgrade(new.app)
-    assert any("Status.SENT, whose value 3 now stands for DONE" in str(w.message) for w in caught)
+    fold.upgrade(new.app)
     assert fold.actor(new.Account, "a").y is new.Status.DONE
 
 
@@ -173,10 +170,3 @@ def test_a_named_tuple_as_a_key_is_renamed_only_with_was(strict):
     fold = started(cells("lon: int"), a="Cell.at(Point(53, 10)).touch()")
     assert "would read its lon as height" in refusal(fold, cells("height: int"))
     fold.upgrade(cells("east: Annotated[int, Was('lon')]").app)
-
-
-def test_any_other_app_is_warned_of_a_named_tuple_with_other_names(release):
-    fold = started(release(POINT.format("lon: int") + holding("Point")), a="self.x = Point(53, 10)")
-    with pytest.warns(ReleaseWarning, match="would read its lon as height"):
-        fold.upgrade(release(POINT.format("height: int") + holding("Point")).app)
-    assert fold.machine.release.changes_values

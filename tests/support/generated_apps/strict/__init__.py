@@ -1,4 +1,4 @@
-"""The releases of an app with `strict_releases`, and the mistakes that people make in them.
+"""The releases of an app under today's rules, and the mistakes that people make in them.
 
 A mistake must be refused wherever it would lose a value, and a correct release must be accepted.
 `upgrade --check` must predict each verdict.

@@ -47,7 +47,6 @@ class Migration:
 class Release:
     classes: dict
     """The fields of each class, by name."""
-    is_strict: bool = False
     statuses: list = Factory(lambda: ["HELD", "PAID", "SENT"])
     timer: str = "remind"
     upcasters: list = Factory(list)
@@ -87,7 +86,6 @@ class Author:
 
     def write(self):
         new = self.new
-        new.is_strict = True
         new.draft = None
         new.changes = []
         changes = [getattr(self, name) for name in CHANGES]

@@ -46,7 +46,6 @@ class Account(Actor[str], version={version}, removed={own_removed}):
 {migrations}
 app = App(
     actors=[{actors}],
-    strict_releases={is_strict},
     removed={removed},
     past_migrations={past_migrations},
 )
@@ -106,7 +105,6 @@ def source_of(release):
         timer=release.timer,
         migrations="".join(_migration(each, release.timer) for each in release.migrations),
         actors=", ".join([ACCOUNT, *parts]),
-        is_strict=release.is_strict,
         removed=[name for name in release.removed if name not in own_removed],
         past_migrations=release.past_migrations,
     )

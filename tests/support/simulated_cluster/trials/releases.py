@@ -1,8 +1,6 @@
 """Takes a simulated cluster through one of the generator's lines of releases, with skipped ones, mistakes
 and rollbacks. The generator's model predicts each verdict, and each value after it."""
 
-from generated_apps.release_histories import History
-from generated_apps.release_model import source_of
 from generated_apps.strict.histories import StrictHistory
 
 from leftfold.actors.simulation.scenario import pending_timers
@@ -22,12 +20,9 @@ YEAR_NS = 365 * 86_400 * SECOND
 class Releases(Trial):
     def __init__(self, rng):
         super().__init__(rng)
-        self.history = self.draw_history(rng)
+        self.history = HistoryOnCluster(rng, [])
         self.build = self.history.module
         self.settings["replicated"] = {"session_timeout_ns": YEAR_NS}  # Days will pass.
-
-    def draw_history(self, rng):
-        return HistoryOnCluster(rng, [])
 
     def run(self, cluster, weather):
         weather.keep_changing()
@@ -39,40 +34,16 @@ class Releases(Trial):
         return self.history.told
 
 
-class StrictReleases(Releases):
-    def draw_history(self, rng):
-        return StrictHistoryOnCluster(rng, [])
-
-
-class OnCluster:
-    def check_state(self):
-        self.scenario.cluster.note(f"the history has done this: {self.told[-1]}")
-        self.scenario.pause()
-        require(self.scenario.is_active(self.module), "a build has taken effect unasked")
-        super().check_state()
-
-
-class HistoryOnCluster(OnCluster, History):
-    def load(self, number, release):
-        return build_of(f"{source_of(release)}\nNUMBER = {number}\n")
-
-    def upgrade(self, number, drop_values):
-        if drop_values:
-            self.scenario.activate(self.modules[number], drop_values=True)
-        else:
-            self.scenario.upgrade(self.modules[number])
-
-    def roll_back(self, number, drop_values):
-        self.scenario.activate(self.modules[number], "back", drop_values=drop_values)
-
-
-class StrictHistoryOnCluster(OnCluster, StrictHistory):
+class HistoryOnCluster(StrictHistory):
     def load(self, source):
         return build_of(source)
 
     def check_state(self):
         if self.model.backfills:  # They run by themselves here.
             self.finish_backfills()
+        self.scenario.cluster.note(f"the history has done this: {self.told[-1]}")
+        self.scenario.pause()
+        require(self.scenario.is_active(self.module), "a build has taken effect unasked")
         super().check_state()
 
     def check_predictions(self, module, switch):

@@ -1,0 +1,79 @@
+"""Refuses a request with a value that its classes lack, at any depth: decoding would drop it, and the
+handler would run without something that the sender meant.
+
+Two kinds of values may be dropped: those that the App lists as removed, and the arguments that their
+caller has omitted (codec/default_marks.h). C decodes no message with an unknown field, so most
+requests never get here.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property, lru_cache
+from inspect import getattr_static
+from typing import Any
+
+from msgspec import inspect
+
+from .. import _native
+from ..codec.integers import decode_any, encode
+from ..codec.json_input import type_info
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.unknown_fields import UnknownField, unknown_fields
+from ..errors import UnreadableVersion
+from ..fields.constraints import all_members
+from ..protocol import wordings
+from ..protocol.entry_rules import RUNNING_ENTRY
+from .routes import Decode, Route
+
+NAME_CHARS_MAX = 200
+
+
+def known_values_only(route: Route, decode: Decode, removed: frozenset[str]) -> Decode:
+    """Wrap the decoder of a client's request. A command's own arguments are left to
+    `known_fields_only`, which `decode` must include."""
+    is_command = route.method.kind != "query"
+
+    def decode_known(body: bytes) -> Any:
+        message = decode(body)
+        if is_command and not _holds_records(route.message):
+            return message
+        for unknown in _dropped_fields(message, body):
+            if not _may_be_dropped(unknown, route, removed):
+                raise UnreadableVersion(
+                    wordings.UNKNOWN_FIELD.text(
+                        RUNNING_ENTRY.rules,
+                        message=route.message.__qualname__,
+                        field=unknown.dotted_name[:NAME_CHARS_MAX],
+                    )
+                )
+        return message
+
+    return decode_known
+
+
+@lru_cache(CLASSES_MAX)
+def _holds_records(message: type) -> bool:
+    types = (member.info for member in all_members(type_info(message)))
+    return sum(isinstance(each, inspect.DataclassType) for each in types) > 1
+
+
+def _dropped_fields(message: object, body: bytes) -> Iterator[UnknownField]:
+    """The fields that the caller has passed, and that the decoded message lacks."""
+    sent = decode_any(body)
+    # The search is far slower than this comparison, which most requests pass.
+    with suppress(TypeError, ValueError, OverflowError):
+        if decode_any(encode(message)) == sent:
+            return
+    omitted = _native.marked_names(body)
+    passed = {name: value for name, value in sent.items() if name not in omitted}
+    yield from unknown_fields(passed, type(message))
+
+
+def _may_be_dropped(unknown: UnknownField, route: Route, removed: frozenset[str]) -> bool:
+    owners = [unknown.owner.__name__]
+    if not unknown.path:
+        owners.append(route.method.name)
+    is_removed = any(f"{owner}.{unknown.name}" in removed for owner in owners)
+    # An attrs class without slots is sent with all that its instance has cached.
+    is_cached = isinstance(getattr_static(unknown.owner, str(unknown.name), None), cached_property)
+    return is_removed or is_cached

@@ -1,0 +1,55 @@
+"""What a replica's own files say against the build that it offers.
+
+A restore often undoes a bad release whose code is still installed. So the first start of a restored
+directory refuses any other code. The log records that refusal, and the build then waits for an operator
+on every replica, as after a rollback.
+
+A saved schema beside the code tells screening which release each conversion came from.
+"""
+
+from pathlib import Path
+
+from attrs import frozen
+
+from ...actors.machine.machine import Machine
+from ...actors.machine.upgrade.predicting.schema_check import SAVED_NAME, check_saved
+from ...actors.protocol.build_record import BuildRecord
+from ...actors.schema.compatibility import decode_schema
+from ...actors.schema.field_compatibility import Schema
+from ..replica.durable_files import sync_directory
+from ..replica.identity import RESTORED_NAME
+
+RESTORED = (
+    "this cluster was just restored, and keeps its restored build. If the installed code is what "
+    "you want, run `leftfold upgrade --now`"
+)
+
+
+@frozen
+class LocalFiles:
+    """The data directory, and that of the offered code."""
+
+    directory: Path
+    app_directory: Path
+
+    def keeps_restored_build(self, machine: Machine, offered: BuildRecord) -> bool:
+        """Whether the offered build has to be refused. Once the log has decided, this ends for good."""
+        marker, active = self.directory / RESTORED_NAME, machine.build
+        if not marker.exists():
+            return False
+        can_keep = active is not None and bool(active.sources)
+        decided = (machine.state.withdrawn_build, active.name if active else "")
+        if can_keep and not any(map(offered.is_called, decided)):
+            return True
+        marker.unlink()
+        sync_directory(self.directory)
+        return False
+
+    def saved_schema(self) -> Schema | None:
+        """None if there is no such file, or it is damaged, which `leftfold schema check` reports."""
+        try:
+            schema = decode_schema((self.app_directory / SAVED_NAME).read_bytes())
+            check_saved(schema)
+        except (OSError, ValueError):
+            return None
+        return schema
