@@ -2,11 +2,16 @@
 
 import ast
 import inspect
+import linecache
+import sys
+import warnings
+from collections.abc import Iterator
+from contextlib import suppress
 from functools import cached_property
 from types import FunctionType
 from typing import TYPE_CHECKING
 
-from ..access.function_source import definition_of
+from ..access.function_source import Definition, definition_of
 from ..app_modules.class_scope import own_annotations
 from ..app_modules.lazy_imports import names_in
 from ..fields.constructors import is_handwritten
@@ -31,7 +36,9 @@ class AppCode:
         self.reached = reached_from(filter(self.is_own, roots))
         """Also what is neither a function nor a class, such as a cache around a function."""
         functions = (each for each in self.reached if isinstance(each, FunctionType))
-        self.functions = [each for each in functions if is_handwritten(each) and self.is_own(each)]
+        self.functions = [each for each in functions if self._is_written(each)]
+        for file in {function.__code__.co_filename for function in self.functions}:
+            linecache.checkcache(file)  # It may have been edited, and imported again.
         bases = (base for cls in self.reached if isinstance(cls, type) for base in cls.__mro__)
         self.classes = [cls for cls in dict.fromkeys(bases) if self.is_own(cls)]
 
@@ -41,6 +48,11 @@ class AppCode:
         if module not in self._own_modules:
             self._own_modules[module] = not is_library(thing, self._packages)
         return self._own_modules[module]
+
+    def _is_written(self, function: FunctionType) -> bool:
+        """A library's wrapper takes on the name of the app's module, but not its globals."""
+        home = sys.modules.get(function.__globals__.get("__name__", ""), function)
+        return is_handwritten(function) and self.is_own(function) and self.is_own(home)
 
     @cached_property
     def owners(self) -> dict[object, type]:
@@ -72,16 +84,36 @@ class AppCode:
                     waiting.append(function)
         return called
 
-    def functions_naming(self, name: str) -> list[FunctionType]:
+    def definitions_naming(self, name: str) -> Iterator[Definition]:
         """The functions that use a global or an attribute of this name."""
-        return [function for function in self.functions if name in names_in(function.__code__)]
+        functions = (each for each in self.functions if name in names_in(each.__code__))
+        return filter(None, map(syntax_of, functions))
 
     def assigns(self, attribute: str) -> bool:
         """Whether any function assigns to an attribute of this name."""
-        definitions = filter(None, map(definition_of, self.functions_naming(attribute)))
+        definitions = self.definitions_naming(attribute)
         nodes = (node for definition in definitions for node in ast.walk(definition))
         targets = (node for node in nodes if isinstance(node, ast.Attribute))
         return any(each.attr == attribute and isinstance(each.ctx, ast.Store) for each in targets)
+
+
+def source_of(function: FunctionType) -> str:
+    """Its lines, up to the last one that has an instruction; empty if it has no source."""
+    code = function.__code__
+    last = max(end or 0 for _, end, _, _ in code.co_positions())
+    return "".join(linecache.getlines(code.co_filename)[code.co_firstlineno - 1 : last])
+
+
+def syntax_of(function: FunctionType) -> Definition | None:
+    """As `definition_of`, but it tries not to parse the whole module, which would slow the import."""
+    source, first = source_of(function), function.__code__.co_firstlineno
+    # The blank lines keep the line numbers, and the `if` allows for an indented method.
+    head = "\n" * (first - 2) + "if True:\n" if source[:1].isspace() else "\n" * (first - 1)
+    with suppress(SyntaxError, ValueError), warnings.catch_warnings(action="ignore"):
+        for node in ast.walk(ast.parse(head + source)):
+            if isinstance(node, ast.FunctionDef) and node.name == function.__code__.co_name:
+                return node
+    return definition_of(function)
 
 
 def declaring_class(cls: type, field: str) -> type:

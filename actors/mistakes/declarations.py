@@ -50,7 +50,10 @@ def _check_class(cls: type, role: Role, at: object) -> None:
     """`at` is where the author has written it."""
     classes = [cls]
     has_field_as_default = any(is_pydantic_field(field.default) for field in attrs.fields(cls))
-    if has_field_as_default or not has_only_scalars(cls):  # msgspec takes long to describe a class.
+    is_plain = has_only_scalars(cls) and not has_field_as_default
+    if is_plain and not isinstance(at, type):  # leftfold has written it, without hooks.
+        return
+    if not is_plain:  # msgspec takes long to describe a class.
         info = inspect.type_info(cls)
         classes = [*filter(None, (class_of(member.info) for member in all_members(info)))]
         for problem, remedy in ignored_features(info, role):

@@ -6,6 +6,7 @@ and restarts disagree on it. No trace of the call is left in the class, so its s
 
 import ast
 import linecache
+import re
 import sys
 from collections.abc import Container, Iterator
 from typing import TYPE_CHECKING, Any
@@ -19,8 +20,14 @@ from .app_code import AppCode
 if TYPE_CHECKING:
     from ..app import App
 
-SUSPECTS = ("now(", "today(", "time.", "from time ", "uuid1", "uuid4", "random", "secrets")
-"""Saves parsing most modules."""
+SUSPECTS = (
+    *(r"now\(", r"today\(", "uuid[14]", r"urandom\("),
+    *(
+        rf"{module}(?<![a-z]{module})(\.\w+\(| import | as )"
+        for module in ("time", "random", "secrets")
+    ),
+)
+"""Saves parsing most modules. A search is fast only if its pattern begins with plain letters."""
 
 Source = tuple[str, str]
 """The name of a call, and its remedy."""
@@ -51,9 +58,8 @@ def _values_made_at_import(
     """For the classes and functions of these names: each place, its owner, the call and a remedy."""
     names: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
     file = names.get("__file__") or ""
-    linecache.checkcache(file)  # The module may have been edited, and imported again.
     text = "".join(linecache.getlines(file))
-    if not any(suspect in text for suspect in SUSPECTS):
+    if not any(re.search(suspect, text) for suspect in SUSPECTS):
         return
     try:
         tree = ast.parse(text)

@@ -6,22 +6,21 @@ not show is watched at run time (machine/warnings/hidden_state.py).
 """
 
 import ast
-import linecache
 import re
-from collections.abc import Iterator
 from enum import Enum
 from inspect import getattr_static
 from types import FunctionType, ModuleType
+from typing import Any
 
 import attrs
 
 from .. import _native
-from ..access.function_source import Definition, definition_of
+from ..access.function_source import Definition
 from ..app_modules.lazy_imports import names_in
 from ..codec.records import field_names, is_record
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
-from .app_code import AppCode
+from .app_code import AppCode, source_of, syntax_of
 from .caches import looks_up
 from .references import CONTAINERS, UNKNOWN, References, Write, is_mutable, writes_in
 
@@ -39,7 +38,7 @@ def refuse_shared_state(code: AppCode) -> None:
         if not name.startswith("__") and is_mutable(value, code)
     }
     for function in code.functions:
-        if _may_share(function, constants, code) and (definition := definition_of(function)):
+        if _may_share(function, constants, code) and (definition := syntax_of(function)):
             _Function(function, definition, code).check()
 
 
@@ -51,21 +50,23 @@ def _may_share(function: FunctionType, constants: set[str], code: AppCode) -> bo
     values = [function.__globals__[name] for name in names & function.__globals__.keys()]
     if any(is_mutable(value, code) for value in values):
         return True
-    for outer, name in DOTTED.findall(_text_of(function)):
+    if "cls" not in function.__code__.co_varnames and not any(_has_data(v, code) for v in values):
+        return False
+    for outer, name in DOTTED.findall(source_of(function)):
         owner = function.__globals__.get(outer)
         if outer == "cls":
             return True
-        if issubclass(type(owner), type | ModuleType) and code.is_own(owner):
+        if _has_data(owner, code):
             member = getattr_static(owner, name, None)
             if not (callable(member) or isinstance(member, classmethod | Enum)):
                 return True
     return False
 
 
-def _text_of(function: FunctionType) -> str:
-    code = function.__code__
-    last = max(end or 0 for _, end, _, _ in code.co_positions())
-    return "".join(linecache.getlines(code.co_filename)[code.co_firstlineno - 1 : last])
+def _has_data(value: Any, code: AppCode) -> bool:
+    """Whether it is a class or a module of the app. Most that handlers name are only events."""
+    is_namespace = issubclass(type(value), type | ModuleType)
+    return is_namespace and code.is_own(value) and "__message_id__" not in vars(value)
 
 
 class _Function:
@@ -188,12 +189,8 @@ def _mentions(node: ast.AST, name: str) -> list[ast.AST]:
     ]
 
 
-def _definitions_naming(name: str, code: AppCode) -> Iterator[Definition]:
-    return filter(None, map(definition_of, code.functions_naming(name)))
-
-
 def _is_read(variable: str, code: AppCode) -> bool:
-    return any(_reads(definition, variable) for definition in _definitions_naming(variable, code))
+    return any(_reads(definition, variable) for definition in code.definitions_naming(variable))
 
 
 def _reads(definition: Definition, variable: str) -> bool:
@@ -209,7 +206,7 @@ def _reads(definition: Definition, variable: str) -> bool:
 
 
 def _is_changed_in_place(field: str, code: AppCode) -> bool:
-    for definition in _definitions_naming(field, code):
+    for definition in code.definitions_naming(field):
         for write in writes_in(definition):
             is_replacement = isinstance(write.node, ast.Assign | ast.Delete)
             target = write.target
