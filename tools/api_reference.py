@@ -17,7 +17,15 @@ from typing import Any
 
 import attrs
 
-from leftfold.names import INTERNAL_MEMBERS, RECORDS, SECTIONS, SOURCE_MODULES, SUPERSEDED, names_of
+from leftfold.names import (
+    INTERNAL_MEMBERS,
+    RECORDS,
+    SECTIONS,
+    SOURCE_MODULES,
+    SUPERSEDED,
+    UNLISTED_ARGUMENTS,
+    names_of,
+)
 
 from ..runtime.client import BlockingClient, Client, ClientError
 
@@ -298,6 +306,9 @@ def _signature(definitions: list[Function], *, is_method: bool = False) -> str:
     arguments = copy.deepcopy(function.args)
     if is_method and "staticmethod" not in decorators:
         del (arguments.posonlyargs or arguments.args)[0]
+    for at, each in reversed([*enumerate(arguments.kwonlyargs)]):
+        if each.arg in UNLISTED_ARGUMENTS:
+            del arguments.kwonlyargs[at], arguments.kw_defaults[at]
     for each in _arguments(arguments):
         each.annotation = ast.Name(_type_text(each.annotation, overloaded.get(each.arg)))
     prefix = "await " if isinstance(function, ast.AsyncFunctionDef) else ""

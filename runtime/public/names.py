@@ -55,6 +55,9 @@ SUPERSEDED = {
 }
 """What new code uses instead of these names of `leftfold`. They keep working, without a warning."""
 
+UNLISTED_ARGUMENTS = ("strict_releases",)
+"""Stored builds pass these, so they are still accepted. New code needs none."""
+
 INTERNAL_MEMBERS = {
     "App": (
         "claims written numbered shared_schema id_of shapes has_sets has_deques sorts_sets "

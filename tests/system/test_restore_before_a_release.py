@@ -1,7 +1,6 @@
 """The runbook of a restore undoes a bad migration, and does not repeat it."""
 
 import json
-import re
 import shutil
 
 import pytest
@@ -22,7 +21,7 @@ class User(Actor[str]):
     def show(self) -> str:
         return self.phone
 
-app = App(actors=[User], strict_releases=True)
+app = App(actors=[User])
 """
 MIGRATION = """
 @migration
@@ -43,10 +42,12 @@ def test_the_runbook_undoes_a_bad_migration(tmp_path):
         return result.stdout
 
     def serve(*call):
-        """Start with the code on disk. Returns the reply, the active build and a new backup."""
+        """Start with the code on disk. Returns the reply, the active build and any new backup."""
         with replica(data, "people:app", app_directory=str(tmp_path)) as running:
             reply = run("call", "User", "ann", *call, "--connect", f"127.0.0.1:{running.port}")
             build = json.loads(run("status", data, "--json"))["build"]
+            if (tmp_path / "forgotten.jsonl").exists():
+                return reply, build, None
             first_time = () if (tmp_path / "backups").exists() else ("--keep", "all")
             return reply, build, json.loads(run("backup", data, "backups", "--json", *first_time))
 
@@ -58,17 +59,19 @@ def test_the_runbook_undoes_a_bad_migration(tmp_path):
 
     point = "--to", before["last"], "--later", data
     said = run("restore", "backups", "restored", *point, "--forgotten", "forgotten.jsonl")
-    assert f"Build {good} of the app is active" in said and "PUT THE OLD CODE BACK" in said
+    assert f"Build {good} of the app is active" in said
     assert f"the release of build {bad}" in said and "which ran tidy_phones" in said
     release = json.loads((tmp_path / "forgotten.jsonl").read_text().splitlines()[0])
     assert (release["kind"], release["previous"], release["build"]) == ("release", good, bad)
     newest = json.loads(run("restore", "backups", "--later", data, "--json"))
     assert (newest["build"], newest["forgotten"]["releases"]) == (bad, [])
 
-    code.write_text(GOOD)
-    checked = run("upgrade", "--check", "people:app", "--dir", "restored")
-    assert re.search(rf"active +{good}\nnew +{good}", checked)
     shutil.rmtree(data)
     (tmp_path / "restored").rename(data)
-    reply, build, _ = serve("show")
-    assert "home" in reply and build == good
+    for _ in range(2):  # The bad release is still installed, also at a restart.
+        reply, build, _ = serve("show")
+        assert "home" in reply and build == good
+    with replica(data, "people:app", app_directory=str(tmp_path)) as running:
+        address = "--connect", f"127.0.0.1:{running.port}"
+        run("upgrade", "--now", *address)
+        assert "erased" in run("call", "User", "ann", "show", *address)

@@ -219,7 +219,6 @@ def reason(hands: dict[str, list[str]]) -> str:
 app = App(
     actors=[Wallet, CardTable],
     name="showdown",
-    strict_releases=True,
     deny_by_default=True,
     wait_for_timers_s=60,  # After an outage, no player bets whose time has run out.
 )

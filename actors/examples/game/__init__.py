@@ -253,6 +253,4 @@ def step(cell: int, heading: int) -> int:
     return y % HEIGHT * WIDTH + x % WIDTH
 
 
-app = App(
-    actors=[Arena], name="snakes", web=[Join, Turn, Look, PlayersOf, Painted], strict_releases=True
-)
+app = App(actors=[Arena], name="snakes", web=[Join, Turn, Look, PlayersOf, Painted])

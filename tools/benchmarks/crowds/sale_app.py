@@ -78,4 +78,4 @@ async def charge(charge: Charge, key: str) -> float:
     return wait_s
 
 
-app = App(actors=[Show, Seat], name="sale", strict_releases=True)
+app = App(actors=[Show, Seat], name="sale")

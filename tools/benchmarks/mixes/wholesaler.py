@@ -462,5 +462,4 @@ class Load(Actor[str]):
 app = App(
     actors=[Item, Warehouse, Stock, District, Customer, History, Order, NewOrder, OrderLine, Load],
     name="tpcc",
-    strict_releases=True,
 )
