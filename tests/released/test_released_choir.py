@@ -1,10 +1,12 @@
-"""The builds that a release has accepted or refused get the same verdicts from this one."""
+"""The builds that a release has accepted or refused get the same verdicts from this one,
+under the cluster versions that it knew."""
 
 from contextlib import ExitStack, suppress
 
 import pytest
 from choir_builds import BUILDS
 from choir_store import SINGERS, imported, serving
+from samples.releases import frozen_verdicts  # noqa: F401 (a fixture)
 from stores import HERE, expected_answers, releases_with, unpack
 
 from leftfold import Folded
@@ -27,7 +29,8 @@ def test_a_log_replays_with_the_verdicts_that_it_got(release, tmp_path):
         assert [*client.ask(choir.roll_call())] == expected
 
 
-def test_the_same_builds_get_the_same_verdicts_today(release, tmp_path):
+@pytest.mark.usefixtures("frozen_verdicts")
+def test_the_same_builds_get_the_same_verdicts_under_version_15(release, tmp_path):
     roll_calls = expected_answers(release, "choir", "killed")
     with ExitStack() as stack:
         modules = [stack.enter_context(imported(at, tmp_path)) for at in range(len(BUILDS))]
