@@ -37,8 +37,10 @@ from .message import is_boxed, message_class, message_id, message_names, message
 from .mistakes import refuse_mistakes
 from .notices.limit_warnings import RESULT_REMEDY
 from .plain.contents import Contents
+from .plain.marked_methods import check_marked_methods
 from .plain.mentions import classes_named_by
 from .plain.migration_order import check_predecessors_exist, migrations_among
+from .plain.result_methods import check_result_methods
 from .plain.stray_migrations import mark_picked_up, stray_migrations
 from .post import KEY_TYPES, Returned, decode_post
 from .protocol import wordings
@@ -195,6 +197,9 @@ class App:
         self.shapes.check_holds_no_actors()
         for actor in self.actor_types.values():
             self.shapes.check_defaults(actor.cls)
+        for cls, declared in self._contents.actors:
+            check_marked_methods(cls, declared)
+        check_result_methods(self._contents.actors)
 
     def _check_imports(self) -> None:
         for cls in self.imports:

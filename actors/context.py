@@ -169,8 +169,6 @@ class Lifetime:
     actor_type: int
     key: bytes
     begins: bool
-    check: Callable[[], None] | None = attrs.field(default=None, repr=False)
-    """Warns if a deleted actor has changed since (machine/warnings/lost_writes.py)."""
 
 
 @define(on_setattr=setters.NO_OP)
@@ -197,6 +195,10 @@ class JobSteps:
         if job.cause:
             return job.cause, self.is_final, key
         return job.id, job.started_ns, job.retries, self.is_final, key  # Version 8 has started it.
+
+
+class NoFinalMethod:
+    """The default of `then`. None is a mistake there: it is what `then=self.finish()` passes."""
 
 
 JobChange = StoredJob | CancelJob
@@ -442,13 +444,17 @@ class Context:
         raise NotImplementedError
 
     @abstractmethod
-    def delete(self) -> None:
-        """Delete this actor, with its timers, pending effects and index entries. Lookups no longer find
-        it, and the next command for its key creates a new one."""
+    def delete(self, *, cancel_effects: bool = False) -> None:
+        """Delete this actor, with its timers and index entries. Lookups no longer find it, and the next
+        command for its key creates a new one. Do this last: changing the actor afterwards fails.
+
+        It fails while the actor has a pending effect that was not cancelled. With `cancel_effects`,
+        those effects end too, and no method gets their results.
+        """
         raise NotImplementedError
 
     @abstractmethod
-    def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
+    def for_each(self, command: object, /, *, then: object = NoFinalMethod, **filters: Any) -> int:
         """Start a job that sends a command, such as `Account.deposit(5)`, to every actor of that
         class. `filters` are conditions as in `find`, and limit the job to the actors that match
         now. To visit several classes, use a command of their common base, which must not be in
@@ -457,7 +463,7 @@ class Context:
         Each actor gets the command exactly once, in a later transaction of its own.
 
         `then` is the job's final method: a call to this actor or to a standalone function. It runs
-        even if the job ends early, so check `context.job.is_complete` there.
+        even if the job has missed some actors, and then fails unless it reads `context.job`.
         """
         raise NotImplementedError
 
@@ -568,6 +574,7 @@ class Context:
         nanoseconds. A time in the past is due immediately. If a timer method gives a time up to its
         own `due`, the new timer keeps that time, but takes its turn after those that are due now.
         """
+        _native.note_sent(message)
         if [at, after, at_ns, after_ns].count(None) != 3:
             raise ContextMisuse("set_timer takes exactly one of at, after, at_ns and after_ns")
         at_ns = at_ns if at is None else instant_ns(at, "at")
@@ -652,6 +659,7 @@ class Context:
         original `due` time. With `catch_up=False`, only the first missed run happens.
         """
         self._check_handler("schedule")
+        _native.note_sent(message)
         schedule, first_ns = new_schedule(
             cron, every, zone, catch_up, self.time_ns, self._state, self._rules
         )
@@ -663,14 +671,14 @@ class Context:
 
     def cancel_timer(self, id: int) -> None:
         """Cancel a timer or a schedule that this actor has set. Cancelling a one-time timer that
-        has already fired does nothing."""
+        has already fired does nothing. Another actor's timer fails the command."""
         self._check_handler("cancel_timer")
         assert self._actor is not None
         self._put(CancelTimer(id, self._actor.id, self._key))
 
     def cancel_effect(self, key: str | UUID) -> None:
-        """Cancel one of this actor's effects, given the key that `start` returned. No new attempt
-        begins.
+        """Cancel one of this actor's effects, given the key that `start` returned, or the name that it
+        got there. No new attempt begins.
 
         The @on_result method still gets exactly one result, in a later log entry. The result is
         `Cancelled`, unless a running attempt succeeds. If the effect already has its result,
@@ -732,6 +740,7 @@ class Context:
         The sender gets no reply. A command that fails comes back to the sender's @returned method.
         """
         self._check_handler("post")
+        _native.note_sent(command)
         route, body = self._encode_outgoing(command, "on_returned")
         if not CLUSTER_NAME.fullmatch(cluster):
             raise ContextMisuse(f"post to {cluster!r}: {CLUSTER_NAME_RULE}")

@@ -13,19 +13,19 @@ This file has the declarations; machine/requests/effects.py has what happens in 
 runs the functions.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Mapping
+from contextlib import contextmanager
 from contextvars import ContextVar
 from inspect import iscoroutinefunction
 from math import ceil, isfinite
-from typing import Any, Generic, Literal, TypeVar, dataclass_transform, overload
+from typing import Any, ClassVar, Generic, Literal, TypeVar, dataclass_transform, overload
 from uuid import UUID, uuid5
 
 import attrs
 
-from .errors import DefinitionError
+from .errors import ContextMisuse, DefinitionError
 from .limits import SECOND_NS
 from .message import message
-from .notices.app_warnings import listening_context
 
 Result_co = TypeVar("Result_co", covariant=True)
 C = TypeVar("C", bound=type)
@@ -78,10 +78,27 @@ class GaveUp:
     last_error: str = ""
 
     def __bool__(self) -> bool:
-        """Always true, so `if result:` takes it for a success. That gets a warning."""
-        if (context := listening_context()) is not None:
-            context._note_truth_test()
+        """In its @on_result method it raises, since `if result:` would take it for a success."""
+        if self is _Delivery.untestable:
+            raise ContextMisuse(
+                "the result is GaveUp, which is neither true nor false: test "
+                "`isinstance(result, GaveUp)` first, or `is not None` for an optional failure"
+            )
         return True
+
+
+class _Delivery:
+    untestable: ClassVar[GaveUp | None] = None
+
+
+@contextmanager
+def without_truth(result: GaveUp) -> Generator[None]:
+    """In this block, testing this one object for truth raises."""
+    _Delivery.untestable = result
+    try:
+        yield
+    finally:
+        _Delivery.untestable = None
 
 
 @attrs.frozen

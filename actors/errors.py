@@ -176,18 +176,18 @@ class NoHoldsLeft(LimitExceeded):
 
 
 class StrictViolation(ActorsError, AssertionError):
-    """A test found a mistake that a replica would not report, such as a query that writes.
+    """A test found a mistake that a replica would not report, such as a write past the undo log.
 
     ```python
     class Counter(Actor[str]):
-        reads: int = 0
+        reads: list[int] = []
 
         @command
         def create(self) -> None: ...
 
         @query
         def read(self) -> None:
-            self.reads += 1
+            list.append(self.reads, 1)
 
     counter = Folded(App(actors=[Counter])).at(Counter, "a")
     counter.create()

@@ -20,6 +20,8 @@ transaction_context.py   the context of its handlers
 The rest of the Python
 ----------------------
 nested_guards.py   runs a guard for a call between actors
+cancellations.py   checks what a handler cancels, also by deleting its actor
+lost_writes.py     fails the writes of queries, and those to deleted actors
 lifetimes.py       what follows from creating and deleting an actor
 time_consumers.py  all that log time changes, in the order in which a TIME entry does it
 due_timers.py      fires the timers of a TIME entry
@@ -104,6 +106,10 @@ savepoints.c       nested calls, which roll back on their own; it shares transac
                    tests/actors/transaction/test_plain_twin.py
 transaction_type.c the class by which Python takes those steps
                    tests/actors/transaction/test_plain_twin.py
+unsent_messages.c  fails a handler that builds a message and drops it
+                   test_lost_calls.py
+lost_writes.c      finds the writes that lost_writes.py has to judge
+                   test_lost_writes.py
 outputs.c          the buffer for an entry's replies and events
                    test_command_loop.py
 prefetch.c         loads what the next commands will read into the CPU cache, and changes no result

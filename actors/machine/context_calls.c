@@ -158,6 +158,8 @@ static const struct route *prepare_call(struct transaction *self, PyObject *cons
         !(*new_key = encode_key(self, route->actors, arguments[0])))
         return NULL;
     if ((*new_message = copy_message(self, route, arguments[1]))) {
+        if (self->unsent_count)
+            note_sent(self, &arguments[1], 1);
         if (!route->codec->has_forms) /* as in `emit` */
             reuse_later(self, arguments[1]);
         return route;
@@ -551,10 +553,12 @@ int add_context_calls(PyObject *module)
         {"queue_send", queue_send, METH_VARARGS, "(key as bytes, message): deliver it when the first handler has returned."},
         {"call_actor", call_actor, METH_VARARGS, "(key as bytes, message): run its handler now, behind a savepoint."},
         {"buffered_outputs", buffered_outputs, METH_NOARGS, "The number of sends, events and timers that C holds."},
+        {"buffered_timer", buffered_timer, METH_O, "(id): the timer with this id among those, or None."},
         {"send_depth", send_depth, METH_NOARGS, "The number of sends that led to the running handler."},
         {"on_rollback", on_rollback, METH_VARARGS, "(function, argument[, also at a commit]): call it then."},
         {NULL, NULL, 0, NULL},
     };
-    return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, DEPTH_MAX) == 0 &&
+    return PyModule_AddFunctions(module, functions) == 0 && add_unsent_messages(module) && add_lost_writes(module) &&
+           PyModule_AddIntMacro(module, DEPTH_MAX) == 0 &&
            PyModule_AddIntMacro(module, CALL_DEPTH_MAX) == 0 && PyModule_AddIntMacro(module, CHANGES_MAX) == 0;
 }

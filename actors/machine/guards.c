@@ -145,6 +145,8 @@ static PyObject *run_like_handler(const struct command_loop *self, const struct 
     thread.running->mode = transaction->times->mode;
 
     PyObject *new_verdict = lists_caller(self, target, instance, caller);
+    if (new_verdict && transaction->unsent_count)
+        new_verdict = refuse_unsent(transaction, new_verdict);
 
     thread.running->mode = outer_mode;
     if (thread.running->refusal)

@@ -155,6 +155,7 @@ int create_actor(struct transaction *self, const struct actors *actors, PyObject
                          PyDict_Size(self->quarantined) || find_actor(actors, key);
     if (may_be_refused && !tell_context(self, names[CHECK_CREATION], actors->actor, key, NULL))
         return 0;
+    size_t first = self->log.count;
     struct shape *shape = class_shape(&self->log, (PyTypeObject *)actors->class);
     PyObject *new_instance = call_in_mode(self->command_times->mode, actors->create, NULL, 0, NULL);
     int done = new_instance && adopt_defaults(self, actors, (PyObject *)shape, new_instance) &&
@@ -165,6 +166,8 @@ int create_actor(struct transaction *self, const struct actors *actors, PyObject
         done = index_actor(self, new_instance, 1);
     }
     done = done && check_defaults(actors, shape, new_instance);
+    if (done && self->fails_lost_calls && (self->is_read_only || self->has_deleted))
+        done = mark_lifetime(self, &actor_created, new_instance, first);
     Py_XDECREF(new_instance);
     return done;
 }
@@ -192,25 +195,28 @@ static int may_have_started(const struct transaction *self)
            PyObject_RichCompareBool(PyTuple_GetItem(position, 0), *context_slot(self, self->timers.index_at), Py_EQ);
 }
 
+static int may_have_effects(const struct transaction *self, PyObject *key)
+{
+    if (!self->fails_lost_calls || !PyObject_Size(self->effects.by_key))
+        return 0;
+    return may_have_effect((struct timer_table *)self->timers.by_id, PyLong_AsLong(self->current->id), key);
+}
+
 PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
     struct transaction *self = count || keywords ? NULL : ready_for_output(context);
-    PyObject **deletions = self ? context_slot(self, self->lifetimes.deletions_at) : NULL;
-    int64_t number = self ? PyLong_AsLongLong(*deletions) + 1 : 0;
-    int is_common = self && !self->is_watched && number > self->lifetimes.sample && number % self->lifetimes.sample && !may_have_started(self);
-    PyObject *key = is_common ? *context_slot(self, self->key_at) : NULL, *instance = key ? find_actor(self->current, key) : NULL;
+    PyObject *key = self ? *context_slot(self, self->key_at) : NULL;
+    int is_common = self && !self->is_watched && !may_have_started(self) && !may_have_effects(self, key);
+    PyObject *instance = is_common ? find_actor(self->current, key) : NULL;
     if (!instance)
         return call_context_method(context, "_delete", arguments, count, keywords);
     const struct actors *actors = self->current;
-    PyObject *new_number = PyLong_FromLongLong(number);
-    if (!new_number)
-        return NULL;
-    Py_DECREF(*deletions);
-    *deletions = new_number;
-    int done = add_output(self, &self->lifetimes.lifetime,
-                          (PyObject *[]){Py_NewRef(actors->id), Py_NewRef(key), Py_NewRef(Py_False), Py_NewRef(Py_None)}) &&
+    size_t first = self->log.count;
+    int done = add_output(self, &self->lifetimes.lifetime, (PyObject *[]){Py_NewRef(actors->id), Py_NewRef(key), Py_NewRef(Py_False)}) &&
                (!Py_SIZE(actors->indexes) || index_actor(self, instance, 0)) && PyObject_DelItem(actors->instances, key) == 0 &&
                add_to_count(self, -1);
+    if (done && self->fails_lost_calls)
+        done = mark_lifetime(self, &actor_deleted, instance, first); /* the log keeps the instance alive */
     return done ? Py_NewRef(Py_None) : NULL;
 }
 
@@ -218,14 +224,13 @@ int read_lifetime_calls(struct lifetime_calls *self, PyObject *described, PyType
 {
     static const char *strings[NAMES] = {"actor", "caller",     "_check_creation", "_note_creation", "sessions",
                                          "table", "_creations", "targets",         "append"};
-    static char *parameters[] = {"state", "creation", "unset", "lifetime", "actors_max", "sample", NULL};
+    static char *parameters[] = {"state", "creation", "unset", "lifetime", "actors_max", NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return 0;
-    return parse_named(described, "OOOO!nn", parameters, &self->state, &self->creation, &unset_value, &PyType_Type,
-                       &self->lifetime.type, &self->actors_max, &self->sample) &&
-           find_output_fields(&self->lifetime, (const char *[]){"actor_type", "key", "begins", "check", NULL}) &&
+    return parse_named(described, "OOOO!n", parameters, &self->state, &self->creation, &unset_value, &PyType_Type,
+                       &self->lifetime.type, &self->actors_max) &&
+           find_output_fields(&self->lifetime, (const char *[]){"actor_type", "key", "begins", NULL}) &&
            (self->count_at = slot_offset(Py_TYPE(self->state), "actors_count")) &&
-           (self->deletions_at = slot_offset(context_type, "_deletions")) &&
            (self->starts_position_at = slot_offset(PyType_GetSlot(context_type, Py_tp_base), "_starts_position"));
 }

@@ -1,4 +1,5 @@
-/* Nested calls of handlers. Each begins at a savepoint, and is rolled back to it if it fails or is a query. */
+/* Nested calls of handlers. Each begins at a savepoint, and is rolled back to it if it fails. So is a query,
+ * except where lost_writes.c keeps its changes. */
 #include "transaction_steps.h"
 
 #include "tracked.h"
@@ -38,6 +39,7 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
     savepoint->current = self->current;
     savepoint->key = Py_NewRef(*context_slot(self, self->key_at));
     savepoint->is_read_only = self->is_read_only;
+    savepoint->is_guard = 0;
     copy_decimal_settings(self, savepoint->decimal_settings, decimal_settings(self));
     self->log.floor = self->log.count;
     self->call_depth++;
@@ -64,29 +66,17 @@ static PyObject *keep_answer(struct transaction *self, const struct savepoint *s
     return new_copy;
 }
 
-/* Show the context what a query has written to, for a warning. No failure of that may change the result. */
-static void note_query_writes(struct transaction *self, const struct savepoint *savepoint)
-{
-    enum { TOUCHED_MAX = 1024 };
-    PyObject *new_written = list_written(&self->log, savepoint->changes);
-    if (new_written && Py_SIZE(new_written)) {
-        size_t older = self->touched.count > TOUCHED_MAX ? self->touched.count - TOUCHED_MAX : 0;
-        PyObject *new_touched = list_touched(&(struct visits){self->touched.all + older, self->touched.count - older, 0});
-        if (new_touched)
-            call_context(self, QUERY_WROTE, new_written, new_touched, NULL);
-        Py_XDECREF(new_touched);
-    }
-    Py_XDECREF(new_written);
-    PyErr_Clear();
-}
-
 PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObject *new_reply, int is_query)
 {
+    enum query_ending ending = QUERY_UNDONE;
+    int is_judged = self->fails_lost_calls && !savepoint->is_guard;
     if (new_reply && is_query && self->log.count > savepoint->changes)
-        note_query_writes(self, savepoint);
-    if (new_reply && is_query)
+        ending = is_judged ? end_nested_query(self, savepoint->changes, new_reply) : QUERY_COPIED;
+    if (ending == QUERY_FAILED)
+        Py_CLEAR(new_reply);
+    if (ending == QUERY_COPIED)
         new_reply = keep_answer(self, savepoint, new_reply);
-    if (!new_reply || is_query) {
+    if (!new_reply || (is_query && ending != QUERY_KEPT)) {
         release_locals(self);
         drop_visits(&self->sends, savepoint->sends);
         fifo_truncate(&self->buffered, savepoint->buffered, savepoint->buffered_bytes);
@@ -101,7 +91,9 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
     Py_DECREF(savepoint->key);
     if (is_query)
         set_read_only(self, savepoint->is_read_only);
-    return new_reply;
+    if (self->unsent_count)
+        pass_on_unsent(self, !new_reply);
+    return self->defaults && !self->is_read_only ? store_defaults(self, new_reply) : new_reply;
 }
 
 int check_nested_query(struct transaction *self, const struct route *route, PyObject *key, PyObject *message_class)

@@ -16,6 +16,7 @@ from ..limits import SECOND_NS
 from ..machine_state.effect_index import EffectIndex
 from ..machine_state.pending_effects import EFFECT_CODEC, NEVER_NS, READY, RUNNING
 from ..message import is_boxed
+from ..plain.contents import ignore_result
 from ..schema.routes import Route, reply_types
 from ..system_messages.system_requests import Done, FinishEffect, Lease, LeaseEffect
 
@@ -23,6 +24,8 @@ SPAN_S_MAX = NEVER_NS // SECOND_NS
 """C counts nanoseconds in 64 bits."""
 NO_DEADLINE = -1
 LEASED_BY_PYTHON = -1
+WEBHOOK_MODULE = __name__.replace("machine.simple_effects", "webhook")
+"""Only an app that uses it imports it."""
 
 
 def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int]) -> dict[str, Any]:
@@ -44,6 +47,11 @@ def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int])
         "finish_request": codec_for(FinishEffect),
         "done": codec_for(Done),
     }
+
+
+def is_unwatched_webhook(route: Route) -> bool:
+    """Whether no @on_result method sees the status of these webhooks, so that Python has to."""
+    return route.method.function is ignore_result and route.message.__module__ == WEBHOOK_MODULE
 
 
 def _is_simple(route: Route) -> bool:
@@ -69,7 +77,7 @@ def _describe(app: App, route: Route, number: int) -> dict[str, Any]:
         "lease_ns": round(options.lease_s * SECOND_NS) if has_plain_lease else LEASED_BY_PYTHON,
         "result_codecs": {
             (id, app.versions.get(id, 0)): codec
-            for cls in promised
+            for cls in (() if is_unwatched_webhook(route) else promised)
             if (id := app.id_of(cls)) and (codec := codec_for(cls))
         },
         "is_boxed": is_boxed(promised[0]),

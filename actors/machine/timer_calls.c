@@ -8,7 +8,7 @@
 
 #include <structmember.h>
 
-enum { AFTER, AFTER_NS, AT, AT_NS, COMMIT, NAMES };
+enum { AFTER, AFTER_NS, AT, AT_NS, COMMIT, JOBS, RUNNING, NAMES };
 static PyObject *names[NAMES];
 
 enum { DAYS, SECONDS, MICROSECONDS, DELAY_PARTS };
@@ -49,10 +49,11 @@ static int64_t deadline_of(const struct transaction *self, PyObject *name, PyObj
     return (name == names[AT] || name == names[AT_NS] ? deadline_at : deadline_after)(self, name, value);
 }
 
-int64_t next_timer_id(const struct transaction *self)
+/* The running command reserves no lower id. Negative: it is left to Python. */
+static int64_t first_timer_id(const struct transaction *self)
 {
     const struct timer_calls *timers = &self->timers;
-    int64_t index = read_counter(self->context, timers->index_at), next_id = read_counter(timers->all, timers->next_id_at);
+    int64_t index = read_counter(self->context, timers->index_at);
     int64_t ordinal = (int64_t)((uint64_t *)timers->position.buf)[1];
     int index_shift = timers->index_shift;
     int ordinal_shift = timers->ordinal_shift;
@@ -63,9 +64,16 @@ int64_t next_timer_id(const struct transaction *self)
         index_shift -= timers->late_shift;
         ordinal_shift -= timers->late_shift;
     }
-    if (index < 0 || next_id < 0 || index >> (62 - index_shift) || next_id == INT64_MAX)
+    if (index < 0 || index >> (62 - index_shift))
         return -1;
-    first_id += index << index_shift | ordinal << ordinal_shift;
+    return first_id + (index << index_shift | ordinal << ordinal_shift);
+}
+
+int64_t next_timer_id(const struct transaction *self)
+{
+    int64_t first_id = first_timer_id(self), next_id = read_counter(self->timers.all, self->timers.next_id_at);
+    if (first_id < 0 || next_id < 0 || next_id == INT64_MAX)
+        return -1;
     return next_id > first_id ? next_id : first_id;
 }
 
@@ -146,22 +154,65 @@ static PyObject *encode_new_timer(struct transaction *self, PyObject *id_and_cod
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
     struct transaction *self = count == 1 && keywords && Py_SIZE(keywords) == 1 ? ready_for_output(context) : NULL;
+    if (self)
+        note_sent(self, arguments, count);
     PyObject *id_and_codec = self ? look_up_class(self, self->current->timers, (PyObject *)Py_TYPE(arguments[0])) : NULL;
     int64_t deadline_ns = id_and_codec && is_below_limit(self) ? deadline_of(self, PyTuple_GetItem(keywords, 0), arguments[1]) : -1;
     PyObject *new_id = deadline_ns < 0 ? NULL : encode_new_timer(self, id_and_codec, deadline_ns, arguments[0]);
     return new_id || PyErr_Occurred() ? new_id : call_context_method(context, "_set_timer", arguments, count, keywords);
 }
 
+static int belongs_to(const struct timer *timer, long actor_type, const uint8_t *key, size_t key_bytes)
+{
+    return timer->actor_type == actor_type && timer->key_bytes == key_bytes && are_equal(timer->bytes, key, key_bytes);
+}
+
+static int may_be_job(const struct transaction *self, PyObject *id)
+{
+    PyObject *new_jobs = PyObject_GetAttr(self->lifetimes.state, names[JOBS]);
+    PyObject *new_running = new_jobs ? PyObject_GetAttr(new_jobs, names[RUNNING]) : NULL;
+    int is_job = new_running ? PySequence_Contains(new_running, id) : -1;
+    Py_XDECREF(new_jobs);
+    Py_XDECREF(new_running);
+    if (is_job < 0)
+        PyErr_Clear(); /* Python meets the error again */
+    return is_job != 0;
+}
+
+/* Whether `check_timer` of cancellations.py would pass. It may say no to any id. */
+static int can_surely_cancel(const struct transaction *self, int64_t id, PyObject *id_object)
+{
+    if (!id || !self->fails_lost_calls)
+        return 1;
+    const struct timer *timer = timer_with_id((struct timer_table *)self->timers.by_id, &(struct timer_id){.low = (uint64_t)id});
+    if (!timer)
+        return id < first_timer_id(self) && !may_be_job(self, id_object);
+    PyObject *key = *context_slot(self, self->key_at);
+    return belongs_to(timer, PyLong_AsLong(self->current->id), (uint8_t *)PyBytes_AsString(key), (size_t)Py_SIZE(key));
+}
+
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
     struct transaction *self = count == 1 && !keywords ? ready_for_output(context) : NULL;
-    if (!self)
+    struct buffered_timer cancellation = {{.kind = BUFFERED_CANCELLATION}, self ? natural_number(arguments[0]) : -1, 0};
+    if (cancellation.id < 0 || !can_surely_cancel(self, cancellation.id, arguments[0]))
         return call_context_method(context, "_cancel_timer", arguments, count, keywords);
-    struct buffered_timer cancellation = {{.kind = BUFFERED_CANCELLATION}, natural_number(arguments[0]), 0};
-    if (cancellation.id >= 0)
-        return add_timer_output(self, cancellation, (const uint8_t *)"", 0) ? Py_NewRef(Py_None) : NULL;
-    PyObject *new_values[] = {Py_NewRef(arguments[0]), Py_NewRef(self->current->id), Py_NewRef(*context_slot(self, self->key_at))};
-    return add_output(self, &self->timers.cancellation, new_values) ? Py_NewRef(Py_None) : NULL;
+    return add_timer_output(self, cancellation, (const uint8_t *)"", 0) ? Py_NewRef(Py_None) : NULL;
+}
+
+PyObject *buffered_timer(PyObject *module, PyObject *id)
+{
+    (void)module;
+    struct transaction *self = active_transaction();
+    if (!self)
+        return NULL;
+    int64_t wanted = natural_number(id);
+    for (size_t at = self->buffered.start; at < self->buffered.end; at += slot_padded(slot_length(self->buffered.bytes + at))) {
+        const struct buffered_timer *timer = (const struct buffered_timer *)(self->buffered.bytes + at);
+        if (timer->head.kind == BUFFERED_TIMER && timer->id == wanted)
+            return unbuffered_timer(self, timer);
+    }
+    Py_RETURN_NONE;
 }
 
 /* Commits */
@@ -203,7 +254,7 @@ int take_timer(struct transaction *self, struct timer *timer)
 /* `Timers.cancel`. The timer may be NULL. */
 static int cancel(struct transaction *self, struct timer *timer, long actor_type, const uint8_t *key, size_t key_bytes)
 {
-    int is_own = timer && timer->actor_type == actor_type && timer->key_bytes == key_bytes && are_equal(timer->bytes, key, key_bytes);
+    int is_own = timer && belongs_to(timer, actor_type, key, key_bytes);
     return !is_own || timer->message_id == EFFECT || take_timer(self, timer);
 }
 
@@ -417,7 +468,7 @@ static int find_delay_parts(struct timer_calls *self)
 
 int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type)
 {
-    static const char *strings[NAMES] = {"after", "after_ns", "at", "at_ns", "commit"};
+    static const char *strings[NAMES] = {"after", "after_ns", "at", "at_ns", "commit", "jobs", "running"};
     static char *parameters[] = {"all",        "by_id",    "parked",     "schedules",     "timer",       "cancellation",
                                  "delay_type", "position", "timers_max", "ordinal_shift", "index_shift", "late_index",
                                  "late_shift", "setting",  "instant_ns", NULL};

@@ -146,7 +146,7 @@ int begin_transaction(struct transaction *self, int is_query)
     active_log = &self->log;
     self->times = is_query ? self->query_times : self->command_times;
     self->is_query = is_query;
-    self->call_depth = self->send_depth = self->inspects = self->has_rolled_back = self->has_new_target = 0;
+    self->call_depth = self->send_depth = self->inspects = self->has_rolled_back = self->has_new_target = self->has_deleted = 0;
     self->delivering = NULL;
     if (self->is_read_only != is_query)
         set_read_only(self, is_query);
@@ -168,7 +168,15 @@ PyObject *run_route(struct transaction *self, const struct route *route, PyObjec
     if (!instance)
         return NULL;
     enter_actor(self, route->actors, key);
-    return call_handler(self->times, route->row, route->call, (PyObject *[]){instance, message, self->context}, 3, NULL);
+    size_t mark = self->log.count;
+    PyObject *new_reply = call_handler(self->times, route->row, route->call, (PyObject *[]){instance, message, self->context}, 3, NULL);
+    if (!new_reply || self->call_depth)
+        return new_reply;
+    if (self->unsent_count)
+        return refuse_unsent(self, new_reply);
+    if (route->is_query && self->log.count > mark && self->fails_lost_calls && !check_query_writes(self, mark, new_reply))
+        Py_CLEAR(new_reply);
+    return new_reply;
 }
 
 PyObject *run_checked(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
@@ -252,8 +260,7 @@ int prepare_commit(struct transaction *self)
         return 0;
     if (self->log.count > CHANGES_MAX / 2 && !report_count(self, MANY_CHANGES, (Py_ssize_t)self->log.count))
         return 0;
-    int has_deleted = *context_slot(self, self->has_deleted_at) == Py_True;
-    if (has_deleted && !call_context(self, CHECK_DELETIONS, NULL, NULL, NULL))
+    if (self->has_deleted && !check_deletions(self))
         return 0;
     if (!check_state(self))
         return 0;
@@ -264,6 +271,8 @@ static inline void end_transaction(struct transaction *self)
 {
     drop_visits(&self->sends, 0);
     drop_visits(&self->touched, 0);
+    if (self->unsent_count)
+        forget_unsent(self);
     while (self->spent_count)
         release_message(self->spent[--self->spent_count]);
     copy_decimal_settings(self, decimal_settings(self), self->decimal_settings);

@@ -12,6 +12,8 @@
 
 /* The limit on nested calls. It is replicated state, and far below Python's own limit, which is not. */
 enum { CALL_DEPTH_MAX = 64, DECIMAL_BYTES_MAX = 112, LOOKUP_CACHE_BITS = 8, SPENT_MAX = 4 };
+/* While a handler holds this many unsent messages, further ones are not followed. It is replicated state. */
+enum { UNSENT_MAX = 64 };
 
 /* The actors of one type. */
 struct actors {
@@ -111,9 +113,15 @@ struct effect_calls {
 struct lifetime_calls {
     PyObject *state, *creation; /* creation: see transaction/conversion.py */
     struct output_class lifetime;
-    Py_ssize_t actors_max, sample; /* sample: DELETIONS_SAMPLE of lost_writes.py */
-    size_t deletions_at, starts_position_at; /* slots of the context */
-    size_t count_at;                         /* of the state */
+    Py_ssize_t actors_max;
+    size_t starts_position_at; /* a slot of the context */
+    size_t count_at;           /* of the state */
+};
+
+/* See unsent_messages.c. */
+struct unsent_message {
+    PyObject *message, *code; /* references; the code that has built it may be NULL */
+    int line, call_depth;
 };
 
 struct transaction {
@@ -128,13 +136,15 @@ struct transaction {
     Py_ssize_t routes_count, outputs_max, message_bytes_max, key_bytes_max;
     int send_depth_max, is_watched; /* sizes and this depth are half of their limits: Python handles the rest */
     enum integers output_integers; /* in events, timers and effects: the rule `outgoing_values_declared` */
-    size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at, on_change_at, has_deleted_at; /* slots of the context */
+    size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at, on_change_at; /* slots of the context */
     struct timer_calls timers;
     struct effect_calls effects;
     struct lifetime_calls lifetimes;
 
     PyObject *marks; /* a reference, or NULL: see mark_touched */
+    int fails_lost_calls; /* the rule `lost_calls_fail` */
     int has_indexes;
+    int has_deleted; /* an actor, in this transaction, under that rule */
     int has_rolled_back; /* to a savepoint, in this transaction */
     int has_new_target; /* it has created the actor that its message is addressed to */
     int is_broken; /* a rollback has failed */
@@ -143,7 +153,8 @@ struct transaction {
     const struct route *delivering;
     struct visits touched, sends;
     PyObject *spent[SPENT_MAX]; /* references to messages that were sent or emitted, so that they can be reused at the end */
-    size_t spent_count;
+    size_t spent_count, unsent_count;
+    PyObject *defaults; /* a reference, or NULL: the `Default`s of lost_writes.py that the open nested query has read */
     struct fifo buffered; /* the events and timers from while `outputs` was empty, which precede all of those */
     PyObject *decimal_context; /* a reference */
     size_t decimal_bytes;
@@ -151,6 +162,7 @@ struct transaction {
     struct cached_lookup {
         PyObject *dict, *class, *value;
     } lookup_cache[1 << LOOKUP_CACHE_BITS];
+    struct unsent_message unsent[UNSENT_MAX]; /* oldest first */
 };
 
 /* What a nested handler call restores when it returns. */
@@ -160,6 +172,7 @@ struct savepoint {
     struct actors *current;
     PyObject *key;
     int is_read_only;
+    int is_guard; /* its writes are rolled back, and fail nothing */
     uint8_t decimal_settings[DECIMAL_BYTES_MAX];
 };
 
@@ -270,6 +283,35 @@ uint64_t indexed_slots(PyObject *indexes);
 /* indexes/frozen_buffers.c: the next change is an index's own write, which replaces a buffer with its bytes. */
 extern const struct change_kind buffer_frozen;
 
+/* unsent_messages.c */
+
+void note_built(struct transaction *self, PyObject *message, int notes_line);
+/* These are the arguments of a method of the context. */
+void note_sent(struct transaction *self, PyObject *const *arguments, Py_ssize_t count);
+/* After a nested call: its messages become its caller's, or end with it. */
+void pass_on_unsent(struct transaction *self, int has_failed);
+void forget_unsent(struct transaction *self);
+/* Raise for the first one. Steals the reply, and returns NULL. */
+PyObject *refuse_unsent(struct transaction *self, PyObject *new_reply);
+int add_unsent_messages(PyObject *module);
+
+/* lost_writes.c */
+
+extern const struct change_kind actor_created, actor_deleted;
+/* Note that the changes from `first` on have created or deleted this actor. */
+int mark_lifetime(struct transaction *self, const struct change_kind *kind, PyObject *instance, size_t first);
+/* Raise if an actor was written to after its deletion. */
+int check_deletions(struct transaction *self);
+/* Raise if the changes from `mark` on, which are a query's, have written to the state. */
+int check_query_writes(struct transaction *self, size_t mark, PyObject *answer);
+/* What becomes of a nested query's changes. They are kept if its caller would miss them: it has written to its own objects,
+ * or returns a part of an actor that it has created. With QUERY_COPIED they are undone, and the caller gets a copy. */
+enum query_ending { QUERY_FAILED, QUERY_UNDONE, QUERY_COPIED, QUERY_KEPT };
+enum query_ending end_nested_query(struct transaction *self, size_t mark, PyObject *answer);
+/* After the outermost nested query, if there are `defaults`. Takes and returns its answer, which is NULL after a failure. */
+PyObject *store_defaults(struct transaction *self, PyObject *new_answer);
+int add_lost_writes(PyObject *module);
+
 /* timer_calls.c */
 
 /* What `Timers.reserve` would return; negative: it is left to Python. */
@@ -282,6 +324,8 @@ PyObject *prepare_without_reply(struct transaction *self, const struct route *ro
 int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject *context_type);
 PyObject *set_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
+/* (id): the buffered `Timer` with this id, or None. */
+PyObject *buffered_timer(PyObject *module, PyObject *id);
 /* Whether `commit_timer` can apply this output. */
 int is_timer_output(const struct transaction *self, PyObject *output);
 int commit_timer(struct transaction *self, PyObject *output);

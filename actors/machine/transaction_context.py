@@ -7,11 +7,11 @@ garbage collection.
 """
 # pyright: reportPrivateUsage=false
 
-import sys
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
+from types import CodeType
 from typing import Any, TypeVar
 from uuid import UUID, SafeUUID
 
@@ -22,7 +22,7 @@ from ..app import App
 from ..codec.message_codec import codec_for
 from ..codec.subclasses import may_hold_subclasses, subclasses_in
 from ..codec.unions import UNTOUCHED
-from ..context import Context, EmitTo, JobSteps, Lifetime, Output, SetTimer, hash_of
+from ..context import Context, EmitTo, JobSteps, Lifetime, NoFinalMethod, Output, SetTimer, hash_of
 from ..determinism.secure_random import secret_uuid
 from ..effect import Effect
 from ..errors import ContextMisuse, LimitExceeded, Rejected, TargetQuarantined, is_field_name
@@ -38,7 +38,7 @@ from ..machine_state.jobs import Origin
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.timers import Timer
 from ..message import is_boxed
-from ..notices.app_warnings import UNKNOWN, warn
+from ..notices.app_warnings import UNKNOWN
 from ..notices.limit_warnings import (
     ACTORS_REMEDY,
     CHANGES_REMEDY,
@@ -48,6 +48,7 @@ from ..notices.limit_warnings import (
     near_limit,
 )
 from ..plain.missing_actor import MissingActor
+from ..plain.unsent import unsent_error
 from ..protocol.client_errors import Forbidden
 from ..protocol.error_texts import is_nested_too_deeply
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
@@ -57,13 +58,13 @@ from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_m
 from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
 from ..transaction.shapes import message_shape
+from . import lost_writes
+from .cancellations import Cancellations
 from .jobs.starting import JobStarter
 from .nested_guards import admits, not_allowed_to_call, warn_of_skipped_guard
 from .recording.creation_log import CreationLog
 from .warnings import strict_mode
-from .warnings.lost_writes import DELETIONS_SAMPLE, Deletion, QueryWrites, holds_any
 from .warnings.second_references import SecondReferences
-from .warnings.tested_results import warn_if_result_is_tested
 
 T = TypeVar("T")
 Touched = list[tuple[ActorType, bytes, Any]]
@@ -100,13 +101,10 @@ class TransactionContext(Context):
     _on_change: Callable[[], None] | None = field(default=None, init=False)
     """See `Machine.follow_changes`."""
     _creations: CreationLog = field(factory=CreationLog, init=False)
-    _deletions: int = field(default=0, init=False)
     _large_outputs: tuple[tuple[int, int] | None, int] = field(
         default=(None, 0), init=False, repr=False
     )
     """The position of the last command that had large outputs, and their bytes."""
-    _has_deleted: bool = field(default=False, init=False)
-    _query_writes: QueryWrites = field(factory=QueryWrites, init=False)
     _depths: Depths = field(factory=Depths, init=False)
     _before: dict[tuple[ActorType, bytes], bytes] = field(
         default=Factory(dict[tuple[ActorType, bytes], bytes]), init=False
@@ -116,7 +114,7 @@ class TransactionContext(Context):
     _is_watched: bool = field(default=False, kw_only=True, alias="strict")
     _second_references: SecondReferences = field(init=False)
 
-    _emit, _set_timer, _cancel_timer = Context.emit, Context.set_timer, Context.cancel_timer
+    _emit, _set_timer = Context.emit, Context.set_timer
 
     def __attrs_post_init__(self) -> None:
         self._has_reserve, self._asking = False, None
@@ -164,6 +162,7 @@ class TransactionContext(Context):
         return uuid
 
     def query(self, key: Any, query: Any = None, *, guarded: bool | None = None) -> Any:
+        _native.note_sent(key, query)
         if guarded is not None:
             return self._call_as_declared(self.query, key, query, guarded)
         key, query = key_and_message(key, query)
@@ -172,7 +171,9 @@ class TransactionContext(Context):
             raise Rejected(f"there is no {route.actor.name} {key!r}")
         return _unboxed(_native.call_actor(encoded, copy))
 
-    def delete(self) -> None:
+    def delete(self, *, cancel_effects: bool = False) -> None:
+        if cancel_effects and not self._rules.lost_calls_fail:
+            raise TypeError("delete takes `cancel_effects` from cluster version 16 on")
         if self._mode == "query":
             self._check_handler("delete")
         actor, key, state = self._actor, self._key, self._state
@@ -186,20 +187,39 @@ class TransactionContext(Context):
             if type(output) is SetTimer
         ):
             raise self._effect_would_be_lost()
-        self._put(end := Lifetime(actor.id, key, False))
-        self._deletions = count = self._deletions + 1
-        if count <= DELETIONS_SAMPLE or not count % DELETIONS_SAMPLE or self._before:
-            with suppress(RecursionError):  # The sample differs between replicas.
-                end.check = Deletion.of(actor, instance, is_watched=bool(self._before)).check
-                self._has_deleted = True
+        if state.timers.effects.by_key and self._rules.lost_calls_fail and not cancel_effects:
+            self._cancellations().check_deletion()
+        self._put(Lifetime(actor.id, key, False))
         if actor.indexes:
             _native.unindex_actor(instance)
         del state.actors[actor.id][key]
         state.actors_count -= 1
+        if self._rules.lost_calls_fail:
+            _native.note_deletion(instance)
 
     _delete = delete
 
-    def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:
+    def _cancel_timer(self, id: int) -> None:
+        if self._rules.lost_calls_fail:
+            self._cancellations().check_timer(id)
+        Context.cancel_timer(self, id)
+
+    def cancel_effect(self, key: str | UUID) -> None:
+        if self._rules.lost_calls_fail and type(key) in (str, UUID):
+            key = self._cancellations().key_of_effect(str(key))
+        Context.cancel_effect(self, key)
+
+    def cancel_job(self, id: int) -> None:
+        if self._rules.lost_calls_fail and type(id) is int:
+            self._cancellations().check_job(id)
+        Context.cancel_job(self, id)
+
+    def _cancellations(self) -> Cancellations:
+        assert self._actor is not None
+        return Cancellations(self._app, self._state, self._outputs, (self._actor.id, self._key))
+
+    def for_each(self, command: object, /, *, then: object = NoFinalMethod, **filters: Any) -> int:
+        _native.note_sent(command, then)
         self._check_jobs("for_each")
         self._check_handler("for_each")
         assert self._actor is not None
@@ -253,6 +273,7 @@ class TransactionContext(Context):
         )
 
     def _ask(self, key: Any, command: Any = None, *, guarded: bool | None = None) -> Any:
+        _native.note_sent(key, command)
         self._check_handler("ask")
         if guarded is not None:
             return self._call_as_declared(self._ask, key, command, guarded)
@@ -288,6 +309,7 @@ class TransactionContext(Context):
             self._checks_queries = checks_queries
 
     def _send(self, key: Any, message: object = None) -> None:
+        _native.note_sent(key, message)
         self._check_handler("send")
         _, encoded, copy = self._prepare_call(
             "handler", *key_and_message(key, message), is_kept=True
@@ -420,19 +442,6 @@ class TransactionContext(Context):
     def _exists_already(self, actor: ActorType, key: bytes) -> None:
         raise Rejected(f"{_named(actor, key)} already exists")
 
-    def _throwaway_call(self, instance: object, method: object) -> None:
-        name = type(instance).__name__
-        warn(
-            "W110",
-            f"{method!r} is called on an object that is not in the state, so its changes are lost",
-            f"Get the actor with {name}.at(key), and not by calling its class",
-        )
-
-    def _note_truth_test(self) -> None:
-        """Called by `GaveUp.__bool__`."""
-        with suppress(Exception):  # A warning changes no result.
-            warn_if_result_is_tested(self._app, sys._getframe(2))
-
     def _missing(self, cls: type, key: Key) -> MissingActor:
         _native.actor_exists(cls, key)  # A live query must see its creation.
         return MissingActor(cls, key)
@@ -536,15 +545,17 @@ class TransactionContext(Context):
         """A copy in which the actors are still themselves."""
         return deepcopy(answer, {id(instance): instance for _, _, instance in touched})
 
-    def _check_deletions(self) -> None:
-        self._has_deleted = False
-        for output in self._outputs:
-            if type(output) is Lifetime and output.check is not None:
-                output.check()
+    def _check_deletions(self, deletions: lost_writes.Logged, writes: lost_writes.Logged) -> None:
+        lost_writes.check_deletions(deletions, writes, self._handler())
 
-    def _query_wrote(self, written: list[object], touched: Touched) -> None:
-        actors = (instance for _, _, instance in reversed(touched))
-        self._query_writes.check(written, actors, is_watched=bool(self._before))
+    def _check_query_writes(self, writes: lost_writes.Logged, touched: Touched) -> None:
+        lost_writes.check_query_writes(writes, (instance for _, _, instance in touched))
+
+    _shares_parts = staticmethod(lost_writes.shares_parts)
+    _store_defaults = staticmethod(lost_writes.store_defaults)
+
+    def _refuse_unsent(self, message: object, code: CodeType | None, line: int) -> None:
+        raise unsent_error(message, (code.co_filename, line) if code else self._handler())
 
     def _keep_fields(
         self, error: BaseException, touched: Touched, written: list[object] | None = None
@@ -557,7 +568,7 @@ class TransactionContext(Context):
         for name in filter(is_field_name, [*vars(error)]):
             value = vars(error)[name]
             if type(value) not in UNTOUCHED and (
-                written is None or holds_any([value], written, if_too_large=True)
+                written is None or lost_writes.may_hold(value, written)
             ):
                 with suppress(Exception):  # What cannot be copied is not part of the state.
                     vars(error)[name] = self._copy_answer(value, touched)

@@ -9,7 +9,7 @@
 - A timer finds no room for a job. Nothing takes effect, and it runs again later (jobs/timer_jobs.py).
 - Anything raises something else. Nothing takes effect, the client gets FAILED, and all actors stay
   in service. A timer or a result is parked.
-- A query's writes are always rolled back.
+- A query stores nothing, and fails if it has written to the state (lost_writes.py).
 MemoryError and an interrupt from outside are raised to the caller, after a rollback.
 
 transaction.c has the steps. execution.c takes them for the common case, and this file for all others;
@@ -66,7 +66,6 @@ from .targets import Target
 from .transaction_context import TransactionContext
 from .warnings import strict_mode
 from .warnings.broken_guards import warn_if_broken
-from .warnings.lost_writes import DELETIONS_SAMPLE
 
 T = TypeVar("T")
 Judge = Callable[[list[Output]], None]
@@ -139,6 +138,7 @@ class TransactionExecutor(Executor):
             covers_all_writes=self._rules.all_writes_undone,
             converts_outputs=self._rules.outgoing_values_declared,
             freezes_buffers=self._rules.indexed_buffers_frozen,
+            fails_lost_calls=self._rules.lost_calls_fail,
             hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,
             timers=self._describe_timers(),
             effects=describe_effects(app, state.timers.effects, self._numbers),
@@ -148,7 +148,6 @@ class TransactionExecutor(Executor):
                 "unset": UNSET,
                 "lifetime": Lifetime,
                 "actors_max": limits.actors_max,
-                "sample": DELETIONS_SAMPLE,
             },
         )
 
@@ -260,8 +259,8 @@ class TransactionExecutor(Executor):
                     if actor.is_created_explicitly and self._rules.unset_fields_hidden:
                         callers = partial(self._transaction.read, partial(ask, guard.listed))
                         with without_unset_fields(instances[key], callers):
-                            return self._transaction.read(lists_caller)
-                return self._transaction.read(lists_caller)
+                            return _native.if_all_sent(self._transaction.read(lists_caller))
+                return _native.if_all_sent(self._transaction.read(lists_caller))
             finally:
                 self._transaction.roll_back()
                 context._before.clear()
@@ -501,9 +500,9 @@ class TransactionExecutor(Executor):
         """Return the number by which C knows a route."""
         return self._numbers[route]
 
-    def run_step(self, target: Target, key: bytes, body: bytes) -> None:
+    def run_step(self, target: Target, key: bytes, body: bytes, judge: Judge | None) -> None:
         """Run one step and commit it, or roll it back and raise what its handler raised."""
-        self._transact(target, key, self._decode(target, body))
+        self._transact(target, key, self._decode(target, body), judge=judge)
 
     def record_failed_step(self, error: BaseException, target: Target, key: bytes) -> Failure:
         """Report a step whose handler has raised something other than `Rejected`."""

@@ -4,8 +4,8 @@
 
 /* The Python methods that a transaction calls, and the modes of its context. */
 enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, RELEASE_LOCALS,
-       REPORT_COPIES, SETTLE, QUERY_WROTE, CHECK_DELETIONS, MANY_OUTPUTS, MANY_CHANGES, DEEP_CALLS, CHECK_QUERY,
-       HANDLER_MODE, QUERY_MODE, NAMES };
+       REPORT_COPIES, SETTLE, CHECK_QUERY_WRITES, CHECK_DELETIONS, STORE_DEFAULTS, MANY_OUTPUTS, MANY_CHANGES,
+       DEEP_CALLS, CHECK_QUERY, HANDLER_MODE, QUERY_MODE, NAMES };
 extern PyObject *context_names[NAMES];
 
 static inline int call_context(struct transaction *self, int name, PyObject *first, PyObject *second, PyObject *third)

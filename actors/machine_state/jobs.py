@@ -2,6 +2,7 @@
 
 The keys are fixed when the job starts. So each actor is visited once, whatever happens meanwhile to
 its fields, to the indexes or to the build, and a job ends even if its command creates actors.
+An actor that is deleted before its visit is not visited, and neither is a new one with its key.
 
 A job advances only in a *batch*: a TIME entry whose body names jobs, and how many steps each takes.
 The leader chooses both (machine/jobs/pacing.py), so how fast a job runs is in the log, and is no part
@@ -17,6 +18,7 @@ the earliest run may take steps.
 from bisect import bisect_left, insort
 from collections.abc import Iterator
 from functools import lru_cache
+from itertools import takewhile
 from operator import attrgetter
 from typing import Any
 
@@ -27,6 +29,7 @@ from ..notices.app_warnings import running_handler
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import Rules
 from ..table import Table
+from .creations import Name, pack_name
 
 RUN_KEYS = 1_024
 """Keys are stored in runs of up to this many, each a msgpack array."""
@@ -342,6 +345,11 @@ class Jobs:
     """The running jobs of each schedule that has any, in the order of their runs."""
     queued_keys: int = 0
     """The sum of the totals of those jobs."""
+    deleted: Table[bytes, int] = field(factory=Table[bytes, int], eq=False)
+    """The packed names of the actors that were deleted while jobs ran for their type, oldest first. Each
+    has the id of the newest such job."""
+    _running_by_type: dict[int, set[int]] = field(factory=dict[int, set[int]], eq=False)
+    """The ids of the running jobs, by the actor types that they visit."""
 
     def __iter__(self) -> Iterator[StoredJob]:
         yield from self.running.values()
@@ -378,6 +386,25 @@ class Jobs:
             job = self.running.get(id) or self.ended[id]
             job.then = None
             job.then_key = b""
+
+    def note_deletion(self, name: Name) -> None:
+        """Keep the running jobs from visiting the next actor with this key."""
+        actor_type, _ = name
+        if ids := self._running_by_type.get(actor_type):
+            self.deleted.pop(pack_name(name), None)
+            self.deleted[pack_name(name)] = max(ids)
+
+    def was_deleted_during(self, job: StoredJob, name: Name) -> bool:
+        """Whether the actor that had this key at the start of a running job is gone."""
+        return bool(self.deleted) and self.deleted.get(pack_name(name), 0) >= job.id
+
+    def _forget_old_deletions(self) -> None:
+        if not self.running:
+            self.deleted.clear()
+            return
+        oldest_id = min(self.running)
+        for name in [*takewhile(lambda name: self.deleted[name] < oldest_id, self.deleted)]:
+            del self.deleted[name]
 
     def cancel(self, id: int, rules: Rules, *, by_operator: bool = False) -> bool:
         """Let a job skip to its final method. Returns False if no actors were waiting."""
@@ -469,12 +496,18 @@ class Jobs:
 
     def _add_running(self, job: StoredJob) -> None:
         self.running[job.id] = job
+        for call in job.commands:
+            self._running_by_type.setdefault(call.actor_type, set()).add(job.id)
         if job.schedule:
             insort(self.queues.setdefault(job.schedule, []), job, key=_place_in_queue)
             self.queued_keys += job.total
 
     def _remove_running(self, job: StoredJob) -> None:
         del self.running[job.id]
+        for call in job.commands:
+            self._running_by_type.get(call.actor_type, set()).discard(job.id)
+        if self.deleted:
+            self._forget_old_deletions()
         if not job.schedule:
             return
         self.queued_keys -= job.total

@@ -168,6 +168,22 @@ static void release_timer(struct timer_table *self, struct timer *timer)
     PyMem_Free(timer);
 }
 
+int may_have_effect(const struct timer_table *self, long actor_type, PyObject *key)
+{
+    const uint8_t *name = (const uint8_t *)PyBytes_AsString(key);
+    struct timer *named = allocate_timer(actor_type, name, (size_t)Py_SIZE(key), name, 0);
+    if (!named) {
+        PyErr_Clear();
+        return 1;
+    }
+    struct key found;
+    const struct timer *oldest = timer_in(find_actor(self, named, &found)), *timer = oldest;
+    PyMem_Free(named);
+    while (timer && timer->message_id != EFFECT)
+        timer = next_of_actor(timer, oldest);
+    return timer != NULL;
+}
+
 /* Timers */
 
 struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_bytes, const uint8_t *body, size_t body_bytes)
@@ -265,14 +281,6 @@ PyObject *timer_object(const struct timer_table *self, const struct timer *timer
             Py_XDECREF(new_values[field]);
     }
     return new_timer;
-}
-
-/* Steals the item, which may be NULL. Clears the list after a failure. */
-static void append_new(PyObject **new_list, PyObject *new_item)
-{
-    if (!new_item || PyList_Append(*new_list, new_item) < 0)
-        Py_CLEAR(*new_list);
-    Py_XDECREF(new_item);
 }
 
 struct timer *timer_with_id(const struct timer_table *self, const struct timer_id *id)
@@ -451,7 +459,7 @@ static PyObject *timers_page(PyObject *self, PyObject *arguments)
         at = by_id->first;
     for (; new_page && Py_SIZE(new_page) < count && at < by_id->end; at++)
         if (by_id->records[at].value)
-            append_new(&new_page, timer_object(table_of(self), timer_in(&by_id->records[at])));
+            append_or_clear(&new_page, timer_object(table_of(self), timer_in(&by_id->records[at])));
     return new_page ? Py_BuildValue("NI", new_page, at) : NULL;
 }
 
@@ -469,7 +477,7 @@ static PyObject *timers_of_actor(PyObject *self, PyObject *arguments)
     PyMem_Free(named);
     PyObject *new_list = PyList_New(0);
     for (const struct timer *timer = oldest; new_list && timer; timer = next_of_actor(timer, oldest))
-        append_new(&new_list, timer_object(table_of(self), timer));
+        append_or_clear(&new_list, timer_object(table_of(self), timer));
     return new_list;
 }
 
@@ -486,7 +494,7 @@ static PyObject *timers_hold_due(PyObject *object, PyObject *arguments)
         struct timer *timer = only_attempts ? first_queued(&self->queues[ATTEMPT_TIMERS]) : first_timer(self);
         if (!timer || timer->deadline_ns > now_ns)
             break;
-        append_new(&new_due, move_to_queue(self, timer, HELD_TIMERS) ? timer_object(self, timer) : NULL);
+        append_or_clear(&new_due, move_to_queue(self, timer, HELD_TIMERS) ? timer_object(self, timer) : NULL);
     }
     return new_due;
 }
@@ -554,7 +562,7 @@ static PyObject *timers_kinds(PyObject *self, PyObject *unused)
         uint16_t kind[2];
         memcpy(kind, kinds->records[at].key.bytes, sizeof kind);
         if (kinds->records[at].value)
-            append_new(&new_list, Py_BuildValue("HH", kind[0], kind[1]));
+            append_or_clear(&new_list, Py_BuildValue("HH", kind[0], kind[1]));
     }
     return new_list;
 }

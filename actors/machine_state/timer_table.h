@@ -102,6 +102,9 @@ PyObject *timer_id_object(const struct timer_id *id);
 int put_timer(struct timer_table *self, PyObject *timer);
 void remove_timer(struct timer_table *self, struct timer *timer);
 
+/* Whether this actor has the timer of an effect. Without memory, it says yes. */
+int may_have_effect(const struct timer_table *self, long actor_type, PyObject *key);
+
 /* The caller sets the id, the deadline and the message id. */
 struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_bytes, const uint8_t *body, size_t body_bytes);
 /* Give a cause to a timer that is in no table yet, and return its new address. A failure frees it. */

@@ -87,3 +87,11 @@ PyObject *keys_before(PyObject *module, PyObject *arguments);
 int put_event(struct slots *slots, struct retained_events *events, struct event *event, const uint8_t *key,
               const uint8_t *body, size_t body_length);
 PyObject *put_event_from_python(PyObject *module, PyObject *arguments);
+
+/* Steals the item, which may be NULL. Clears the list after a failure. */
+static inline void append_or_clear(PyObject **new_list, PyObject *new_item)
+{
+    if (!new_item || PyList_Append(*new_list, new_item) < 0)
+        Py_CLEAR(*new_list);
+    Py_XDECREF(new_item);
+}

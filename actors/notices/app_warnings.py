@@ -165,14 +165,6 @@ def running_handler() -> object:
     return context._handler()
 
 
-def listening_context() -> Any:
-    """The context of the open transaction; None if there is none, or if nobody listens."""
-    try:
-        return None if Listener.current is None else _native.active_context()
-    except RuntimeError:
-        return None
-
-
 def line_naming(function: Any, attributes: Container[str]) -> object:
     """The last line of a function that names one of these attributes; else the function."""
     code = getattr(inspect.unwrap(function), "__code__", None)

@@ -107,6 +107,12 @@ static PyObject *actor_at(PyObject *class, PyObject *key)
     return new_actor;
 }
 
+/* Calls the class, past the check of its metaclass that no handler does so. */
+static PyObject *construct(PyObject *class, PyObject *arguments, PyObject *named)
+{
+    return ((ternaryfunc)PyType_GetSlot(&PyType_Type, Py_tp_call))(class, arguments, named);
+}
+
 static void actor_end(PyObject *self)
 {
     Py_CLEAR(((struct keyed_actor *)self)->key);
@@ -115,6 +121,7 @@ static void actor_end(PyObject *self)
 
 static PyMethodDef methods[] = {
     {"at", actor_at, METH_O | METH_CLASS, "The actor with this key; see actor_class.py."},
+    {"__construct__", (PyCFunction)(void (*)(void))construct, METH_VARARGS | METH_KEYWORDS | METH_CLASS, "A new instance."},
     {NULL, NULL, 0, NULL},
 };
 
@@ -230,13 +237,21 @@ static PyObject *read_as(PyObject *module, PyObject *arguments)
     struct savepoint savepoint;
     if (!actors || !begin_call(transaction, &savepoint, actors, key, 1))
         return NULL;
+    savepoint.is_guard = 1;
     return end_call(transaction, &savepoint, PyObject_CallNoArgs(function), 1);
+}
+
+static PyObject *fails_lost_calls(PyObject *module, PyObject *unused)
+{
+    (void)module, (void)unused;
+    return PyBool_FromLong(active_log && active_transaction()->fails_lost_calls);
 }
 
 int add_actor_functions(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"active_context", active_context, METH_NOARGS, "The context of the running transaction."},
+        {"fails_lost_calls", fails_lost_calls, METH_NOARGS, "Whether a transaction runs under the rule `lost_calls_fail`."},
         {"actor_exists", (PyCFunction)(void (*)(void))actor_exists, METH_FASTCALL, "(class, key): Actor.exists"},
         {"set_key", set_key, METH_VARARGS, "(actor, key as bytes): for one that no transaction has reached."},
         {"stored_key", stored_key, METH_O, "(actor): its key as bytes."},

@@ -31,6 +31,7 @@ from ..access.private_events import AudienceOption, set_audience_option
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..app_modules.class_scope import signature_of
 from ..context import Context
+from ..errors import ContextMisuse
 from ..fields.aliases import has_default, without_alias
 from ..fields.default_values import with_own_defaults
 from ..fields.field_rules import check_nothing_cached
@@ -122,6 +123,18 @@ class ActorClass(ABCMeta):
                 f"Assign it in a command. For a constant, write `{name}: ClassVar[...]`",
             )
         super().__setattr__(name, value)
+
+    if not TYPE_CHECKING:  # Type checkers would lose the constructor's parameters.
+
+        def __call__(cls, /, *arguments: object, **named: object) -> Any:
+            """A unit test may make an actor in this way. The machine uses `__construct__`."""
+            if _native.fails_lost_calls():
+                name = cls.__qualname__
+                raise ContextMisuse(
+                    f"{name}(...) makes an object that is not in the state, so its changes would be "
+                    f"lost: get the actor with {name}.at(key), or a copy with `copy.deepcopy`"
+                )
+            return super().__call__(*arguments, **named)
 
     # On the metaclass, so that an actor may still have a field or a method of this name.
     def count(cls, **conditions: Any) -> int:

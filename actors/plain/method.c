@@ -10,13 +10,13 @@
 /* Python 3.11 has this flag, and 3.12 added it to the stable ABI unchanged. */
 #define HAS_VECTORCALL (1UL << 11)
 
-enum { ARGUMENTS_MAX = 64 };
+enum { ARGUMENTS_MAX = 64, LINES_NOTED_MAX = 1000 };
 
 struct method {
     PyObject_HEAD
     PyObject *(*call)(PyObject *, PyObject *const *, size_t, PyObject *);
     PyObject *function, *message, *bind, *attributes;
-    int is_query;
+    int is_query, lines_noted;
 };
 
 /* A command on an actor that is gone would succeed, and its writes would be lost. One that has deleted itself may finish. */
@@ -32,14 +32,18 @@ static int check_in_state(struct transaction *transaction, struct actors *actors
     return 0;
 }
 
-/* For a warning. It has a stack of its own, so it changes no result. */
-static int report_throwaway(struct transaction *transaction, PyObject *instance, PyObject *method)
+/* An error about an unsent message gives its line. Finding that takes too long to do for every message of a busy method.
+ * The error of a migration is replicated, so there it is always done. */
+static PyObject *build_message(struct method *self, PyObject *const *arguments, size_t count, PyObject *names)
 {
-    PyObject *new_report = PyObject_GetAttrString(transaction->context, "_throwaway_call");
-    PyObject *new_none = new_report ? call_unintercepted(new_report, PyTuple_Pack(2, instance, method), NULL) : NULL;
-    Py_XDECREF(new_none);
-    Py_XDECREF(new_report);
-    return new_none != NULL;
+    PyObject *new_message = PyObject_Vectorcall(self->message, arguments, count, names);
+    struct transaction *transaction = new_message && active_log ? active_transaction() : NULL;
+    if (transaction && transaction->fails_lost_calls) {
+        int is_busy = self->lines_noted == LINES_NOTED_MAX;
+        self->lines_noted += !is_busy;
+        note_built(transaction, new_message, !is_busy || transaction->timers.is_witnessed);
+    }
+    return new_message;
 }
 
 static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_t flagged_count, PyObject *names)
@@ -47,12 +51,9 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
     struct method *self = (struct method *)object;
     size_t count = flagged_count & (SIZE_MAX >> 1);
     if (!count || kind_of(arguments[0]) || !PyObject_TypeCheck(arguments[0], actor_base_type))
-        return PyObject_Vectorcall(self->message, arguments, count, names);
+        return build_message(self, arguments, count, names);
     struct transaction *transaction = active_log ? active_transaction() : NULL;
     struct actors *actors = transaction ? actors_of(transaction, arguments[0]) : NULL;
-    if (!actors && transaction && !self->is_query && !((struct keyed_actor *)arguments[0])->key &&
-        !report_throwaway(transaction, arguments[0], object))
-        return NULL;
     if (!actors) /* a standalone object, in a unit test for example */
         return PyObject_Vectorcall(self->function, arguments, count, names);
     if (!self->is_query && !check_in_state(transaction, actors, arguments[0]))

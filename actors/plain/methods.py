@@ -47,6 +47,7 @@ from ..schema.declared_values import without_subclasses
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
 from .pickling import make_picklable
+from .unsent import truth_of_message
 
 if TYPE_CHECKING:
     from .actor_class import Actor
@@ -199,8 +200,8 @@ def query(  # pyright: ignore[reportInconsistentOverload]
     was: str | Iterable[str] = (),
     id: int | None = None,
 ) -> Any:
-    """Mark a method or a function that reads the state. Queries are not logged, and whatever
-    they write is rolled back.
+    """Mark a method or a function that reads the state. Queries are not logged, and fail if
+    they change the state.
 
         class Jar(Actor[str]):
             cents: int = 0
@@ -308,6 +309,7 @@ def make_method(
         cls is None,
     )
     message.__method__ = cls, name
+    message.__bool__ = truth_of_message
     if key is not None:
         note_key(message, key, where.partition(".")[0])
     if mark.kind != "query":

@@ -36,6 +36,24 @@ class MissingActor:
     def __setattr__(self, name: str, value: object) -> None:
         setattr(self.__actor(), name, value)
 
+    def __bool__(self) -> bool:
+        return bool(self.__actor()) if _native.fails_lost_calls() else True
+
+    def __eq__(self, other: object) -> Any:
+        return self.__actor() == other if _native.fails_lost_calls() else NotImplemented
+
+    def __hash__(self) -> int:
+        return hash(self.__actor()) if _native.fails_lost_calls() else object.__hash__(self)
+
+    def __str__(self) -> str:
+        return str(self.__actor()) if _native.fails_lost_calls() else repr(self)
+
+    @property
+    def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
+        """Once the actor exists, `isinstance` takes this object for it."""
+        cls, key = self.__target
+        return cls if _native.fails_lost_calls() and cls.exists(key) else MissingActor
+
     def __actor(self) -> object:
         cls, key = self.__target
         if not cls.exists(key):

@@ -1,9 +1,10 @@
-"""Refuses a statement that looks like a call, and only builds a message that nobody sends.
+"""Refuses code that looks like a call, and only builds a message that nobody sends.
 
     Account.deposit(cents)      # `at(key)` is missing
     pay_interest()              # a @command function
 
-Either would succeed without any effect.
+A handler with such a statement is refused at import. Wherever else a message is dropped or tested for
+truth, the command fails: machine/unsent_messages.c follows each one that is built.
 """
 
 import dis
@@ -12,7 +13,37 @@ from types import CodeType, FunctionType
 from typing import Any
 
 from .. import _native
-from ..errors import DefinitionError
+from ..errors import ContextMisuse, DefinitionError
+from ..notices.app_warnings import Place, line_naming, place_of
+from ..protocol.file_paths import file_name
+
+
+def unsent_error(message: Any, at: Any) -> ContextMisuse:
+    """`at` is the file and the line that have built the message, or else the running handler."""
+    _, name = message.__method__
+    file, line = place_of(Place(*at) if type(at) is tuple else line_naming(at, [name]))  # pyright: ignore[reportUnknownArgumentType]
+    return ContextMisuse(
+        f"{type(message).__qualname__}(...) at {file_name(file)}:{line} builds a message, and "
+        f"nothing sends it: write {_call_of(message)}"
+    )
+
+
+def truth_of_message(message: Any) -> bool:
+    """The `__bool__` of a method's messages."""
+    if _native.fails_lost_calls():
+        raise ContextMisuse(
+            f"{type(message).__qualname__}(...) builds a message, which is neither true nor false: "
+            f"write {_call_of(message)}, or test for a message with `is not None`"
+        )
+    return True
+
+
+def _call_of(message: Any) -> str:
+    """How a handler runs this message's method."""
+    owner, name = message.__method__
+    if owner is not None:
+        return f"{owner.__name__}.at(key).{name}(...)"
+    return f"context.{'query' if message.__is_query__ else 'ask'}({name}(...))"
 
 
 def check_messages_are_sent(function: object, where: str) -> None:

@@ -477,6 +477,15 @@ class Rules:
     """A timer that a timer sets for its own due time or earlier keeps that time in `context.due`, a job
     keeps the `due` of the timer that has started it, and there is `context.local_due`. Before, the
     first saw the time of the entry that set it, and the second saw `now`."""
+    lost_calls_fail = Rule(16)
+    """A handler fails if it drops a message or tests one for truth, calls an actor's class, writes in a
+    query or to a deleted actor, or cancels what is not its own (machine/cancellations.py). A missing
+    actor has no truth, and a nested query's caller can change all that it returns. Before, each such
+    command succeeded without that part."""
+    lost_work_noticed = Rule(16)
+    """A job skips an actor that was deleted and created again, `then=None` fails, and so does a final
+    method that ignores an incomplete job. A result of `GaveUp` has no truth, and a refused webhook
+    without a method is given up. Before, each counted as a success."""
     rollbacks_never_lower_version = Rule(16)
     """Every rollback keeps the cluster version. Before, one to a build that had last run under
     version 11 or earlier returned to that version."""

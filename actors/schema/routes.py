@@ -117,7 +117,8 @@ class ActorType:
     @create.default  # pyright: ignore[reportFunctionMemberAccess, reportUntypedFunctionDecorator]
     def _creator(self) -> Callable[[], Any]:
         unset = dict.fromkeys(required_fields(self.cls), UNSET)
-        return partial(self.cls, **unset) if unset else self.cls
+        construct = getattr(self.cls, "__construct__", self.cls)
+        return partial(construct, **unset) if unset else construct
 
     @event_audiences.default  # pyright: ignore[reportAttributeAccessIssue, reportUnknownMemberType, reportUntypedFunctionDecorator]
     def _own_audiences(self) -> dict[int, AudienceRule]:

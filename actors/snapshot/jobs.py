@@ -21,9 +21,10 @@ from ..schema.routes import encode_body
 
 JobFields = tuple[bool, dict[str, Any]]
 """Whether a job is running, and its fields without its keys."""
-KeysKind = bool | Literal["unvisited", "unexamined"]
+KeysKind = bool | Literal["unvisited", "unexamined", "deleted"]
 KeysFields = tuple[int, KeysKind, bytes]
-"""A job's id, one of the KEY_FIELDS, and a run of keys."""
+"""A job's id, one of the KEY_FIELDS, and a run of keys. Or an item of `Jobs.deleted`: its id,
+"deleted", and its name."""
 KEY_FIELDS: dict[KeysKind, str] = {
     False: "waiting",
     True: "missed",
@@ -63,6 +64,8 @@ def keys_of(jobs: Jobs) -> Iterator[KeysFields]:
         for kind, name in KEY_FIELDS.items():
             for run in getattr(job, name):
                 yield job.id, kind, run
+    for name, id in jobs.deleted.items():
+        yield id, "deleted", name
 
 
 def positions(jobs: Jobs) -> bytes:
@@ -101,6 +104,9 @@ def read_jobs(jobs: Jobs, payload: memoryview, app: App, written_schema: bytes) 
 def read_job_keys(jobs: Jobs, payload: memoryview) -> None:
     """Give the keys of a JOB_KEYS record to their jobs."""
     for id, kind, run in decode_job_keys(payload):
+        if kind == "deleted":
+            jobs.deleted[run] = id
+            continue
         job = jobs.running.get(id) or jobs.ended[id]
         getattr(job, KEY_FIELDS[kind]).append(run)
         jobs.note_if_debt(job)

@@ -13,6 +13,8 @@ struct splice_kinds {
     struct change_kind splice, range;
 };
 
+extern const struct splice_kinds list_kinds;
+
 /* Log that `added` items will replace `removed` others, which `new_old` holds; it is stolen. `written` is the new item, or
  * a list of them; NULL if there are none, or if the items are only reordered. */
 int log_sequence_splice(struct undo_log *log, const struct splice_kinds *kinds, PyObject *sequence, Py_ssize_t at,

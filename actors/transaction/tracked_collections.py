@@ -5,7 +5,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Iterable
 from itertools import islice
 from operator import index
-from typing import TYPE_CHECKING, Any, Self, SupportsIndex, cast
+from typing import TYPE_CHECKING, Any, Self, SupportsIndex
 
 from .. import _native
 
@@ -114,15 +114,9 @@ class DefaultDict(defaultdict[Any, Any]):
         if self.default_factory is None:
             raise KeyError(key)
         value = self.default_factory()
-        return value if _is_in_query() else self.setdefault(key, value)
-
-
-def _is_in_query() -> bool:
-    """There, reading a missing key is not a write to warn about."""
-    try:
-        return cast(Any, _native.active_context())._mode == "query"
-    except RuntimeError:  # No transaction is running.
-        return False
+        if _native.defer_default(self, key, value):
+            return value
+        return self.setdefault(key, value)
 
 
 class Counts(Counter[Any]):

@@ -45,7 +45,7 @@ int undo_nothing(struct change *change)
     return 1;
 }
 
-static const struct splice_kinds list_kinds = {
+const struct splice_kinds list_kinds = {
     .splice = {.undo = undo_splice},
     .range = {.undo = undo_nothing, .check = check_range, .adopt = adopt_range},
 };

@@ -10,7 +10,7 @@ from imported_modules import imports_undone
 from leftfold import Actor, App, DefinitionError, Folded, command, event, query
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.errors import OperatorError
-from leftfold.testing import AppWarning, CommandFailed
+from leftfold.testing import CommandFailed
 
 
 @event
@@ -130,9 +130,8 @@ def test_a_class_that_was_defined_again():
 
 
 def test_a_command_on_a_throwaway_object(fold):
-    with pytest.warns(AppWarning, match=r"W110 Wallet\.deposit .* Wallet\.at\(key\)") as warned:
+    with pytest.raises(CommandFailed, match=r"Wallet\.at\(key\)"):
         fold.at(Wallet, "a").pay_a_throwaway()
-    assert warned[0].filename == __file__
 
 
 def test_a_debugger_opens_in_the_handler(fold):

@@ -74,8 +74,7 @@ def jobs(
         Stop the job with this id from visiting more actors. Its final method (`then=`) is still
         called.
     resume
-        Resume this cancelled job on its remaining actors. Its final method runs again, unless that
-        method did not read `context.job` on its first run.
+        Resume this cancelled job on its remaining actors. Its final method runs again.
     retry
         Rerun the job with this id on the actors where it failed or was rejected, and then call
         its final method again. The job must have ended.

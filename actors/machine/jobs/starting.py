@@ -9,6 +9,7 @@ from attrs import define
 from ... import _native
 from ...app import App
 from ...codec.records import field_names
+from ...context import NoFinalMethod
 from ...errors import ContextMisuse, LimitExceeded, Rejected
 from ...indexes.lookups import Lookup
 from ...limits import DEBTS_MAX, JOBS_MAX
@@ -115,6 +116,11 @@ class JobStarter:
             route = self.app.route_for(type(message))
         except TypeError:
             route = None
+        if message is None and self.rules.lost_work_noticed:
+            raise ContextMisuse(
+                f"for_each: {role} is None, as a method returns if it is called on an actor; call it "
+                f"on its class, as in {self.actor.name}.finish(), or leave `then` out"
+            )
         if route is None or route.method.kind == "query":
             name = getattr(message, "__qualname__", type(message).__qualname__)
             raise ContextMisuse(
@@ -139,7 +145,7 @@ class JobStarter:
 
     def _final_call(self, then: object) -> tuple[StoredCall | None, bytes]:
         """Return the call of the final method, and the key of the actor that gets it."""
-        if then is None:
+        if then is NoFinalMethod or (then is None and not self.rules.lost_work_noticed):
             return None, NO_KEY
         then = as_inherited(then, self.actor.cls)
         route = self._route_of(then, "`then`")

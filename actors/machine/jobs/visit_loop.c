@@ -1,4 +1,4 @@
-/* Visits a job's actors, for as long as each exists and its command succeeds.
+/* Visits a job's actors, for as long as each exists, was never deleted, and its command succeeds.
  *
  * It does the same as `Visits._step` in visits.py, and a test compares the two. That file has every other case.
  */
@@ -13,6 +13,7 @@ struct visits_of_job {
     PyObject *body, *decode, *keys;
     PyObject *shared_message; /* owned; NULL if each visit decodes its own */
     PyObject *waiting; /* a list, which a cancellation empties */
+    PyObject *deleted; /* `Jobs.deleted` */
     Py_ssize_t timers_ceiling; /* no visit begins while there are more timers */
 };
 
@@ -109,6 +110,19 @@ static int may_visit(const struct command_loop *self, const struct visits_of_job
     return Py_SIZE(job->waiting) && count_timers(transaction->timers.by_id) <= job->timers_ceiling;
 }
 
+/* `pack_name` of creations.py gives the keys of that table. After an error it says yes, with the exception set. */
+static int may_be_deleted(const struct visits_of_job *job, PyObject *key)
+{
+    if (!items_of(job->deleted)->count)
+        return 0;
+    long actor_type = PyLong_AsLong(job->route->actors->id);
+    PyObject *new_name = bytes_from((uint8_t[]){(uint8_t)(actor_type >> 8), (uint8_t)actor_type}, 2);
+    PyBytes_Concat(&new_name, key);
+    int is_listed = !new_name || PySequence_Contains(job->deleted, new_name);
+    Py_XDECREF(new_name);
+    return is_listed;
+}
+
 /* Advances `at` to the first actor that has not been visited successfully. Returns what `visit` does. */
 static PyObject *visit_from(struct command_loop *self, struct execution *execution, struct visits_of_job *job, Py_ssize_t *at)
 {
@@ -122,7 +136,8 @@ static PyObject *visit_from(struct command_loop *self, struct execution *executi
         const uint8_t *key = key_at(job, *at, &length);
         stopwatch_begin(stopwatch_of(self), job->route->row, key, length, NULL, 0, 0);
         PyObject *instance = table_object(job->route->actors->instances, key, length);
-        PyObject *new_message = instance ? next_message(job) : NULL;
+        int is_same = instance && !may_be_deleted(job, PyList_GetItem(job->keys, *at));
+        PyObject *new_message = is_same ? next_message(job) : NULL;
         if (!new_message)
             break;
         PyObject *new_error = visit(self, execution, job->route, PyList_GetItem(job->keys, *at), instance, new_message);
@@ -142,8 +157,9 @@ PyObject *visit_actors(PyObject *object, PyObject *arguments)
     unsigned long long index;
     unsigned int ordinal;
     long long time_ns;
-    if (!PyArg_ParseTuple(arguments, "(nHS)OO!nO!(KIL)n", &route, &job.message_id, &job.body, &job.decode, &PyList_Type, &job.keys,
-                          &at, &PyList_Type, &job.waiting, &index, &ordinal, &time_ns, &job.timers_ceiling))
+    if (!PyArg_ParseTuple(arguments, "(nHS)OO!nO!(KIL)nO!", &route, &job.message_id, &job.body, &job.decode, &PyList_Type, &job.keys,
+                          &at, &PyList_Type, &job.waiting, &index, &ordinal, &time_ns, &job.timers_ceiling, table_type,
+                          &job.deleted))
         return NULL;
     if (!self->executor || self->transaction == Py_None || route < 0 || route >= transaction->routes_count || at < 0)
         return PyErr_Format(PyExc_AssertionError, "a job cannot run here");

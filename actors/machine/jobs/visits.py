@@ -14,12 +14,13 @@ from attrs import define, field
 
 from ... import _native
 from ...context import JobSteps
-from ...errors import NoTimersLeft, Rejected
+from ...errors import ContextMisuse, NoTimersLeft, Rejected
 from ...limits import NOTE_BYTES_MAX
 from ...machine_state.jobs import Miss, StoredCall, StoredJob
 from ...machine_state.state import State
-from ...notices.app_warnings import warn
+from ...notices.app_warnings import place_of
 from ...protocol.failure import encoded_text, reason_of, shortened
+from ...protocol.file_paths import file_name
 from ...protocol.rules import Rules
 from ...protocol.slot_layout import Status
 from ...protocol.time_bodies import Batch
@@ -27,7 +28,7 @@ from ...schema.routes import Route
 from ..answers import SKIPPED_TEXT
 from ..execution import FATAL
 from ..targets import Target
-from ..transaction_executor import TransactionExecutor
+from ..transaction_executor import Judge, TransactionExecutor
 from . import timer_jobs
 from .waits import Waits
 
@@ -66,6 +67,20 @@ class RecentSteps:
 def _key_in_run(job: StoredJob, run: bytes, first: int, offset: int) -> bytes:
     _, keys = job.read_run(run)
     return keys[first + offset]
+
+
+def _is_taken_for_complete(final_step: JobSteps) -> bool:
+    return not final_step.has_read_counts and not final_step.job.progress().is_complete
+
+
+def _check_final_method(step: JobSteps, target: Target, _outputs: object) -> None:
+    if _is_taken_for_complete(step):
+        method = target.route.method
+        file, line = place_of(method.function)
+        raise ContextMisuse(
+            f"the job has missed some of its actors, and {method.name} ({file_name(file)}:{line}) "
+            "would treat its work as done: test `context.job.is_complete` there"
+        )
 
 
 @define(eq=False)
@@ -188,7 +203,14 @@ class Visits:
         message = self.executor.route_number(target.route), call.message_id, call.body
         position = state.index, self.next_ordinal, state.time_ns
         end, error = self.commands.visit(
-            message, target.decode, keys, first, job.waiting, position, self._timers_ceiling
+            message,
+            target.decode,
+            keys,
+            first,
+            job.waiting,
+            position,
+            self._timers_ceiling,
+            state.jobs.deleted,
         )
         return end - first, error
 
@@ -202,17 +224,13 @@ class Visits:
     def _call_final_method(self, job: StoredJob, call: StoredCall) -> None:
         step = JobSteps(job, [job.then_key], self.next_ordinal, is_final=True)
         target = self._begin(step, call, lambda _: step.keys[0])
-        status, job.then_failure = self._step(job, call, target, job.then_key, is_final=True)
+        judge = partial(_check_final_method, step, target) if self.rules.lost_work_noticed else None
+        status, job.then_failure = self._step(
+            job, call, target, job.then_key, is_final=True, judge=judge
+        )
         self.next_ordinal += 1
-        if status is Status.OK and not step.has_read_counts and not job.progress().is_complete:
+        if status is Status.OK and _is_taken_for_complete(step):
             job.then_ran_early = self.rules.jobs_accounted
-            warn(
-                "W210",
-                f"{target.route.method.name} ended a job that has missed some of its actors, "
-                "and did not look at `context.job`",
-                "Test `context.job.is_complete` before you treat the work as done",
-                at=target.route.method.function,
-            )
 
     def _begin(self, steps: JobSteps, call: StoredCall, key_at: KeyAt) -> Target:
         target = self.executor.begin_steps(steps, call.message_id)
@@ -220,9 +238,18 @@ class Visits:
         return target
 
     def _step(
-        self, job: StoredJob, call: StoredCall, target: Target, key: bytes, *, is_final: bool
+        self,
+        job: StoredJob,
+        call: StoredCall,
+        target: Target,
+        key: bytes,
+        *,
+        is_final: bool,
+        judge: Judge | None = None,
     ) -> Outcome:
         if key not in target.instances and not target.actor.is_keyless:
+            return DELETED
+        if not is_final and self.state.jobs.was_deleted_during(job, (call.actor_type, key)):
             return DELETED
         executor = self.executor
         executor.begin(self.next_ordinal, call.message_id)
@@ -234,7 +261,7 @@ class Visits:
         if quarantine := self.state.quarantined.get((call.actor_type, key)):
             return self._not_run(Status.QUARANTINED, str(quarantine))
         try:
-            executor.run_step(target, key, call.body)
+            executor.run_step(target, key, call.body, judge)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self._rolled_back(error, target, key, is_final=is_final)
         return DONE

@@ -51,7 +51,7 @@ class Context(context.Context):
     def query(self, key: Any, query: Any = None, *, guarded: bool | None = None) -> Any:
         raise _absent("query")
 
-    def delete(self) -> None:
+    def delete(self, *, cancel_effects: bool = False) -> None:
         raise _absent("delete")
 
     def for_each(self, command: object, /, *, then: object = None, **filters: Any) -> int:

@@ -19,14 +19,16 @@ effect_calls.c repeats the common case of `lease` and `finish`, and a test compa
 """
 
 from collections.abc import Collection
-from contextlib import suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
+from http import HTTPStatus
+from types import NoneType
 from typing import Any
 
 from attrs import define, evolve
 
 from ...app import App
 from ...codec.message_sizes import outside_bytes_max
-from ...effect import Cancelled, EffectOptions, GaveUp, options_of, patience_ns
+from ...effect import Cancelled, EffectOptions, GaveUp, options_of, patience_ns, without_truth
 from ...errors import Rejected
 from ...limits import SECOND_NS
 from ...machine_state.effect_throttles import scopes_of
@@ -46,12 +48,13 @@ from ...message import is_boxed
 from ...notices.limit_warnings import RESULT_REMEDY, near_limit
 from ...plain.contents import ignore_result
 from ...protocol.failure import describe_error, shortened
-from ...schema.routes import encode_body
+from ...schema.routes import encode_body, reply_types
 from ...system_messages import effect_requests
 from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import Done
 from ..execution import Executor
 from ..lifetimes import ORPHANED, is_orphaned
+from ..simple_effects import is_unwatched_webhook
 from .effect_offers import KEYS_MAX, Offers
 from .effect_rows import class_names, count_effects, pending_row_of
 from .lease_grace import GRACE_NS, put_off
@@ -175,7 +178,7 @@ class Effects:
         if (timer.actor_type, timer.key) in self.state.quarantined:
             self._keep(timer, effect, self.state.time_ns)
         else:
-            self._deliver(timer, effect, message, result)
+            self._deliver_outcome(timer, effect, message, result)
         return Done(True)
 
     def fail(self, request: requests.FailEffect) -> Done:
@@ -281,16 +284,25 @@ class Effects:
         elif effect.phase is Phase.RUNNING:
             self._back_off(timer, effect, self._error_of_silence(effect))
         elif effect.phase is Phase.FINISHED:
-            self._deliver(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
+            self._deliver_outcome(timer, effect, *self.app.decode_effect(timer.actor_type, effect))
         elif self._is_end_of_retries(timer, effect):
             message, _ = self.app.decode_effect(timer.actor_type, effect)
             cls = Cancelled if effect.give_up_ns == CANCELLED_NS else GaveUp
             result = cls(effect.key, effect.attempts, effect.last_error)
-            self._deliver(timer, effect, message, result)
+            with self._refusing_truth_tests(message, result):
+                self._deliver(timer, effect, message, result)
             if cls is GaveUp and timer.id not in self.state.timers.parked:
                 self._note_given_up(timer, effect)
         else:
             self._keep(timer, evolve(effect, phase=Phase.READY), effect.give_up_ns)
+
+    def _refusing_truth_tests(
+        self, message: object, result: GaveUp
+    ) -> AbstractContextManager[None]:
+        """Without a result of its own, an effect's only true outcome is a failure, so that test is right."""
+        has_result = reply_types(type(message)) != (NoneType,)
+        is_refused = has_result and self.executor.rules.lost_work_noticed
+        return without_truth(result) if is_refused else nullcontext()
 
     def _is_end_of_retries(self, timer: Timer, effect: PendingEffect) -> bool:
         """A late end of a backoff gives up nothing, since timers may be due before the retries end."""
@@ -371,6 +383,24 @@ class Effects:
         body = encode_body(effect)
         changed = Timer(timer.id, deadline_ns, timer.actor_type, timer.key, timer.message_id, body)
         self.state.timers.replace(changed, effect)
+
+    def _deliver_outcome(
+        self, timer: Timer, effect: PendingEffect, message: Any, result: Any
+    ) -> None:
+        """A webhook that was refused has not done its work. If no method learns that, it is given up."""
+        is_refused = (
+            is_unwatched_webhook(self.app.results[timer.actor_type, effect.message_id])
+            and self.executor.rules.lost_work_noticed
+            and result.status >= HTTPStatus.MULTIPLE_CHOICES
+            and effect.give_up_ns != CANCELLED_NS
+        )
+        if not is_refused:
+            self._deliver(timer, effect, message, result)
+            return
+        self.state.timers.take(timer.id, effect)
+        error = f"the receiver answered with status {result.status}"
+        given_up = evolve(effect, phase=Phase.BACKOFF, last_error=error, outcome=None)
+        self._note_given_up(evolve(timer, body=encode_body(given_up)), given_up)
 
     def _deliver(self, timer: Timer, effect: PendingEffect, message: Any, result: Any) -> None:
         self.state.timers.take(timer.id, effect)

@@ -3,10 +3,8 @@
 declaration_warnings.py  declared types that do not mean what they appear to
 keyword_guards.py        `allow` functions that return a keyword
 broken_guards.py         `allow` functions that raise
-tested_results.py        results that are tested for truth while they are `GaveUp`
 hidden_state.py          state outside the fields
 second_references.py     one object in two places
-lost_writes.py           writes by nested queries, and to deleted actors
 missed_runs.py           schedules that make up many runs at once
 shared_counts.py         timers, actors and sessions beyond half of their limit
 unanswered_effects.py    for tests: effects that are given up because time has passed

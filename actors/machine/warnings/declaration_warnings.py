@@ -3,19 +3,14 @@ the checks before a release."""
 
 from collections.abc import Iterator
 from functools import lru_cache
-from inspect import unwrap
 from itertools import islice
-from types import UnionType
-from typing import Annotated, Any, TypeVar, Union, get_args, get_origin
+from typing import Any
 
 from msgspec import inspect
 
 from ... import _native
 from ...app import App
-from ...app_modules.class_scope import evaluated, signature_of
 from ...codec.message_codec import CLASSES_MAX
-from ...effect import GaveUp
-from ...fields.aliases import without_alias
 from ...fields.constraints import all_members, checker
 from ...fields.constructors import (
     class_of,
@@ -68,15 +63,6 @@ def _warn_about_classes(app: App) -> None:
     for cls, at in written.items():
         for code, problem, remedy in _findings(cls):
             warn(code, problem, remedy, at=at, about=problem)
-    for method in (route.method for route in app.results.values()):
-        if method.kind == "on_result" and _excludes_giving_up(method.function):
-            problem = f"{method.name} also gets GaveUp, which the type of its result leaves out"
-            warn(
-                "W304",
-                problem,
-                "Add `| GaveUp`, and check for it with `isinstance`",
-                at=method.function,
-            )
 
 
 def stored_violations(app: App, state: State) -> Iterator[str]:
@@ -100,27 +86,6 @@ def _violations(actor: ActorType, state: State) -> Iterator[str]:
     for key, instance in state.actors[actor.id].items():
         if problem := check(instance):
             yield f"{actor.name} {decode_key(actor.key, key)!r}{problem}"
-
-
-@lru_cache(CLASSES_MAX)
-def _excludes_giving_up(function: Any) -> bool:
-    """Whether an @on_result method declares a result that cannot be GaveUp."""
-    try:
-        result = [*signature_of(function).parameters.values()][2]
-        if result.annotation is result.empty:
-            return False
-        return not _admits_giving_up(evaluated(result.annotation, unwrap(function).__globals__, {}))
-    except Exception:  # noqa: BLE001 - nothing else evaluates this annotation, so it may be invalid
-        return False
-
-
-def _admits_giving_up(hint: Any) -> bool:
-    hint = without_alias(hint)
-    if get_origin(hint) is Annotated:
-        return _admits_giving_up(get_args(hint)[0])
-    if get_origin(hint) in (Union, UnionType):
-        return any(map(_admits_giving_up, get_args(hint)))
-    return hint in (GaveUp, object, Any) or isinstance(hint, TypeVar)
 
 
 @lru_cache(CLASSES_MAX)

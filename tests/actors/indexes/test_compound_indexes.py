@@ -121,7 +121,6 @@ def check_lookup(rng):
 
 
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
-@pytest.mark.filterwarnings("ignore:W204")
 def test_lookups_agree_with_sqlite(seed, monkeypatch):
     monkeypatch.setattr(lookups, "FEW", 5)
     monkeypatch.setattr(index_paths, "RANGES_MAX", 4)

@@ -118,7 +118,6 @@ app = App(actors=[Item])
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
-@pytest.mark.filterwarnings("ignore:W204")
 def test_every_index_equals_a_scan(seed, monkeypatch):
     monkeypatch.setattr(lookups, "FEW", 20)
     rng, fold = Random(seed), Folded(app, strict=False)

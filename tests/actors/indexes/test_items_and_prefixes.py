@@ -28,8 +28,6 @@ from leftfold.actors.indexes.indexes import index_one
 from leftfold.actors.machine.machine import Machine
 from leftfold.testing import UpgradeRefused
 
-pytestmark = pytest.mark.filterwarnings("ignore:W204")
-
 Color = Enum("Color", {"RED": "red", "ROSE": "rose", "BLUE": "blue"})
 
 

@@ -144,7 +144,6 @@ def check_lookups(cls, keys, rng, count):
 @pytest.mark.parametrize("indexes", [[], [Index("key"), Index(*FIELDS)]], ids=["scan", "indexes"])
 @pytest.mark.parametrize("key_type", KEYS, ids=str)
 @pytest.mark.parametrize("rounds", [2, pytest.param(20, marks=pytest.mark.long)])
-@pytest.mark.filterwarnings("ignore:W204")
 def test_keys_and_mixed_orders_agree_with_sqlite(key_type, indexes, rounds):
     cls, writer, fold = rows_of(key_type, indexes)
     rng = Random(rounds)

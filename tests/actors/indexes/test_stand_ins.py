@@ -90,7 +90,6 @@ def test_a_buffer_that_an_index_has_read_must_still_fit_its_field():
         new_file().put("bytearray", ["assign too much"])
 
 
-@pytest.mark.filterwarnings("error:W203")
 def test_a_query_whose_lookup_reads_a_buffer_has_written_nothing():
     file = new_file()
     file.put("bytearray", ["query", "change"])

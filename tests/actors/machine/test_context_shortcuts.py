@@ -23,7 +23,6 @@ from leftfold import (
 from leftfold.actors import _native
 from leftfold.actors.context import Context
 from leftfold.actors.machine.transaction_context import TransactionContext
-from leftfold.actors.machine.warnings.lost_writes import DELETIONS_SAMPLE
 
 DELAYS = [
     *({"after": timedelta(days, 3, 7)} for days in (-1, 0, 1, 99_999, 100_000, 999_999_999)),
@@ -72,7 +71,8 @@ class Alarm(Actor[int]):
                         message = Alarm.ring(rng.choice(NOTES))
                         self.ids.append(context.set_timer(message, **rng.choice(DELAYS)))
                     case 2:
-                        context.cancel_timer(rng.choice([0, *self.ids[-3:]]))
+                        ids = Alarm.at(rng.choice([self.key, 0])).ids
+                        context.cancel_timer(rng.choice([0, *ids[-3:]]))
                     case 3:
                         self.seen.append(context.start(Send(rng.choice(NOTES))))
                     case 4:
@@ -109,7 +109,6 @@ class Alarm(Actor[int]):
 
 def history(seed):
     fold, rng, digests = Folded(App(actors=[Alarm, Ticket]), strict=False), Random(seed), []
-    fold.machine.context._deletions = DELETIONS_SAMPLE  # Python checks the first ones.
     for _ in range(150):
         with suppress(Rejected, ActorFailed):
             fold.ask(rng.randrange(3), Alarm.act(rng.getrandbits(32)))
@@ -123,9 +122,9 @@ def history(seed):
 @pytest.mark.parametrize("seed", range(3))
 def test_the_shortcuts_change_no_output_and_no_state(seed, monkeypatch):
     fast = history(seed)
-    for name in ("set_timer", "cancel_timer", "uuid"):
+    for name in ("set_timer", "uuid"):
         monkeypatch.setattr(TransactionContext, name, getattr(Context, name))
-    for name in ("delete", "start", "send", "ask", "emit"):
+    for name in ("delete", "start", "send", "ask", "emit", "cancel_timer"):
         monkeypatch.setattr(TransactionContext, name, getattr(TransactionContext, f"_{name}"))
 
     assert history(seed) == fast
@@ -151,7 +150,8 @@ class Clock(Actor[int]):
                     self.ids.append(context.set_timer(message, after_ns=rng.randrange(3) * 10**9))
                 case 4 | 5 | 6 | 7:  # Perhaps another actor's, or one that is not set yet.
                     ids = Clock.at(rng.choice([0, self.key])).ids[-3:] or [0]
-                    context.cancel_timer(rng.choice(ids) + rng.choice([0, 0, 1]))
+                    with suppress(TypeError):
+                        context.cancel_timer(rng.choice(ids) + rng.choice([0, 0, 1]))
                 case 8 | 9:
                     context.emit(Rang(seed))
                 case 10:

@@ -1,12 +1,11 @@
 """Rejected timers and results, and writes that a commit does not keep, never go unseen."""
 
-from dataclasses import dataclass
 from datetime import timedelta
 
 import pytest
 from dropping import Charge, Order, Wallet, app
 
-from leftfold import Actor, App, Folded, GaveUp, Rejected, command, query
+from leftfold import Actor, App, Folded, GaveUp, Rejected, command
 from leftfold.actors.machine import sweeps
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.quarantines import QuarantineRecord
@@ -160,69 +159,3 @@ def test_a_quarantine_removes_those_that_replicas_may_disagree_about():
     record = QuarantineRecord(fold.app.actor_type(Order).id, b"o", quarantine)
     fold.apply(EntryKind.QUARANTINE, record.encode())
     assert [row.actor for row in fold.dropped] == ["Order 'other'"]
-
-
-@dataclass
-class Shelf:
-    count: int = 0
-
-
-class Store(Actor[str]):
-    reads: int = 0
-    items: list[int] = []  # noqa: RUF012
-    shelves: dict[str, Shelf] = {}  # noqa: RUF012
-
-    @query
-    def peek(self, how: str) -> int:
-        if how == "field":
-            self.reads += 1
-        elif how == "list":
-            self.items.pop()
-        elif how == "record":
-            self.shelves["top"].count += 1
-        summary = Shelf()
-        summary.count = self.shelves["top"].count
-        return summary.count
-
-    @command
-    def fill(self) -> None:
-        self.items, self.shelves = [1], {"top": Shelf()}
-
-    @command
-    def look(self, other: str, how: str) -> None:
-        Store.at(other).peek(how)
-
-    @command
-    def close(self, how: str) -> int:
-        self.reads, self.items = 1, [*self.items]
-        self.context.delete()
-        if how == "field":
-            self.reads += 1
-        elif how == "list":
-            self.items.pop()
-        elif how == "record":
-            self.shelves["top"].count += 1
-        return self.reads
-
-
-def store(strict):
-    fold = Folded(App(actors=[Store]), strict=strict)
-    fold.at(Store, "a").fill()
-    return fold
-
-
-@pytest.mark.parametrize("strict", [True, False])
-@pytest.mark.parametrize("how", ["field", "list", "record"])
-def test_a_nested_query_that_writes_gets_a_warning_with_the_line_of_the_call(how, strict):
-    fold = store(strict)
-    fold.at(Store, "b").look("a", "only to its own objects")
-    with pytest.warns(AppWarning, match="W203") as caught:
-        fold.at(Store, "b").look("a", how)
-    assert caught[0].lineno == Store.look.function.__code__.co_firstlineno + 2
-
-
-@pytest.mark.parametrize(("how", "strict"), [("field", False), ("list", False), ("record", True)])
-def test_so_does_a_write_to_a_deleted_actor(how, strict):
-    store(strict).at(Store, "a").close("last")
-    with pytest.warns(AppWarning, match=r"W204 Store\.\w+ is changed after the actor was deleted"):
-        store(strict).at(Store, "a").close(how)

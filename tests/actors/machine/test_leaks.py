@@ -208,7 +208,8 @@ class Shelf(Actor[str]):
     def _messages(self):
         self.context.send(TEXT, Shelf.run("records", ""))
         self.context.ask(TEXT, Shelf.run("sets", ""))
-        Shelf.at(TEXT).scribble()
+        with suppress(TypeError):
+            Shelf.at(TEXT).scribble()
 
     def _lookups(self):
         for key in range(3):
@@ -341,6 +342,7 @@ def test_replies_and_answers_leak_nothing():
 
     def act():
         assert fold.ask(TEXT, Shelf.echo(order, Note(TEXT), timedelta(1), NUMBER)) == order
-        assert fold.query(TEXT, Shelf.scribble()).text == TEXT
+        with pytest.raises(CommandFailed, match="a query has changed"):
+            fold.query(TEXT, Shelf.scribble())
 
     assert_no_leak(fold, act)

@@ -264,7 +264,7 @@ def replace_timers() -> None:
     for user, old in reversed(taken):
         invoice = old.arguments["invoice"]
         wallet = Wallet.at(user.key)
-        pay = Wallet.pay(str(invoice))
+        pay = Wallet.pay.message(str(invoice))  # Unlike a call of the method, it may go unused.
         {}
 
 app = """

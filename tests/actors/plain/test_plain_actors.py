@@ -124,7 +124,7 @@ class Account(Actor[str]):
 
     @command
     def close(self, fails: bool = False) -> list[str]:
-        self.context.delete()
+        self.context.delete(cancel_effects=True)
         assert not Account.exists(self.key) and not fails
         return [account.key for account in Account.find(order_by="cents")]
 

@@ -5,7 +5,6 @@ import pytest
 from shaky_bank import Account, Audit, Balance, Cents, Deposit, Everything, Transfer, app
 
 from leftfold import ActorFailed, Folded, Rejected
-from leftfold.actors.errors import StrictViolation
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed
 
@@ -108,14 +107,13 @@ def test_a_query_reads_another_actor_and_creates_none(bank):
         bank.query("a", Balance(plus="c"))
 
 
-def test_a_query_that_writes_is_rolled_back_and_strict_mode_reports_it():
+def test_a_query_that_writes_fails_and_is_rolled_back():
     replica, strict = Folded(app, strict=False), Folded(app)
     for bank in (replica, strict):
         bank.ask("a", Deposit(5))
+        with pytest.raises(ActorFailed, match=r"Account\.balance.*a query has changed"):
+            bank.query("a", Balance(scribble=True))
 
-    assert replica.query("a", Balance(scribble=True)) == Cents(6)
-    with pytest.raises(StrictViolation, match=r"changed by Account\.balance, which is a query"):
-        strict.query("a", Balance(scribble=True))
     assert replica.actor(Account, "a") == strict.actor(Account, "a") == Account(5, [5])
 
 

@@ -110,7 +110,8 @@ def test_pop_agrees_with_iteration_through_changes_and_rollbacks(field):
 
 
 def test_a_set_is_sorted_once_for_many_pops(monkeypatch):
-    pool, sorted_sizes = Folded(app, strict=False).at(Pool, "a"), []
+    # Under these rules, a query that pops is rolled back without failing.
+    pool, sorted_sizes = Folded(app, strict=False, rules=15).at(Pool, "a"), []
     in_order = set_order.strictly_in_order
     pool.fill("numbers", 1_000)
 

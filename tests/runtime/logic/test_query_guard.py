@@ -56,11 +56,14 @@ class Box:
     def put(self, command: Put, context: Context) -> None:
         self.count += 1
 
+    def scribble(self) -> None:
+        self.count += 100
+
     @query
     def inspect(self, query: Inspect, context: Context) -> Text:
         match query.behavior:
             case "write":
-                self.count += 100
+                self.scribble()
             case "reject":
                 raise Rejected("no")
             case "raise":
@@ -74,7 +77,7 @@ class Box:
             case "wrong reply":
                 return Put()
             case "interrupt":
-                self.count += 100
+                self.scribble()
                 raise QueryInterrupted
             case "crash":
                 raise MemoryError

@@ -58,7 +58,7 @@ class Person(Actor[str]):
     @command
     def erase(self) -> None:
         self.context.emit(Erased())
-        self.context.delete()
+        self.context.delete(cancel_effects=True)
 
     @query
     def read(self) -> str:

@@ -122,11 +122,14 @@ class Account:
         end(self, command.fault)
         return Cents(self.cents)
 
+    def scribble(self) -> None:
+        self.cents += 1
+        self.lines.clear()
+
     @query
     def balance(self, query: Balance, context: Context) -> Cents:
         if query.scribble:
-            self.cents += 1
-            self.lines.clear()
+            self.scribble()
         return Cents(self.cents + (context.query(query.plus, Balance()).cents if query.plus else 0))
 
     @handler

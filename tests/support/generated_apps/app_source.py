@@ -106,6 +106,13 @@ class Roster:
             raise Rejected({REASON!r})
         self.ticks += 1\
 """
+TICK = """\
+try:
+    context.job  # A final method has to read it, and a timer has none.
+except TypeError:
+    pass
+self.ticks += 1\
+"""
 ECHOING_READER = "HTTP parameters"
 """It needs queries that return their argument."""
 PADDING = "x" * 150_000
@@ -452,7 +459,7 @@ class _Actor:
             self.module.message(returns, "", [("value", "int")])
         self._method("query", "ticks_now", f"return {reply}", returns=returns)
         if any(call.route in ("timer", "job", "roll_call") for call in self.calls):
-            self._method("timer", "tick", "self.ticks += 1")
+            self._method("timer", "tick", TICK)
         if any(call.source == "onLeave" for call in self.calls):
             self._method("command", "left", "self.ticks += 1")
 

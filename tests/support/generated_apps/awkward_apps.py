@@ -291,7 +291,7 @@ class Account(Actor[int], version={version}, indexes=[{indexes}]):
     @query
     def peek(self, x: int) -> int:
         self._write(x)
-        return 0
+        raise Rejected("a query stores nothing")
 
     @command
     def leave(self, x: int) -> None:

@@ -44,7 +44,6 @@ class InProcess(World):
         self.enter_context(warnings.catch_warnings())
         warnings.filterwarnings("ignore", "W202")  # The model knows what is dropped.
         warnings.filterwarnings("ignore", "W209")  # One route has no method for its result.
-        warnings.filterwarnings("ignore", "W210")  # It also knows whom a job has missed.
         self.load_next_version()
         self.scenario, self.far = Tolerant(self.modules[0].app), None
         self.live_answers = LiveAnswers(self)

@@ -133,7 +133,7 @@ class Seller(Actor[int], version={version}):
 
     @command
     def leave(self) -> None:
-        self.context.delete()
+        self.context.delete(cancel_effects=True)
 
     @command
     def plan(self, order: int, kind: str, cents: int, after_ns: int, region: str) -> None:

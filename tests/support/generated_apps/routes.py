@@ -53,7 +53,10 @@ SUCCESSES = ("succeed", "break the invariant")
 ROUTES = {
     "put": Route("{write}\nreturn {reply}", has_reply=True),
     "merge": Route("{write}\nreturn {reply}", has_reply=True),
-    "delete": Route("{write}\ncontext.delete()", endings=("succeed", "reject", "forbid", "raise")),
+    "delete": Route(
+        "{write}\ncontext.delete(cancel_effects=True)",
+        endings=("succeed", "reject", "forbid", "raise"),
+    ),
     "call": Route("return context.ask(context.key, {put})", has_reply=True),
     "catch": Route("try:\n    context.ask(context.key, {put})\nexcept Exception:\n    pass"),
     "send": Route("context.send(context.key, {put})"),

@@ -216,11 +216,11 @@ def test_an_argument_that_is_not_a_number_is_compared_with_nothing():
 
 
 class Cheat(Actor[str]):
-    looks: int = 0
+    looks: list[int] = []  # noqa: RUF012
 
     @query
     def look(self) -> None:
-        self.looks += 1
+        list.append(self.looks, 1)
 
     @command
     def wake(self) -> None: ...

@@ -21,7 +21,7 @@ from leftfold.actors.system_messages.job_requests import (
     ResumeJob,
     RetryJob,
 )
-from leftfold.testing import AppWarning, CommandFailed
+from leftfold.testing import CommandFailed
 
 in_both_loops = pytest.mark.parametrize("strict", [True, False], ids=["python", "c"])
 
@@ -304,13 +304,13 @@ def test_the_final_method_never_reaches_a_new_actor_of_that_key(strict, deleted)
 
 
 @pytest.mark.filterwarnings("error::leftfold.testing.AppWarning")
-def test_a_final_method_that_ignores_an_incomplete_job_is_warned_about():
+def test_a_final_method_that_ignores_an_incomplete_job_fails():
     fold, sale = shop()
     sale.close_blindly()
     sale.close(stop_at=1)
     fold.run_jobs()
 
-    with pytest.warns(AppWarning, match="W210.*Sale.open ended a job that has missed"):
+    with pytest.raises(CommandFailed, match=r"has missed some of its actors, and Sale\.open"):
         fold.cancel_job(sale.close_blindly())
 
 

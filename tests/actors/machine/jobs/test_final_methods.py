@@ -7,11 +7,10 @@ import pytest
 from leftfold import Actor, App, Folded, Rejected, command, timer
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.upgrade.converting.stored_messages import give_up_job
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.system_messages.job_requests import CancelJob, ListJobs, ResumeJob, RetryJob
 from leftfold.testing import CommandFailed
 from leftfold.tools.commands.jobs import _details
-
-pytestmark = pytest.mark.filterwarnings("ignore:W210")
 
 
 class Seller(Actor[int]):
@@ -85,7 +84,7 @@ def fail_final_method(fold):
 
 @pytest.mark.parametrize("is_careful", [True, False])
 def test_a_fee_is_paid_once_however_often_the_job_is_resumed(is_careful):
-    fold, id = paying(is_careful=is_careful)
+    fold, id = paying(is_careful=is_careful, rules=NEWEST if is_careful else 15)
     for _ in range(3):
         fold.run_jobs(1)
         fold.cancel_job(id)
@@ -99,7 +98,7 @@ def test_a_fee_is_paid_once_however_often_the_job_is_resumed(is_careful):
 
 
 def test_an_operator_can_repeat_a_final_method_that_a_resumption_has_left_out():
-    fold, id = paying(is_careful=False)
+    fold, id = paying(is_careful=False, rules=15)
     fold.cancel_job(id)
     fold.resume_job(id)
     assert "only --retry runs it again" in advice(fold)

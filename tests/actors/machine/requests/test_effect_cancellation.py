@@ -83,7 +83,7 @@ def results(fold):
 
 @pytest.mark.parametrize("how", ["cancel_effect", "cancel_timer"])
 def test_an_effect_that_has_not_begun_never_runs(how):
-    fold, key = started()
+    fold, key = started(rules=15) if how == "cancel_timer" else started()
     fold.ask("a", Cancel(key, how))
 
     assert lease(fold, key) is None
@@ -129,7 +129,8 @@ def test_a_running_attempt_decides_the_result(end):
 
 def test_neither_another_actor_nor_a_failed_command_cancels():
     fold, key = started()
-    fold.ask("b", Cancel(key))
+    with pytest.raises(CommandFailed, match="belongs to Order 'a'"):
+        fold.ask("b", Cancel(key))
     with pytest.raises(CommandFailed):
         fold.ask("a", Cancel(key, "and fail"))
 

@@ -202,7 +202,7 @@ def test_code_that_would_lose_or_misread_a_pending_effect_is_refused(cls, reason
         results: list[str] = []  # noqa: RUF012
 
         @on_result
-        def ended(self, effect: cls, result, context: Context) -> None: ...
+        def ended(self, effect: cls, result: object, context: Context) -> None: ...
 
     with pytest.raises(SnapshotRefused, match=reason):
         Machine.restore(App(actors=[Order]), None, 1, started()[0].machine.snapshot())
@@ -222,7 +222,7 @@ def test_new_code_with_fewer_fields_and_more_outputs_keeps_keys_and_pending_effe
             context.start(Charge(1))
 
         @on_result
-        def ended(self, effect: Charge, result, context: Context) -> None: ...
+        def ended(self, effect: Charge, result: object, context: Context) -> None: ...
 
     (old, key), new = started(), Folded(App(actors=[Order]))
     new.ask("a", Buy(5))

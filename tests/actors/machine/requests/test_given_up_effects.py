@@ -4,7 +4,7 @@ import pytest
 from apps.unheard import Charge, Mail, Text, User, app
 from attrs import evolve
 
-from leftfold import Folded, Rejected
+from leftfold import ActorFailed, Folded, Rejected
 from leftfold.actors.machine_state import timers
 from leftfold.actors.machine_state.pending_effects import Outcome
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -183,7 +183,8 @@ def test_an_effect_that_its_actor_cancels_afterward_cannot_be_retried(strict):
     fold.advance(seconds=60)
 
     fold.at(User, "ann").cancel(key)
-    fold.at(User, "ann").cancel(other)  # It is not hers.
+    with pytest.raises(ActorFailed, match="belongs to User 'bob'"):
+        fold.at(User, "ann").cancel(other)
 
     assert kept(fold) == [other] and retry(fold, key) == 0
     fold.check_replay()

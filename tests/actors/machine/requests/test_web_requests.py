@@ -8,7 +8,6 @@ from leftfold import Folded, Rejected
 from leftfold.actors.limits import OUTSIDE_BYTES_MAX, SECOND_NS
 from leftfold.actors.machine.recording.change_log import OBSERVED_MAX
 from leftfold.actors.machine.recording.creation_log import DELETIONS_MAX, CreationLog
-from leftfold.actors.machine.warnings.lost_writes import DELETIONS_SAMPLE
 from leftfold.actors.machine_state import receipts, wills
 from leftfold.actors.machine_state.receipts import Receipt, Receipts
 from leftfold.actors.message import message_version
@@ -256,10 +255,10 @@ def test_new_targets_are_counted_apart_once_they_are_committed(strict) -> None:
     assert [(caller, count) for caller, _, count in answer.counts] == [("bob", 2)]
 
 
-def test_deletions_are_reported_even_after_c_has_taken_over() -> None:
+def test_deletions_in_c_are_reported() -> None:
     fold = Folded(tips.app, strict=False)
     [jar_type] = (actor.id for actor in tips.app.actor_types.values() if actor.cls is tips.Jar)
-    keys = [str(number) for number in range(DELETIONS_SAMPLE + 10)]
+    keys = [str(number) for number in range(10)]
     for key in keys:
         fold.at(tips.Jar, key).delete()
 

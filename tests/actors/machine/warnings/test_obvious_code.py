@@ -8,16 +8,12 @@ import pytest
 from leftfold import (
     Actor,
     App,
-    Effect,
     Folded,
     Forbidden,
-    GaveUp,
     UsualAudience,
     command,
-    effect,
     event,
     index,
-    on_result,
     query,
 )
 from leftfold.testing import AppWarning
@@ -61,74 +57,6 @@ def test_an_event_to_none_keeps_its_usual_audience_with_a_warning(allow, usual, 
     assert [each.filename for each in caught] == [__file__]
     assert write_home(allow, note, UsualAudience, strict) == usual
     assert write_home(allow, note, [], strict) == ((), False)
-
-
-# GaveUp
-
-
-@effect
-class Charge(Effect[bool]): ...
-
-
-@effect
-class Mail(Effect[None]): ...
-
-
-class Order(Actor[str]):
-    is_paid: bool = False
-    failure: GaveUp | None = None
-
-    @command
-    def pay(self) -> None:
-        self.context.start(Charge())
-        self.context.start(Mail())
-
-    @on_result
-    def charged(self, charge: Charge, result: bool | GaveUp) -> None:
-        if self.key == "if":
-            self.is_paid = True if result else False  # noqa: SIM210
-        elif self.key == "not":
-            self.is_paid = not (not result)  # noqa: SIM208
-        elif self.key == "and":
-            self.is_paid = result and True
-        elif self.key == "bool":
-            self.is_paid = bool(result)
-        elif self.key == "checked":
-            self.is_paid = result and not isinstance(result, GaveUp)
-        elif isinstance(result, GaveUp):
-            self.failure = result
-            self.is_paid = not self.failure
-
-    @on_result
-    def mailed(self, mail: Mail, result: GaveUp | None) -> None:
-        if result:
-            self.failure = result
-
-    @query
-    def has_failed(self) -> bool:
-        result = self.failure
-        return bool(result)
-
-
-def after_giving_up(key, effect):
-    fold = Folded(App(actors=[Order]))
-    fold.at(Order, key).pay()
-    fold.finish(effect, GaveUp())
-    fold.check_replay()
-    return fold.actor(Order, key).is_paid, fold.at(Order, key).has_failed()
-
-
-@pytest.mark.parametrize("test", ["if", "not", "and", "bool"])
-def test_a_result_that_is_tested_for_truth_stays_true_with_a_warning(test):
-    with pytest.warns(AppWarning, match=r"W213 Order\.charged .*isinstance\(result, GaveUp\)"):
-        assert after_giving_up(test, Charge()) == (True, False)
-
-
-def test_other_tests_of_gave_up_get_no_warning():
-    assert after_giving_up("checked", Charge()) == (False, False)
-    assert after_giving_up("stored", Charge()) == (False, True)
-    assert after_giving_up("mail", Mail()) == (False, True)
-    assert GaveUp()
 
 
 # The guard of a missing actor

@@ -1,0 +1,136 @@
+"""Fails a command or a query whose writes no commit would keep, and keeps what a nested query returns.
+
+lost_writes.c reads the undo log, and calls these functions with the writes that it cannot place. Their
+verdicts are replicated, so each search is complete, and asks only which objects lead to which.
+"""
+
+import gc
+from collections import defaultdict, deque
+from collections.abc import Iterable, Iterator, Sized
+from functools import partial
+from typing import Any, cast
+
+from .. import _native
+from ..codec.records import field_names, is_record
+from ..errors import ContextMisuse
+from ..fields.default_values import can_change
+from ..notices.app_warnings import line_naming, place_of
+from ..protocol.file_paths import file_name
+from ..table import Table
+
+CONTAINERS = (list, tuple, dict, set, deque, Table)
+SEARCHED_MAX = 10_000
+"""The objects that `may_hold` looks at."""
+
+Logged = list[tuple[int, object]]
+"""Positions in the undo log, each with the object that was written to or deleted."""
+Default = tuple[defaultdict[Any, Any], object, Any]
+"""A defaultdict, a key that it lacks, and the value that a query has read there."""
+
+
+def check_query_writes(writes: Logged, actors: Iterable[object]) -> None:
+    """Raise if a query has written to a part of one of these actors."""
+    written = {id(owner) for _, owner in writes}
+    for actor in {id(actor): actor for actor in actors}.values():
+        if changed := _changed_part(actor, written):
+            raise _query_has_written(changed)
+
+
+def _query_has_written(changed: str) -> ContextMisuse:
+    return ContextMisuse(
+        f"a query has changed {changed}, and queries store nothing: make it a @command or a method "
+        "without a decorator, or let it change a copy"
+    )
+
+
+def check_deletions(deletions: Logged, writes: Logged, handler: object) -> None:
+    """Raise if an actor was written to after its deletion."""
+    last_writes = {id(owner): position for position, owner in sorted(writes, key=_position)}
+    for deleted_at, actor in deletions:
+        parts = (id(part) for part in _parts([actor]))
+        written = {part for part in parts if last_writes.get(part, 0) > deleted_at}
+        if written:
+            file, line = place_of(line_naming(handler, ["delete"]))
+            raise ContextMisuse(
+                f"{_changed_part(actor, written)} is changed after its deletion "
+                f"({file_name(file)}:{line}), so the change would be lost: delete the actor last, "
+                "or get a new one with `at`"
+            )
+
+
+def _position(write: tuple[int, object]) -> int:
+    return write[0]
+
+
+def _changed_part(actor: object, written: set[int]) -> str:
+    """Describe what leads to one of these ids: the actor, or one of its fields. Empty if none does."""
+    name = type(actor).__qualname__
+    if id(actor) in written:
+        return f"a field of {name}"
+    for field in field_names(type(actor)):
+        value = _native.unlogged(partial(_field_of, actor), field)
+        if any(id(part) in written for part in _parts([value])):
+            return f"{name}.{field}"
+    return ""
+
+
+def _field_of(actor: object, name: str) -> object:
+    return getattr(actor, name, None)
+
+
+def shares_parts(answer: object, made: Iterable[object]) -> bool:
+    """Whether a caller could change one of the objects that a query has made, through its answer."""
+    return not _mutable_ids(made).isdisjoint(_exposed_ids(answer))
+
+
+def store_defaults(answer: object, defaults: list[Default]) -> None:
+    """Store the defaults that a nested query returns, so that its caller can change them."""
+    exposed = _exposed_ids(answer)
+    for mapping, key, value in defaults:
+        factory = mapping.default_factory
+        if factory in (list, set) and value:
+            raise _query_has_written("a default of a defaultdict")
+        if exposed and not exposed.isdisjoint(_mutable_ids([value])):
+            mapping.setdefault(key, value)
+
+
+def _mutable_ids(roots: Iterable[object]) -> set[int]:
+    return {id(part) for part in _parts(roots) if can_change(part)}
+
+
+def _exposed_ids(answer: object) -> set[int]:
+    """The state holds nothing that a query has made, so the search does not enter it."""
+    return {id(part) for part in _parts([answer], enters_state=False)}
+
+
+def _parts(roots: Iterable[object], *, enters_state: bool = True) -> Iterator[object]:
+    """Yield the records and containers that the roots lead to. This follows references as the garbage
+    collector does, since reading a field may be logged."""
+    waiting = [*filter(_has_parts, roots)]
+    seen = {*map(id, waiting)}
+    while waiting:
+        value = waiting.pop()
+        yield value
+        if enters_state or not _native.is_in_state(value):
+            for part in filter(_has_parts, gc.get_referents(value)):
+                if id(part) not in seen:
+                    seen.add(id(part))
+                    waiting.append(part)
+
+
+def _has_parts(value: object) -> bool:
+    return isinstance(value, CONTAINERS) or is_record(type(value))
+
+
+def may_hold(root: object, written: list[object]) -> bool:
+    """Whether the root leads to one of these objects, or is too large to tell."""
+    wanted, found = {*map(id, written)}, [root]
+    for value in found:  # It grows, breadth first.
+        if id(value) in wanted or len(found) + _size_of(value) > SEARCHED_MAX:
+            return True
+        found += filter(_has_parts, gc.get_referents(value))
+    return False
+
+
+def _size_of(value: object) -> int:
+    return len(cast(Sized, value)) if isinstance(value, CONTAINERS) else 0
