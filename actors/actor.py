@@ -41,7 +41,7 @@ from .errors import DefinitionError
 from .fields.aliases import without_alias
 from .fields.default_values import with_own_defaults
 from .fields.field_rules import check_body, check_fields, check_types
-from .fields.refusals import all_at_once, going_on
+from .fields.refusals import all_at_once, going_on, refuse_new_code
 from .message import check_id, is_message, message_class, note_key
 from .versions import Versions, check_version, upcasters, versions_of
 
@@ -203,8 +203,22 @@ def on_result(method: F, /) -> F:
             self.is_notified = isinstance(result, str)
     ```
     """
+    if (
+        isinstance(method, FunctionType)
+        and "." not in method.__qualname__
+        and not _takes_self(method)
+    ):
+        refuse_new_code(
+            f"{method.__name__} would get no result, since it is not a method",
+            "Move it into the class of the actor that starts the effect",
+            at=method,
+        )
     method.__leftfold__ = Mark("on_result", True)  # type: ignore[attr-defined]
     return method
+
+
+def _takes_self(function: FunctionType) -> bool:
+    return function.__code__.co_varnames[:1] == ("self",)
 
 
 def on_returned(method: F, /) -> F:
@@ -242,6 +256,11 @@ def returned(posted: object, /) -> Callable[[F], F]:
 
     If the command is defined earlier in the same class, write `@returned(deposit)`.
     """
+    if isinstance(posted, FunctionType) and "__leftfold__" not in vars(posted):
+        refuse_new_code(
+            f"@returned needs a command, and got {posted.__qualname__}",
+            "Name the command that is posted, as in `@returned(Account.deposit)`",
+        )
 
     def decorate(method: Any) -> Any:
         method.__leftfold__ = Mark("on_returned", True, message=message_class(posted))

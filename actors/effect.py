@@ -18,12 +18,13 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from inspect import iscoroutinefunction
 from math import ceil, isfinite
-from typing import Any, ClassVar, Generic, Literal, TypeVar, dataclass_transform, overload
+from typing import Any, ClassVar, Generic, Literal, TypeVar, cast, dataclass_transform, overload
 from uuid import UUID, uuid5
 
 import attrs
 
 from .errors import ContextMisuse, DefinitionError
+from .fields.refusals import refuse_new_code
 from .limits import SECOND_NS
 from .message import message
 
@@ -253,6 +254,12 @@ def effect(
     _check_seconds(f"@effect(id={id}, lease_s=", lease_s)
     if heartbeat_timeout_s is not None:
         _check_heartbeat(heartbeat_timeout_s, lease_s)
+    if not isinstance(cast(object, retry), Retry | None):
+        refuse_new_code(
+            f"@effect(retry={retry!r}) is not a retry policy",
+            "Pass one such as `Retry(give_up_after_s=60)`. To stop after the first failure, raise "
+            "PermanentError in the effect's function",
+        )
     if per_second is not None:
         _check_rate(per_second)
     as_message = message(id=id, version=version, oldest=oldest, was=was)

@@ -7,7 +7,7 @@ inheritance.py   mixins and abstract bases
 pickling.py      lets `pickle` find those classes
 mentions.py      finds the events and effects that an actor's code names
 unsent.py        refuses code that builds a message and drops it
-marked_methods.py  refuses decorators that hide a method or misread its arguments, and queries that assign
+marked_methods.py  refuses methods and decorators whose source shows a mistake
 result_methods.py  refuses @on_result methods that would mistake or miss an outcome
 missing_actor.py what `at` returns for an actor that has to be created explicitly
 migration_order.py  the order in which migrations run

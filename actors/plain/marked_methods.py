@@ -6,6 +6,7 @@ them. Each looks at the compiled code first, since parsing a module takes much l
 
 import ast
 import gc
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from inspect import CO_VARKEYWORDS, unwrap
 from opcode import opmap
@@ -13,12 +14,13 @@ from types import FunctionType
 from typing import Any
 
 from .. import _native
-from ..access.function_source import definition_of
+from ..access.function_source import definition_of, variables_of
 from ..actor import Declaration, Mark, Method
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
 
 ASSIGNMENTS = frozenset((opmap["STORE_ATTR"], opmap["DELETE_ATTR"]))
+NONE_TESTS = frozenset(code for name, code in opmap.items() if name.endswith(("_NONE", "IS_OP")))
 READERS = frozenset(("get", "pop", "setdefault", "items", "values"))
 """The methods of a dict that say nothing if an argument is missing from it."""
 WRAPPERS_MAX = 8
@@ -27,12 +29,11 @@ WRAPPERS_MAX = 8
 def check_marked_methods(cls: type, declared: Declaration) -> None:
     """Check an actor class of either style, or the class that hosts an App's functions."""
     for base in cls.__mro__:
-        if base is _native.ActorBase:
-            continue
         for name, value in vars(base).items():
-            if not name.startswith("__") and getattr(cls, name, None) is not None:
+            if not name.startswith("__"):
                 _check_mark_is_visible(cls, name, value, declared)
     for method in declared.methods:
+        _check_tests_for_actors(method)
         if method.kind == "query":
             _check_assigns_nothing(method)
         if method.as_handler:
@@ -79,6 +80,48 @@ def _held_by(wrapper: object) -> list[object]:
     if isinstance(wrapper, _native.Method):
         return []
     return [*gc.get_referents(wrapper), *getattr(wrapper, "__dict__", {}).values()]
+
+
+def _check_tests_for_actors(method: Method) -> None:
+    """`at` never returns None, so a handler that tests for that takes every key for an actor's."""
+    function: Any = unwrap(method.function)
+    code = getattr(function, "__code__", None)
+    may_test = code and "at" in code.co_names and not NONE_TESTS.isdisjoint(code.co_code[::2])
+    if not may_test or not (definition := definition_of(function)):
+        return
+    nodes = [*_own_nodes(definition)]
+    names = (
+        node.id for node in nodes if isinstance(node, ast.Name) and type(node.ctx) is ast.Store
+    )
+    stores = Counter([*names, *(node.arg for node in nodes if isinstance(node, ast.arg))])
+    assigned = {
+        node.targets[0].id: node.value
+        for node in nodes
+        if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name)
+    }
+    for node in nodes:
+        match node:
+            case ast.Compare(tested, [ast.Is() | ast.IsNot()], [ast.Constant(None)]):
+                if isinstance(tested, ast.Name) and stores[tested.id] == 1:
+                    tested = assigned.get(tested.id, tested)
+                if name := _class_of_lookup(tested, function):
+                    refuse_new_code(
+                        f"{method.name} compares the result of {name}.at with None, which it never is",
+                        f"Test `{name}.exists(key)`",
+                        at=Place(function.__code__.co_filename, node.lineno),
+                    )
+            case _:
+                pass
+
+
+def _class_of_lookup(node: ast.AST, function: FunctionType) -> str:
+    """The name of the actor class on which this node calls `at`; empty if it does something else."""
+    match node:
+        case ast.Call(ast.Attribute(ast.Name(name), "at")):
+            is_actor = _native.ActorBase in getattr(variables_of(function).get(name), "__mro__", ())
+            return name if is_actor else ""
+        case _:
+            return ""
 
 
 def _check_assigns_nothing(query: Method) -> None:

@@ -39,6 +39,7 @@ from ..determinism.handler_code import check_method
 from ..errors import DefinitionError, Rejected
 from ..fields.constraints import checker, checker_under
 from ..fields.default_values import can_change
+from ..fields.refusals import refuse_new_code
 from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
@@ -243,6 +244,13 @@ def _decorator(function: Any, mark: Mark) -> Any:
     def decorate(function: Any) -> Any:
         if not inspect.isfunction(function):
             raise DefinitionError(f"{function!r} must be a plain function")
+        earlier = vars(function).get("__leftfold__", mark)
+        if earlier.kind != mark.kind:
+            refuse_new_code(
+                f"{function.__qualname__} has two of leftfold's decorators, and only the outer one counts",
+                "Keep one, and call the method from a second one that has the other",
+                at=function,
+            )
         function.__leftfold__ = mark  # pyright: ignore[reportFunctionMemberAccess]
         scope = function.__qualname__.rpartition(".")[0]
         in_class = bool(scope) and not scope.endswith("<locals>")

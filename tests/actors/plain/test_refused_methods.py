@@ -20,6 +20,8 @@ from leftfold import (
     effect,
     on_result,
     query,
+    returned,
+    timer,
 )
 from leftfold.actors.protocol.rules import code_of_a_log
 
@@ -123,6 +125,52 @@ def test_a_query_that_assigns_to_its_actor():
             self.looks += 1
 
     check_refused([Jar], "Jar.look assigns to `self.looks`")
+
+
+class Coupon(Actor[str]):
+    @command(creates=True)
+    def issue(self) -> None: ...
+
+
+def test_a_comparison_of_an_actor_with_none():
+    class Cart(Actor[str]):
+        @command
+        def redeem(self, code: str) -> None:
+            coupon = Coupon.at(code)
+            if coupon is None:
+                raise Rejected("no such coupon")
+
+    class Till(Actor[str]):
+        @query
+        def has_coupon(self, code: str) -> bool:
+            coupon = None
+            if code:
+                coupon = Coupon.at(code)
+            return coupon is not None
+
+    check_refused([Cart, Coupon], "compares the result of Coupon.at with None")
+    App(actors=[Till, Coupon])
+
+
+def receive(charge: Charge, result: object) -> None: ...
+
+
+def method(self) -> None: ...
+
+
+@pytest.mark.parametrize(
+    ("define", "problem"),
+    [
+        (lambda: effect(retry=False), "not a retry policy"),
+        (lambda: effect(retry=3), "not a retry policy"),
+        (lambda: on_result(receive), "not a method"),
+        (lambda: returned(order_with), "needs a command"),
+        (lambda: timer(command(method)), "two of leftfold's decorators"),
+    ],
+)
+def test_a_decorator_that_would_have_no_effect(define, problem):
+    with pytest.raises(DefinitionError, match=problem):
+        define()
 
 
 def order_with(started, hint):
