@@ -295,7 +295,7 @@ class Account(Actor[int], version={version}, indexes=[{indexes}]):
 
     @command
     def leave(self, x: int) -> None:
-        self.context.delete()
+        self.context.delete(cancel_effects=self.context._rules.lost_calls_fail)
 
     @command
     def renew(self, x: int) -> None:

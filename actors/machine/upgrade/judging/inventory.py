@@ -22,7 +22,7 @@ UNCHECKED = {
     "sessions": "a kept reply goes only to the process that has asked for it, whose code is the same",
     "quarantined timers.parked streams": "they hold errors and positions as text",
     "timers.schedules timers.effects timers._dropped_for jobs.by_owner": "they refer to other parts",
-    "jobs.queues jobs.queued_keys": "they refer to other parts",
+    "jobs.queues jobs.queued_keys jobs.deleted jobs._running_by_type": "they refer to other parts",
     "build previous_build withdrawn_build unchecked_build build_parts": "they describe code",
     "ids migrations fingerprints build_refusal writer_python": "they describe code",
     "former_events former_keys": "they describe code",

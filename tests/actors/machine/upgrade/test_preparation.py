@@ -98,7 +98,7 @@ class Account(Actor[int]):
 
     @command
     def leave(self, n: int) -> None:
-        self.context.delete()
+        self.context.delete(cancel_effects=True)
 
     @command
     def renew(self, n: int) -> None:
@@ -390,7 +390,7 @@ def test_a_huge_actor_waits_for_the_switch_where_its_plain_fields_are_moved():
 
 def test_a_commit_never_leaves_a_field_without_a_value():
     """The copy keeps the old build's indexes, so no default may take a missing value's place."""
-    CHANGES["del"] = [("self.context.delete()", "del self.cents")]
+    CHANGES["del"] = [("self.context.delete(cancel_effects=True)", "del self.cents")]
     try:
         module = shop("del")
     finally:
