@@ -15,6 +15,7 @@ from articles import (
     checksum,
     text_for,
 )
+from samples.releases import frozen_verdicts  # noqa: F401 (a fixture)
 from services.external_services import FoldedCluster
 
 from leftfold import App, Folded, GaveUp
@@ -175,6 +176,7 @@ def test_version_12_keeps_its_refusals(way, strict):
 
 @pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("way", OUTPUTS[:-1])
+@pytest.mark.usefixtures("frozen_verdicts")
 def test_a_large_output_outlasts_a_rollback_to_version_11(way):
     fold, article = started(rules=11, strict=False)
     fold.upgrade(App(actors=[Article]))

@@ -6,6 +6,7 @@ from uuid import UUID
 
 import pytest
 from crews import Crew, Fleet, app
+from samples.releases import frozen_verdicts  # noqa: F401 (a fixture)
 
 from leftfold import (
     Actor,
@@ -113,6 +114,7 @@ def test_a_later_event_of_a_large_team_is_committed_in_c(monkeypatch):
     assert history(fold, "ann", all_private=True) == ["first", "second"]
 
 
+@pytest.mark.usefixtures("frozen_verdicts")
 def test_a_return_to_version_11_leaves_no_record_that_its_release_cannot_read():
     fold = Folded(app, rules=11)
     fold.at(Fleet, "a", caller="ann").add(["ann"])

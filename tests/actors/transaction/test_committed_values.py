@@ -240,7 +240,7 @@ def test_an_already_quarantined_actor_keeps_its_state():
 def test_rolling_back_to_a_version_5_build_restores_its_behavior():
     fold = filled(rules=5)
     upgrade(fold, "old", 5)
-    upgrade(fold, "new")
+    upgrade(fold, "new", 15)
     with pytest.raises(ActorFailed):
         fold.ask("a", Run("self.rows.clear(); 1 / 0"))
 

@@ -5,6 +5,7 @@ from dataclasses import dataclass, field
 
 import attrs
 import pytest
+from samples.releases import frozen_verdicts  # noqa: F401 (a fixture)
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query, state
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -161,6 +162,7 @@ def test_version_6_runs_the_hook_as_it_did():
     fold.check_replay()
 
 
+@pytest.mark.usefixtures("frozen_verdicts")
 def test_a_rollback_to_version_6_leaves_a_state_that_a_snapshot_can_hold():
     fold = Folded(app, rules=6)
     fold.upgrade(app)
