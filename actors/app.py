@@ -79,10 +79,10 @@ def _checked_limits(**limits: int | None) -> dict[str, int]:
 
 def _checked_wait(wait_s: float | None) -> float | None:
     is_number = type(wait_s) in (int, float)
-    if wait_s is not None and not (is_number and 0 < wait_s <= WAIT_FOR_TIMERS_S_MAX):
+    if wait_s is not None and not (is_number and 0 <= wait_s <= WAIT_FOR_TIMERS_S_MAX):
         raise DefinitionError(
             f"App(wait_for_timers_s={wait_s!r}): give the longest wait in seconds, such as 60. It "
-            f"must be above 0, and at most {WAIT_FOR_TIMERS_S_MAX:,}"
+            f"must be from 0 to {WAIT_FOR_TIMERS_S_MAX:,}"
         )
     return wait_s
 
@@ -144,8 +144,9 @@ class App:
           completed them refuses this build, unless it has no actors.
         - `packages`: if handlers import other top-level packages of your own, list them here. Their
           modules become part of the build.
-        - `wait_for_timers_s`: if more timers are due than one log entry fires, as after an outage,
-          requests wait for them, for at most this long. Otherwise they take turns with those timers.
+        - `wait_for_timers_s`: requests wait for the timers that were due before them, apart from
+          ticks. With this, they overtake a backlog after so many seconds, and until then also wait
+          for ticks that catch up. With 0, they never wait for a backlog.
         """
         if build is not None and not (build.isprintable() and 0 < len(build) <= BUILD_MAX):
             raise DefinitionError(

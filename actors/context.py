@@ -36,7 +36,7 @@ from .access.private_events import (
 )
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.read_time import ReadTime
-from .clock.schedules import new_schedule
+from .clock.schedules import mark_of, new_schedule
 from .codec.integers import encode_64_bits, encode_only_fields
 from .codec.message_codec import codec_for
 from .codec.message_sizes import outside_bytes_max
@@ -57,6 +57,7 @@ from .limits import HOLDS_MAX, MESSAGE_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, Limit
 from .machine_state.jobs import Job, Origin, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
 from .machine_state.state import State
+from .machine_state.ticks import tick_after, tick_at
 from .machine_state.timer_causes import cause_of, due_ns_of, inherited_cause
 from .machine_state.timers import Schedule, Timer
 from .machine_state.wills import OnBehalf
@@ -139,11 +140,12 @@ class SetTimer:
     effect: PendingEffect | None = attrs.field(default=None, repr=False)
     """What the body holds, if it is an effect."""
     cause: bytes | UnsetType = attrs.field(default=UNSET, repr=False)
+    tick: int | UnsetType = attrs.field(default=UNSET, repr=False)
 
     def as_timer(self) -> Timer:
         """The timer as the state will hold it."""
         call = self.actor_type, self.key, self.message_id, self.body
-        return Timer(self.id, self.deadline_ns, *call, self.cause)
+        return Timer(self.id, self.deadline_ns, *call, self.cause, self.tick)
 
     def commit(self, state: State) -> None:
         """Set the timer, unless its actor has been deleted."""
@@ -594,7 +596,7 @@ class Context:
         if after_ns is None and self._is_repeated_by_restore() and self._rules.timer_causes_kept:
             self._pass_on_cause(cast(SetTimer, self._outputs[-1]))
         if type(running := self._cause) is Timer and self._rules.timers_ordered:
-            self._follow_timer(running, cast(SetTimer, self._outputs[-1]))
+            self._follow_timer(running, cast(SetTimer, self._outputs[-1]), after_ns)
         if self._on_timer_set is not None:
             self._on_timer_set(id, at)
         return id
@@ -610,9 +612,13 @@ class Context:
         identity = self._identify_start((timer.actor_type, call, timer.message_id))
         timer.cause = inherited_cause(timer.actor_type, timer.key, hash_of(identity))
 
-    def _follow_timer(self, running: Timer, timer: SetTimer) -> None:
-        """Keep a timer that sets itself for its own due time from staying first for ever."""
-        if timer.deadline_ns <= due_ns_of(running):
+    def _follow_timer(self, running: Timer, timer: SetTimer, after_ns: int | None) -> None:
+        """Adjust a timer that another one is setting."""
+        step_ns = timer.deadline_ns - due_ns_of(running)
+        is_same_method = (timer.message_id, timer.key) == (running.message_id, running.key)
+        if is_same_method and self._rules.timers_awaited:
+            timer.tick = tick_at(step_ns) if after_ns is None else tick_after(after_ns)
+        if step_ns <= 0:  # A timer that sets itself like this would stay first for ever.
             self._move_turn_to_now(timer)
 
     def _move_turn_to_now(self, timer: SetTimer) -> None:
@@ -664,7 +670,9 @@ class Context:
             cron, every, zone, catch_up, self.time_ns, self._state, self._rules
         )
         id = Context.set_timer(self, message, at_ns=first_ns)
-        cast(SetTimer, self._outputs[-1]).schedule = attrs.evolve(schedule, timer_id=id)
+        timer = cast(SetTimer, self._outputs[-1])
+        timer.schedule = attrs.evolve(schedule, timer_id=id)
+        timer.tick = mark_of(schedule, self._rules)
         if self._on_timer_set is not None:
             self._on_timer_set(id, cron or every)
         return id

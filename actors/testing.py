@@ -334,7 +334,7 @@ class Folded:
             outcome = self.app.encode_result(effect, result, bytes_max)
             if self._waits_for_timers and self.machine.active_rules.timers_ordered:
                 self.ask_system(requests.AwaitResults([key]))
-                self.fire_timers()
+                self._wait_for_timers()
             self.ask_system(requests.FinishEffect(key, outcome))
         self._raise_if_failed_since(before)
         if len(quarantined) > quarantined_before:  # Under older rules.
@@ -532,9 +532,9 @@ class Folded:
         in `context.due`. Jobs then run to completion, and failures are raised, as in `advance`.
 
         With `backlog=True`, the timers stay overdue and no job runs, as if thousands of other
-        timers came first. Your next requests overtake them, until you call `fire_timers` or
-        `advance`. In an app with `wait_for_timers_s`, commands, queries, results and jobs let them
-        fire first, and only `upgrade` overtakes them.
+        timers came first, until you call `fire_timers` or `advance`. As on a cluster, commands,
+        queries, results and jobs let them fire first, but overtake ticks. `upgrade` overtakes
+        them all, and so does everything else if the app has `wait_for_timers_s=0`.
         """
         duration_ns = _duration_ns(by, seconds, ns)
         if duration_ns < 0:
@@ -571,11 +571,24 @@ class Folded:
 
     @property
     def _waits_for_timers(self) -> bool:
-        return self._has_backlog and self.app.wait_for_timers_s is not None
+        """Whether a backlog has a timer that holds requests, as a leader would judge it."""
+        if not self._has_backlog:
+            return False
+        _, ordered_ns, holding_ns, _ = self.machine.state.timers.by_id.outlook()
+        if (wait_s := self.app.wait_for_timers_s) is not None:
+            return wait_s > 0 and ordered_ns <= self.time_ns
+        return self.machine.active_rules.timers_awaited and holding_ns <= self.time_ns
 
     def _wait_for_timers(self) -> None:
-        if self._waits_for_timers:
-            self.fire_timers()
+        if not self._waits_for_timers:
+            return
+        count = 1 if self._has_due_ticks() else None  # The ticks that are due later stay behind.
+        while self._waits_for_timers:
+            self.fire_timers(count)
+
+    def _has_due_ticks(self) -> bool:
+        timers = self.machine.state.timers.by_id.values()
+        return any(timer.tick and timer.deadline_ns <= self.time_ns for timer in timers)
 
     def _apply_timers(self, count_max: int) -> None:
         """Apply an entry that fires at most so many timers, if the cluster version has a pace."""

@@ -9,11 +9,13 @@ from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
 
 from attrs import evolve
+from msgspec import UNSET, UnsetType
 
 from .. import _native
 from ..errors import ActorsError, ContextMisuse
 from ..machine_state.pending_effects import NEVER_NS
 from ..machine_state.state import State
+from ..machine_state.ticks import Tick, tick_of_schedule
 from ..machine_state.timer_causes import with_utc_offset
 from ..machine_state.timers import Schedule, Timer
 from ..protocol.build_record import environment_of
@@ -75,11 +77,18 @@ def take_run(state: State, timer: Timer, rules: Rules) -> Timer:
     after_ns = timer.deadline_ns if schedule.catch_up else state.time_ns
     next_ns = _next_run_ns(schedule, timer.deadline_ns, after_ns, state.build, rules)
     if next_ns is not None:
-        timers.restore(evolve(timer, deadline_ns=next_ns))
+        # Under an older cluster version, the schedule was set without its mark.
+        tick = timer.tick or mark_of(schedule, rules)
+        timers.restore(evolve(timer, deadline_ns=next_ns, tick=tick))
         timers.schedules[timer.id] = schedule
     if schedule.cron and schedule.zone != "UTC" and rules.due_times_kept:
         return with_utc_offset(timer, _utc_offset_s(schedule.zone, timer.deadline_ns, state.build))
     return timer
+
+
+def mark_of(schedule: Schedule, rules: Rules) -> Tick | UnsetType:
+    """The `Timer.tick` of this schedule's runs."""
+    return tick_of_schedule(schedule) if rules.timers_awaited else UNSET
 
 
 def _utc_offset_s(zone: str, time_ns: int, build: bytes) -> int:

@@ -5,8 +5,12 @@ when the one before has run, so that order includes the next run of a schedule, 
 just set. A timer that was set in this entry for the entry's own time waits for the next one, so no
 chain of timers can starve the others.
 
-The end of an effect's backoff or lease runs no method, and does not wait behind a backlog. Otherwise a
-schedule that is catching up would use up the retry period.
+There are two exceptions, both in a backlog:
+
+- The end of an effect's backoff or lease runs no method, and does not wait. Otherwise a schedule that is
+  catching up would use up the retry period.
+- For requests, skipping ticks (machine_state/ticks.py) *give way* to the other timers. Otherwise each
+  request of a game beyond its capacity would wait for a round of all its ticks.
 """
 
 from typing import NamedTuple
@@ -17,10 +21,11 @@ from ..app import App
 from ..clock.schedules import take_run
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
+from ..machine_state.ticks import Tick
 from ..machine_state.timers import Timer
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import Status
-from ..protocol.time_bodies import UNLISTED_COUNT, Pace
+from ..protocol.time_bodies import UNLISTED_COUNT, Pace, TimersOnly
 from .answers import SKIPPED_TEXT
 from .execution import Executor
 from .recording.activities import Activity
@@ -31,8 +36,6 @@ ENTRY_ROOM = 1 << 16
 """The room in a paced entry, in units so small that every timer takes at least one."""
 OUT_OF_TURN_MAX = 128
 """A full entry also ends this many leases and backoffs."""
-ONLY_ATTEMPTS = True
-"""For `hold_due`: only the timers that end a lease or a backoff."""
 
 
 class Turn(NamedTuple):
@@ -45,10 +48,11 @@ class Turn(NamedTuple):
     sizes: dict[int, int]
     """How much of the entry's room a timer takes, by message id."""
     unlisted_size: int
+    ticks_give_way: bool = False
 
 
 def sizes_at(pace: Pace | None) -> tuple[dict[int, int], int]:
-    """The last two fields of a `Turn`. Without a pace, timers take no room."""
+    """The `sizes` and the `unlisted_size` of a `Turn`. Without a pace, timers take no room."""
     if pace is None:
         return {}, 0
     return {id: ENTRY_ROOM // count for id, count in pace.items()}, ENTRY_ROOM // UNLISTED_COUNT
@@ -65,6 +69,10 @@ class DueTimers:
     count_max: int
     fired: list[Timer] = field(factory=list[Timer], init=False)
     """By ordinal."""
+    _new_effects: list[Timer] = field(factory=list[Timer], init=False)
+    """Those that were started and cancelled in this entry, and are held until its end."""
+    _results_wait: bool = field(default=False, init=False)
+    """Whether the leader lets the results of effects wait for timers."""
 
     def fire(self, pace: Pace | None, rooms: int = 1) -> None:
         """Fire the due timers, until the entry is full at this pace or has `count_max`. `rooms`
@@ -72,67 +80,85 @@ class DueTimers:
         state = self.state
         first_ns = state.timers.by_id.next_deadline_ns()
         if first_ns is None or first_ns > state.time_ns:
-            self._note_overrun(is_overrun=False)
+            state.overrun_ns = 0
+            state.timers.by_id.note_overrun(0)
+            return
+        turn = self._turn(pace, rooms)
+        is_full = self._fire_in_order(turn, rooms * ENTRY_ROOM)
+        self._finish(turn, is_full=is_full)
+
+    def fire_for_requests(self, body: TimersOnly) -> None:
+        """Fire the timers of an entry that requests follow, or wait for."""
+        if not body.rooms:
+            return
+        if body.skips_backlog:
+            if not self._has_backlog():
+                self.fire(body.pace, body.rooms)
+        elif self.rules.timers_awaited:
+            self._results_wait = body.stops_session_clock
+            self._fire_past_ticks(body.pace, body.rooms)
         else:
-            turn = Turn(
-                state.time_ns, state.timers.next_id, rooms * self.count_max, *sizes_at(pace)
-            )
-            self._fire_in_order(turn, rooms * ENTRY_ROOM)
+            self.fire(body.pace, body.rooms)
 
-    def has_backlog(self) -> bool:
-        """Whether a timer is still due for which the last entry had no room."""
-        overrun_ns = self.state.overrun_ns
-        return bool(overrun_ns) and self._is_any_due(overrun_ns)
+    def _fire_past_ticks(self, pace: Pace, rooms: int) -> None:
+        """Like `fire`, but in a backlog, the timers that do not skip get the room to themselves."""
+        turn, room = self._turn(pace, rooms), rooms * ENTRY_ROOM
+        if not self._has_backlog() and not self._fire_in_order(turn, room):
+            self._finish(turn, is_full=False)
+            return
+        turn = turn._replace(count_max=len(self.fired) + turn.count_max, ticks_give_way=True)
+        is_full = self._fire_in_order(turn, room)
+        self._finish(turn, is_full=is_full)
 
-    def _is_any_due(self, time_ns: int) -> bool:
-        """Replicas differ in which timers of quarantined actors they still see, so none counts."""
-        table = self.state.timers.by_id
-        while (timer := table.first()) and timer.deadline_ns <= time_ns:
-            if timer.owner not in self.state.quarantined:
-                return True
-            table.hold_due(time_ns, 1)  # It is woken with its actor.
-        return False
-
-    def _note_overrun(self, *, is_overrun: bool) -> None:
+    def _turn(self, pace: Pace | None, rooms: int) -> Turn:
         state = self.state
-        state.overrun_ns = state.time_ns if is_overrun else 0
-        state.timers.by_id.note_overrun(state.overrun_ns)
+        return Turn(state.time_ns, state.timers.next_id, rooms * self.count_max, *sizes_at(pace))
 
-    def _fire_in_order(self, turn: Turn, room: int) -> None:
-        table, fired = self.state.timers.by_id, self.fired
-        may_use_c = not self.executor.is_observed
-        new_effects: list[Timer] = []
+    def _fire_in_order(self, turn: Turn, room: int) -> bool:
+        """Returns whether the entry is full."""
+        fired = self.fired
         while (timer := self._next(turn)) and room > 0 and len(fired) < turn.count_max:
-            count = len(fired)
-            if may_use_c and timer.message_id != EFFECT:
-                room = self.executor.run_timers_in_order(fired, room, turn)
-            if len(fired) > count:
-                continue
-            table.hold_due(turn.time_ns, 1)
-            if timer.owner in self.state.quarantined:
-                continue  # It is woken with its actor.
-            if timer.message_id == EFFECT and timer.id >= turn.first_new_id:
-                new_effects.append(timer)  # Cancelled at once, it is due before all others.
-                continue
-            room -= turn.sizes.get(timer.message_id, turn.unlisted_size)
-            fired.append(timer)
-            self.run(count, timer)
-        is_full = room <= 0 or len(fired) >= turn.count_max
+            room_left = self._fire_in_c(timer, turn, room)
+            room = self._fire_in_python(timer, turn, room) if room_left is None else room_left
+        return room <= 0 or len(fired) >= turn.count_max
+
+    def _fire_in_c(self, first: Timer, turn: Turn, room: int) -> int | None:
+        """Fire as many as C can. Returns the room that is left; None if it cannot fire the first."""
+        if self.executor.is_observed or first.message_id == EFFECT:
+            return None
+        count = len(self.fired)
+        room = self.executor.run_timers_in_order(self.fired, room, turn)
+        return room if len(self.fired) > count else None
+
+    def _fire_in_python(self, timer: Timer, turn: Turn, room: int) -> int:
+        """Fire one timer, or set it aside. Returns the room that is left."""
+        self.state.timers.by_id.hold(timer.id)
+        if timer.owner in self.state.quarantined:
+            return room  # It is woken with its actor.
+        if timer.message_id == EFFECT and timer.id >= turn.first_new_id:
+            self._new_effects.append(timer)  # Cancelled at once, it is due before all others.
+            return room
+        self.fired.append(timer)
+        self.run(len(self.fired) - 1, timer)
+        return room - turn.sizes.get(timer.message_id, turn.unlisted_size)
+
+    def _finish(self, turn: Turn, *, is_full: bool) -> None:
         if is_full:
             self._end_leases_and_backoffs(turn)
-        self._note_overrun(is_overrun=is_full and self._is_any_due(turn.time_ns))
-        if new_effects:
-            self._release(new_effects)
+        is_overrun = (is_full or turn.ticks_give_way) and self._is_any_due(turn.time_ns)
+        self.state.overrun_ns = turn.time_ns if is_overrun else 0
+        self._tell_outlook(turn, is_full=is_full)
+        self._release(self._new_effects)
 
     def _end_leases_and_backoffs(self, turn: Turn) -> None:
         """Fire those timers of effects out of turn."""
         table = self.state.timers.by_id
         count_max = len(self.fired) + OUT_OF_TURN_MAX
         while len(self.fired) < count_max:
-            held = table.hold_due(turn.time_ns, 1, ONLY_ATTEMPTS)
-            if not held:
+            timer = table.first_of_attempts()
+            if timer is None or timer.deadline_ns > turn.time_ns:
                 return
-            (timer,) = held
+            table.hold(timer.id)
             if timer.owner in self.state.quarantined:
                 continue  # It is woken with its actor.
             self.fired.append(timer)
@@ -147,11 +173,38 @@ class DueTimers:
 
     def _next(self, turn: Turn) -> Timer | None:
         """The timer that fires next, if this entry may fire it."""
-        timer = self.state.timers.by_id.first()
+        timer = self.state.timers.by_id.first(turn.ticks_give_way)
         if timer is None or timer.deadline_ns > turn.time_ns:
             return None
         must_wait = timer.deadline_ns == turn.time_ns and timer.id >= turn.first_new_id
         return None if must_wait else timer
+
+    # Backlogs
+
+    def _has_backlog(self) -> bool:
+        """Whether a timer is still due for which the last entry had no room."""
+        overrun_ns = self.state.overrun_ns
+        return bool(overrun_ns) and self._is_any_due(overrun_ns)
+
+    def _is_any_due(self, time_ns: int) -> bool:
+        """Replicas differ in which timers of quarantined actors they still see, so none counts."""
+        table = self.state.timers.by_id
+        while (timer := table.first(False)) and timer.deadline_ns <= time_ns:
+            if timer.owner not in self.state.quarantined:
+                return True
+            table.hold(timer.id)  # It is woken with its actor.
+        return False
+
+    def _tell_outlook(self, turn: Turn, *, is_full: bool) -> None:
+        """Tell the leader whether the timers that do not give way have a backlog. An entry that has
+        ended at a skipping tick does not show that."""
+        table = self.state.timers.by_id
+        if not (is_full and self.state.overrun_ns):
+            table.note_overrun(0)
+        elif (first := table.first(turn.ticks_give_way)) and first.tick != Tick.SKIPS:
+            table.note_overrun(turn.time_ns)
+
+    # One timer
 
     def run(self, ordinal: int, timer: Timer) -> None:
         """Remove one timer, and run it at this ordinal."""
@@ -162,7 +215,7 @@ class DueTimers:
         if timer.message_id == EFFECT and not is_skipped:
             executor.begin(ordinal, EFFECT)
             executor.stopwatch.enter(Activity.TIMERS)
-            Effects(self.app, state, executor).fire(timer)
+            Effects(self.app, state, executor).fire(timer, results_wait=self._results_wait)
             return
         executor.observers.witness.timer(position, timer, timer.id in state.timers.schedules)
         run = take_run(state, timer, self.rules)

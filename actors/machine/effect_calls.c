@@ -89,11 +89,11 @@ static int add_effect_output(struct transaction *self, PyObject *pending)
     }
     if (!write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1))
         return 0;
-    PyObject *no_schedule = Py_None, *no_cause = ((struct timer_table *)self->timers.by_id)->no_cause;
+    PyObject *no_schedule = Py_None, *unset = ((struct timer_table *)self->timers.by_id)->unset;
     PyObject *new_values[] = {PyLong_FromLongLong(id), Py_NewRef(field_of(pending, GIVE_UP_NS)),
                               Py_NewRef(self->current->id), Py_NewRef(*context_slot(self, self->key_at)),
                               PyLong_FromLong(EFFECT), bytes_from(body, length), Py_NewRef(no_schedule),
-                              Py_NewRef(pending), Py_NewRef(no_cause)};
+                              Py_NewRef(pending), Py_NewRef(unset), Py_NewRef(unset)};
     return add_output(self, &self->timers.setting, new_values);
 }
 
@@ -250,7 +250,8 @@ static int keep_effect(const struct step *step, int64_t deadline_ns, const uint8
     PyObject *id = of_timer(step, TIMER_ID);
     PyObject *new_values[] = {Py_NewRef(id), PyLong_FromLongLong(deadline_ns),
                               Py_NewRef(of_timer(step, TIMER_ACTOR_TYPE)), Py_NewRef(of_timer(step, TIMER_KEY)),
-                              PyLong_FromLong(EFFECT), bytes_from(body, length), Py_NewRef(timers_of(step)->no_cause)};
+                              PyLong_FromLong(EFFECT), bytes_from(body, length), Py_NewRef(timers_of(step)->unset),
+                              Py_NewRef(timers_of(step)->unset)};
     PyObject *new_timer = make_output(&step->transaction->timers.timer, new_values);
     int done = new_timer && put_timer(timers_of(step), new_timer) && index_lease(step);
     Py_XDECREF(new_timer);

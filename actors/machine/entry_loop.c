@@ -107,7 +107,7 @@ static int apply_entry(struct entry_loop *loop)
     const uint8_t *outputs = bytes ? fifo_first(&commands->slots->run) : NULL;
     source->has_failures = (uint32_t)commands->has_failures;
     return (!bytes || note_outputs(loop, outputs, bytes)) && find_deadline(loop) &&
-           find_timer_outlook((struct timer_table *)commands->timers, &source->timers_due_ns, &source->timers_backlog_ns) &&
+           find_timer_outlook((struct timer_table *)commands->timers, &source->timers) &&
            source->give(source, outputs, bytes) && !has_dropped && !commands->has_failures &&
            quarantined == PyDict_Size(commands->quarantined) && !PyDict_Size(loop->jobs);
 }

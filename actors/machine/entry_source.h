@@ -6,6 +6,14 @@
 #include <stdint.h>
 #endif
 
+/* When the app's timers are due, in log time; INT64_MAX if never (runtime/replica/timer_outlook.h). */
+struct timer_deadlines {
+    int64_t due_ns;     /* of the first timer */
+    int64_t ordered_ns; /* of the first that is not a skipping tick, and so gives way to no other */
+    int64_t holding_ns; /* of the first that is no tick at all */
+    int64_t backlog_ns; /* from this time on, one entry will not reach all that are due, even without the skipping ticks */
+};
+
 struct entry_source {
     /* Each returns 0 to end the loop. `take` may wait, and is called without the GIL. */
     int (*take)(struct entry_source *source);
@@ -20,5 +28,5 @@ struct entry_source {
     uint32_t digest;
     uint32_t has_failures; /* the outputs must not go to clients before the machine has added the details */
     int64_t deadline_ns; /* -1: none */
-    int64_t timers_due_ns, timers_backlog_ns; /* as in runtime/replica/timer_outlook.h */
+    struct timer_deadlines timers;
 };

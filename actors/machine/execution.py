@@ -349,11 +349,6 @@ class Executor(ABC):
             if failure := self._run_without_reply(target, timer.key, timer.body, timer):
                 self.committer.park(timer, failure)
 
-    def run_plain_timers(self, due: list[Timer], ordinal: int) -> int:
-        """Remove and run the due timers from this one on, as long as C can. Returns the ordinal of
-        the next."""
-        return ordinal
-
     def run_timers_in_order(self, fired: list[Timer], room: int, turn: tuple[Any, ...]) -> int:
         """Remove and run the next timers of a `Turn` (due_timers.py), as long as C can, and append
         them to `fired`. Returns the room that is left."""

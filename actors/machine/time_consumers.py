@@ -79,10 +79,10 @@ def _fire_timers(entry: TimeEntry) -> None:
     body, timers = entry.body, entry.timers
     if not entry.rules.timers_ordered:
         fire_listed(timers, body.pace if entry.rules.timers_paced else None)
-    elif not isinstance(body, TimersOnly):
+    elif isinstance(body, TimersOnly):
+        timers.fire_for_requests(body)
+    else:
         timers.fire(body.pace)
-    elif body.rooms and not (body.skips_backlog and timers.has_backlog()):
-        timers.fire(body.pace, body.rooms)
 
 
 def _receipts_deadline_ns(state: State) -> int | None:

@@ -49,6 +49,20 @@ static int64_t deadline_of(const struct transaction *self, PyObject *name, PyObj
     return (name == names[AT] || name == names[AT_NS] ? deadline_at : deadline_after)(self, name, value);
 }
 
+/* `tick_after` of ticks.py. Only Python sets a timer for a point in time while another one runs. */
+static int tick_of(const struct transaction *self, PyObject *message_id, int64_t deadline_ns)
+{
+    const struct timer_table *table = (struct timer_table *)self->timers.by_id;
+    PyObject *running = *context_slot(self, self->timers.cause_at);
+    if (Py_TYPE(running) != table->timer_type)
+        return NO_TICK;
+    if (deadline_ns - read_counter(self->context, self->timers.time_at) > self->timers.tick_ns_max)
+        return NO_TICK;
+    int is_same_method = PyObject_RichCompareBool(timer_field(table, running, TIMER_MESSAGE_ID), message_id, Py_EQ) > 0;
+    int is_same_actor = PyObject_RichCompareBool(timer_field(table, running, TIMER_KEY), *context_slot(self, self->key_at), Py_EQ) > 0;
+    return is_same_method && is_same_actor ? TICK_SKIPS : NO_TICK;
+}
+
 /* The running command reserves no lower id. Negative: it is left to Python. */
 static int64_t first_timer_id(const struct transaction *self)
 {
@@ -114,17 +128,18 @@ PyObject *unbuffered_timer(const struct transaction *self, const struct buffered
     PyObject *new_key = bytes_from(key_of(timer), timer->head.key_length);
     if (timer->head.kind == BUFFERED_CANCELLATION)
         return make_output(&self->timers.cancellation, (PyObject *[]){new_id, new_type, new_key});
-    PyObject *no_cause = ((struct timer_table *)self->timers.by_id)->no_cause;
+    const struct timer_table *table = (struct timer_table *)self->timers.by_id;
     return make_output(&self->timers.timer, (PyObject *[]){new_id, PyLong_FromLongLong(timer->deadline_ns), new_type, new_key,
                                                            PyLong_FromLong(timer->head.id), bytes_from(body_of(timer), body_bytes_of(timer)),
-                                                           Py_NewRef(no_cause)});
+                                                           Py_NewRef(table->unset), tick_object(table, (int)timer->tick)});
 }
 
 /* Returns the timer's id. NULL, without an exception: it is left to Python. */
 static PyObject *add_new_timer(struct transaction *self, PyObject *message_id, int64_t deadline_ns, const uint8_t *body, size_t length)
 {
     int64_t id = next_timer_id(self);
-    struct buffered_timer timer = {{.id = (uint16_t)PyLong_AsSize_t(message_id), .kind = BUFFERED_TIMER}, id, deadline_ns};
+    struct buffered_timer timer = {{.id = (uint16_t)PyLong_AsSize_t(message_id), .kind = BUFFERED_TIMER}, id, deadline_ns,
+                                   tick_of(self, message_id, deadline_ns)};
     int done = id >= 0 && write_counter(&self->log, self->timers.all, self->timers.next_id_at, id + 1) &&
                add_timer_output(self, timer, body, length);
     return done ? PyLong_FromLongLong(id) : NULL;
@@ -194,7 +209,7 @@ static int can_surely_cancel(const struct transaction *self, int64_t id, PyObjec
 PyObject *cancel_timer(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords)
 {
     struct transaction *self = count == 1 && !keywords ? ready_for_output(context) : NULL;
-    struct buffered_timer cancellation = {{.kind = BUFFERED_CANCELLATION}, self ? natural_number(arguments[0]) : -1, 0};
+    struct buffered_timer cancellation = {{.kind = BUFFERED_CANCELLATION}, self ? natural_number(arguments[0]) : -1, 0, NO_TICK};
     if (cancellation.id < 0 || !can_surely_cancel(self, cancellation.id, arguments[0]))
         return call_context_method(context, "_cancel_timer", arguments, count, keywords);
     return add_timer_output(self, cancellation, (const uint8_t *)"", 0) ? Py_NewRef(Py_None) : NULL;
@@ -288,6 +303,7 @@ static int commit_buffered(struct transaction *self, const struct buffered_timer
     timer->id = id;
     timer->deadline_ns = (uint64_t)buffered->deadline_ns;
     timer->message_id = head->id;
+    timer->tick = (uint8_t)buffered->tick;
     return add_timer(table, timer);
 }
 
@@ -397,28 +413,6 @@ static PyObject *fire_timer(struct transaction *self, const struct route *route,
     return new_error;
 }
 
-PyObject *fire_timers(PyObject *object, PyObject *arguments)
-{
-    struct transaction *self = (struct transaction *)object;
-    struct timer_table *table = (struct timer_table *)self->timers.by_id;
-    PyObject *due, *routes, *commit, *new_message;
-    Py_ssize_t ordinal;
-    if (!PyArg_ParseTuple(arguments, "O!nO!O", &PyList_Type, &due, &ordinal, &PyDict_Type, &routes, &commit) || !note_decimal_context(self))
-        return NULL;
-    for (; ordinal < Py_SIZE(due); ordinal++) {
-        PyObject *fired = PyList_GetItem(due, ordinal);
-        struct timer *timer = find_timer(table, timer_field(table, fired, TIMER_ID));
-        const struct route *route = timer ? plain_route(self, routes, fired, timer, &new_message) : NULL;
-        if (!route)
-            break;
-        PyObject *new_error = fire_timer(self, route, timer, fired, new_message, ordinal, commit);
-        if (new_error != Py_None)
-            return new_error ? Py_BuildValue("nN", ordinal, new_error) : NULL;
-        Py_DECREF(new_error);
-    }
-    return PyErr_Occurred() ? NULL : Py_BuildValue("nO", ordinal, Py_None);
-}
-
 PyObject *fire_timers_in_order(PyObject *object, PyObject *arguments)
 {
     struct transaction *self = (struct transaction *)object;
@@ -426,11 +420,12 @@ PyObject *fire_timers_in_order(PyObject *object, PyObject *arguments)
     PyObject *fired, *sizes, *routes, *commit, *new_message;
     Py_ssize_t count_max, room, unlisted_size;
     unsigned long long now_ns, first_new_id;
-    if (!PyArg_ParseTuple(arguments, "O!n(KKnO!n)O!O", &PyList_Type, &fired, &room, &now_ns, &first_new_id, &count_max, &PyDict_Type,
-                          &sizes, &unlisted_size, &PyDict_Type, &routes, &commit) || !note_decimal_context(self))
+    int ticks_give_way;
+    if (!PyArg_ParseTuple(arguments, "O!n(KKnO!np)O!O", &PyList_Type, &fired, &room, &now_ns, &first_new_id, &count_max, &PyDict_Type,
+                          &sizes, &unlisted_size, &ticks_give_way, &PyDict_Type, &routes, &commit) || !note_decimal_context(self))
         return NULL;
     while (room > 0 && Py_SIZE(fired) < count_max) {
-        struct timer *timer = first_timer(table);
+        struct timer *timer = first_timer(table, ticks_give_way);
         if (!timer || timer->deadline_ns > now_ns)
             break;
         if (timer->deadline_ns == now_ns && (timer->id.high || timer->id.low >= first_new_id))
@@ -471,18 +466,18 @@ int read_timer_calls(struct timer_calls *self, PyObject *described, PyTypeObject
     static const char *strings[NAMES] = {"after", "after_ns", "at", "at_ns", "commit", "jobs", "running"};
     static char *parameters[] = {"all",        "by_id",    "parked",     "schedules",     "timer",       "cancellation",
                                  "delay_type", "position", "timers_max", "ordinal_shift", "index_shift", "late_index",
-                                 "late_shift", "setting",  "instant_ns", NULL};
+                                 "late_shift", "setting",  "instant_ns", "tick_ns_max",   NULL};
     for (int at = 0; at < NAMES; at++)
         if (!names[at] && !(names[at] = PyUnicode_InternFromString(strings[at])))
             return 0;
-    return parse_named(described, "OO!O!O!O!O!O!y*niiLiO!O", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
+    return parse_named(described, "OO!O!O!O!O!O!y*niiLiO!OL", parameters, &self->all, timer_table_type, &self->by_id, &PyDict_Type,
                        &self->parked, table_type, &self->schedules, &PyType_Type,
                        &self->timer.type, &PyType_Type, &self->cancellation.type, &PyType_Type, &self->delay_type, &self->position,
                        &self->timers_max, &self->ordinal_shift, &self->index_shift, &self->late_index, &self->late_shift,
-                       &PyType_Type, &self->setting.type, &self->instant_ns) &&
-           find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause", NULL}) &&
+                       &PyType_Type, &self->setting.type, &self->instant_ns, &self->tick_ns_max) &&
+           find_output_fields(&self->timer, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause", "tick", NULL}) &&
            find_output_fields(&self->setting, (const char *[]){"id", "deadline_ns", "actor_type", "key", "message_id", "body",
-                                                               "schedule", "effect", "cause", NULL}) &&
+                                                               "schedule", "effect", "cause", "tick", NULL}) &&
            find_output_fields(&self->cancellation, (const char *[]){"id", "actor_type", "key", NULL}) &&
            (self->time_at = slot_offset(context_type, "time_ns")) && (self->index_at = slot_offset(context_type, "_index")) &&
            (self->cause_at = slot_offset(context_type, "_cause")) && (self->next_id_at = slot_offset(Py_TYPE(self->all), "next_id")) &&

@@ -72,7 +72,7 @@ struct buffered_output {
 /* A timer or its cancellation in that buffer. Its actor's key and its body follow. */
 struct buffered_timer {
     struct buffered_output head;
-    int64_t id, deadline_ns;
+    int64_t id, deadline_ns, tick;
 };
 
 /* An attrs class whose instances C adds to the outputs. */
@@ -93,6 +93,7 @@ struct timer_calls {
     Py_ssize_t timers_max;
     int ordinal_shift, index_shift, late_shift; /* as in timers.py; `late_shift` is 0 under older rules */
     long long late_index;
+    long long tick_ns_max; /* as in ticks.py; negative under older rules */
     size_t time_at, index_at, cause_at; /* slots of the context */
     size_t next_id_at, delay_at[3];     /* of `Timers`; of a timedelta's days, seconds and microseconds */
 };
@@ -333,7 +334,6 @@ int commit_timer(struct transaction *self, PyObject *output);
 int commit_buffered_timer(struct transaction *self);
 /* A new `Timer` or `CancelTimer`. */
 PyObject *unbuffered_timer(const struct transaction *self, const struct buffered_timer *buffered);
-PyObject *fire_timers(PyObject *self, PyObject *arguments);
 PyObject *fire_timers_in_order(PyObject *self, PyObject *arguments);
 PyObject *set_witnessed(PyObject *self, PyObject *is_witnessed);
 

@@ -40,6 +40,7 @@ from ..fields.text_keys import text_key_of
 from ..limits import SMALL_MESSAGE_BYTES_MAX
 from ..machine_state.pending_effects import FINISHED, Outcome, PendingEffect
 from ..machine_state.state import State
+from ..machine_state.ticks import TICK_NS_MAX
 from ..machine_state.timers import INDEX_SHIFT, LATE_INDEX, LATE_SHIFT, ORDINAL_SHIFT, Timer, Timers
 from ..message import is_boxed, message_version
 from ..notices.app_warnings import warn
@@ -170,6 +171,7 @@ class TransactionExecutor(Executor):
             "late_shift": LATE_SHIFT if self._rules.late_ids_packed else 0,
             "setting": SetTimer,
             "instant_ns": instant_ns,
+            "tick_ns_max": TICK_NS_MAX if self._rules.timers_awaited else -1,
         }
 
     def _describe_actors(self, actor: ActorType) -> dict[str, Any]:
@@ -332,23 +334,14 @@ class TransactionExecutor(Executor):
         effect.phase, effect.outcome = FINISHED, outcome
         self.committer.park_effect(timer, effect, self._end_without_reply(error, target, timer.key))
 
-    def run_plain_timers(self, due: list[Timer], ordinal: int) -> int:
-        ordinal, error = self._transaction.fire(due, ordinal, self._timer_routes, self.commit)
-        if error is None:
-            return ordinal
-        self._park_failed(due[ordinal], error)
-        return ordinal + 1
-
     def run_timers_in_order(self, fired: list[Timer], room: int, turn: tuple[Any, ...]) -> int:
         routes = self._timer_routes
         room, error = self._transaction.fire_in_order(fired, room, turn, routes, self.commit)
         if error is not None:
-            self._park_failed(fired[-1], error)
+            timer = fired[-1]
+            target = self.dispatch.timers[timer.message_id]
+            self.committer.park(timer, self._end_without_reply(error, target, timer.key))
         return room
-
-    def _park_failed(self, timer: Timer, error: BaseException) -> None:
-        target = self.dispatch.timers[timer.message_id]
-        self.committer.park(timer, self._end_without_reply(error, target, timer.key))
 
     def correct(self, actor: ActorType, key: bytes, write: Callable[[object], None]) -> Answer:
         """Have a function write to an actor, as if it were the handler of a command."""

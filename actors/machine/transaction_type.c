@@ -273,12 +273,9 @@ static PyMethodDef methods[] = {
     {"prepare", prepare, METH_NOARGS, "Deliver the sends, and check what was written."},
     {"commit", commit, METH_NOARGS, "Keep the changes. The outputs are left to the caller."},
     {"roll_back", roll_back_all, METH_NOARGS, "Undo the changes and drop the outputs, if the transaction is still open."},
-    {"fire", fire_timers, METH_VARARGS,
-     "(due timers, first ordinal, numbers of routes by message id, function that applies outputs): the ordinal at which it "
-     "stopped, and what that timer's handler raised, if it ran."},
     {"fire_in_order", fire_timers_in_order, METH_VARARGS,
-     "(list that gets the timers, room, a `Turn`, routes and function as for `fire`): the room that is left, and what the last "
-     "timer's handler raised, if anything."},
+     "(list that gets the timers, room, a `Turn`, numbers of routes by message id, function that applies outputs): the room "
+     "that is left, and what the last timer's handler raised, if anything."},
     {"set_witnessed", set_witnessed, METH_O, "Whether the commit of timers is left to Python, which tells a witness."},
     {"mark_changes", mark_changes, METH_O, "({actor type id: (changed, deleted)}): each commit adds its keys to these Tables."},
     {"changes_count", changes_count, METH_NOARGS, "The length of the undo log."},

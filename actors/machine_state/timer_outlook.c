@@ -1,9 +1,11 @@
 /* Tells when the app's next timer is due, and from when on the due timers will be more than one entry can fire.
+ * Skipping ticks do not count for that, since they give way.
  *
  * None of this is replicated: a leader uses it to decide what to write (runtime/replica/timer_outlook.h). The forecast
  * reads at most one entry's worth of timers, and is kept until about half of those have changed. So it costs each timer
  * a constant time, and an entry with twice the room fires all that it has let pass.
  */
+#include "entry_source.h"
 #include "timer_table.h"
 
 /* A timer whose parent in the heap has been counted. */
@@ -70,7 +72,7 @@ static int renew_forecast(struct timer_table *self)
         PyErr_NoMemory();
         return 0;
     }
-    for (int heap = 0; heap < HELD_TIMERS; heap++)
+    for (int heap = 0; heap < SKIPPING_TICKS; heap++)
         add_candidate(&frontier, &self->queues[heap], 0);
     uint64_t used = 0;
     uint32_t counted = 0;
@@ -90,7 +92,7 @@ static int renew_forecast(struct timer_table *self)
 void note_queue_change(struct timer_table *self, const struct timer *timer, int is_added)
 {
     struct timer_forecast *forecast = &self->forecast;
-    if (!forecast->changes_left || timer->deadline_ns > forecast->full_ns)
+    if (!forecast->changes_left || timer->queue == SKIPPING_TICKS || timer->deadline_ns > forecast->full_ns)
         return;
     forecast->changes_left--;
     if (is_added)
@@ -101,34 +103,42 @@ void note_queue_change(struct timer_table *self, const struct timer *timer, int 
 
 static int64_t as_log_time(uint64_t deadline_ns) { return deadline_ns < INT64_MAX ? (int64_t)deadline_ns : INT64_MAX; }
 
-int find_timer_outlook(struct timer_table *self, int64_t *due_ns, int64_t *backlog_ns)
+static int64_t earlier(int64_t left_ns, int64_t right_ns) { return left_ns < right_ns ? left_ns : right_ns; }
+
+static int64_t first_deadline_ns(const struct timer_table *self, int heap)
 {
-    const struct timer_queue *queue = &self->queues[APP_TIMERS];
+    const struct timer_queue *queue = &self->queues[heap];
+    return queue->count ? as_log_time(queued_at(queue, 0)->deadline_ns) : INT64_MAX;
+}
+
+int find_timer_outlook(struct timer_table *self, struct timer_deadlines *deadlines)
+{
     struct timer_forecast *forecast = &self->forecast;
-    *due_ns = *backlog_ns = INT64_MAX;
-    if (!queue->count)
-        return 1;
-    *due_ns = as_log_time(queued_at(queue, 0)->deadline_ns);
-    if (forecast->overrun_ns && *due_ns <= forecast->overrun_ns) {
-        *backlog_ns = *due_ns;
+    int64_t holding_ns = first_deadline_ns(self, APP_TIMERS);
+    int64_t ordered_ns = earlier(holding_ns, first_deadline_ns(self, CATCHING_UP_TICKS));
+    int64_t due_ns = earlier(ordered_ns, first_deadline_ns(self, SKIPPING_TICKS));
+    *deadlines = (struct timer_deadlines){due_ns, ordered_ns, holding_ns, INT64_MAX};
+    if (forecast->overrun_ns && ordered_ns <= forecast->overrun_ns) {
+        deadlines->backlog_ns = ordered_ns;
         return 1;
     }
-    if (!forecast->room)
+    if (ordered_ns == INT64_MAX || !forecast->room)
         return 1;
     if (!forecast->changes_left && !renew_forecast(self))
         return 0;
     int64_t full_ns = as_log_time(forecast->full_ns);
-    *backlog_ns = full_ns > *due_ns ? full_ns : *due_ns;
+    deadlines->backlog_ns = full_ns > ordered_ns ? full_ns : ordered_ns;
     return 1;
 }
 
 PyObject *timers_outlook(PyObject *self, PyObject *unused)
 {
     (void)unused;
-    int64_t due_ns, backlog_ns;
-    if (!find_timer_outlook((struct timer_table *)self, &due_ns, &backlog_ns))
+    struct timer_deadlines found;
+    if (!find_timer_outlook((struct timer_table *)self, &found))
         return NULL;
-    return Py_BuildValue("LL", (long long)due_ns, (long long)backlog_ns);
+    return Py_BuildValue("LLLL", (long long)found.due_ns, (long long)found.ordered_ns, (long long)found.holding_ns,
+                         (long long)found.backlog_ns);
 }
 
 PyObject *timers_note_overrun(PyObject *self, PyObject *time)

@@ -6,27 +6,30 @@
 #include "msgpack_writer.h"
 #include "timer_table.h"
 
+/* A timer with the last field, which marks a tick, is left to msgspec. No app has many of those. */
+enum { USUAL_FIELDS = TIMER_TICK };
+
 /* Reading */
 
 struct stored_timer {
-    uint64_t numbers[TIMER_FIELDS]; /* for the key, the body and the cause, their lengths */
+    uint64_t numbers[USUAL_FIELDS]; /* for the key, the body and the cause, their lengths */
     const uint8_t *key, *body;
     const uint8_t *cause; /* NULL: it has none */
 };
 
 static int read_stored(struct reader *reader, struct stored_timer *stored)
 {
-    static const char *const names[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause"};
-    static const int sorted[TIMER_FIELDS] = {TIMER_ACTOR_TYPE, TIMER_BODY, TIMER_CAUSE, TIMER_DEADLINE, TIMER_ID, TIMER_KEY, TIMER_MESSAGE_ID};
+    static const char *const names[USUAL_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause"};
+    static const int sorted[USUAL_FIELDS] = {TIMER_ACTOR_TYPE, TIMER_BODY, TIMER_CAUSE, TIMER_DEADLINE, TIMER_ID, TIMER_KEY, TIMER_MESSAGE_ID};
     const uint8_t *head = next(reader, 1);
     if (!head)
         return 0;
-    int has_cause = *head == 0x80 + TIMER_FIELDS;
-    if (!has_cause && *head != 0x80 + TIMER_FIELDS - 1)
+    int has_cause = *head == 0x80 + USUAL_FIELDS;
+    if (!has_cause && *head != 0x80 + USUAL_FIELDS - 1)
         return 0;
     stored->cause = NULL;
 #pragma GCC unroll 7 /* so that the names and their lengths are constants */
-    for (int at = 0; at < TIMER_FIELDS; at++) {
+    for (int at = 0; at < USUAL_FIELDS; at++) {
         int field = sorted[at];
         if (field == TIMER_CAUSE && !has_cause)
             continue;
@@ -122,18 +125,18 @@ PyObject *load_timers(PyObject *object, PyObject *arguments)
 /* Writing */
 
 /* Besides its key, body and cause, a timer takes at most 53 bytes for its map and names, and 9 for the head of each value. */
-enum { STORED_TIMER_BYTES_MAX = 53 + TIMER_FIELDS * 9, ARRAY_HEAD_BYTES_MAX = 3 };
+enum { STORED_TIMER_BYTES_MAX = 53 + USUAL_FIELDS * 9, ARRAY_HEAD_BYTES_MAX = 3 };
 
 static inline int write_field_name(uint8_t **at, const uint8_t *end, const char *name) { return write_str(at, end, name, strlen(name)); }
 
 /* 0: it is one of the rare timers that are left to msgspec. */
 static int write_timer(uint8_t **at, const uint8_t *end, const struct timer *timer)
 {
-    if (timer->id.high)
+    if (timer->id.high || timer->tick)
         return 0;
     uint32_t cause_bytes;
     const uint8_t *cause = timer_cause(timer, &cause_bytes);
-    uint8_t map_head = cause ? 0x80 + TIMER_FIELDS : 0x80 + TIMER_FIELDS - 1;
+    uint8_t map_head = cause ? 0x80 + USUAL_FIELDS : 0x80 + USUAL_FIELDS - 1;
     return write_number(at, end, map_head, 0, 0) &&
            write_field_name(at, end, "actor_type") && write_positive(at, end, timer->actor_type) &&
            write_field_name(at, end, "body") && write_bytes(at, end, timer->bytes + timer->key_bytes, timer->body_bytes) &&

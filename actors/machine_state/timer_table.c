@@ -16,10 +16,12 @@ static uint8_t heap_for(const struct timer_table *self, const struct timer *time
 {
     if (timer->message_id == EFFECT)
         return ends_lease_or_backoff(timer) ? ATTEMPT_TIMERS : OWN_TIMERS;
+    if (timer->tick == TICK_SKIPS)
+        return SKIPPING_TICKS;
     for (Py_ssize_t at = 0; at < self->own_ids_count; at++)
         if (self->own_ids[at] == timer->message_id)
             return OWN_TIMERS;
-    return APP_TIMERS;
+    return timer->tick ? CATCHING_UP_TICKS : APP_TIMERS;
 }
 
 static void join_queue(struct timer_table *self, struct timer *timer, uint8_t queue)
@@ -201,6 +203,7 @@ struct timer *allocate_timer(long actor_type, const uint8_t *key, size_t key_byt
     timer->key_bytes = (uint16_t)key_bytes;
     timer->body_bytes = (uint32_t)body_bytes;
     timer->has_cause = 0;
+    timer->tick = NO_TICK;
     memcpy(timer->bytes, key, key_bytes);
     memcpy(timer->bytes + key_bytes, body, body_bytes);
     return timer;
@@ -226,7 +229,18 @@ static PyObject *cause_object(const struct timer_table *self, const struct timer
 {
     uint32_t length;
     const uint8_t *cause = timer_cause(timer, &length);
-    return cause ? bytes_from(cause, length) : Py_NewRef(self->no_cause);
+    return cause ? bytes_from(cause, length) : Py_NewRef(self->unset);
+}
+
+/* Sets an exception if the field holds no `Tick`. */
+static long read_tick(const struct timer_table *self, PyObject *field)
+{
+    if (field == self->unset)
+        return NO_TICK;
+    long tick = PyLong_AsLong(field);
+    if (!PyErr_Occurred() && tick != TICK_CATCHES_UP && tick != TICK_SKIPS)
+        PyErr_SetString(PyExc_ValueError, "a timer is of no known kind of tick");
+    return tick;
 }
 
 static struct timer *read_timer(const struct timer_table *self, PyObject *object)
@@ -245,9 +259,10 @@ static struct timer *read_timer(const struct timer_table *self, PyObject *object
     long actor_type = PyLong_AsLong(timer_field(self, object, TIMER_ACTOR_TYPE));
     if (!PyErr_Occurred() && (!has_id || !has_deadline || message_id < 0 || message_id > UINT16_MAX))
         PyErr_SetString(PyExc_ValueError, "a timer's id, deadline or message id is out of range");
+    long tick = PyErr_Occurred() ? NO_TICK : read_tick(self, timer_field(self, object, TIMER_TICK));
     Py_ssize_t key_bytes, body_bytes, cause_bytes = 0;
     const uint8_t *cause = NULL;
-    if (!PyErr_Occurred() && timer_field(self, object, TIMER_CAUSE) != self->no_cause)
+    if (!PyErr_Occurred() && timer_field(self, object, TIMER_CAUSE) != self->unset)
         cause = bytes_of(timer_field(self, object, TIMER_CAUSE), &cause_bytes);
     const uint8_t *key = PyErr_Occurred() ? NULL : bytes_of(timer_field(self, object, TIMER_KEY), &key_bytes);
     const uint8_t *body = key ? bytes_of(timer_field(self, object, TIMER_BODY), &body_bytes) : NULL;
@@ -258,6 +273,7 @@ static struct timer *read_timer(const struct timer_table *self, PyObject *object
         timer->id = id;
         timer->deadline_ns = deadline.high ? UINT64_MAX : deadline.low;
         timer->message_id = (uint16_t)message_id;
+        timer->tick = (uint8_t)tick;
     }
     return timer;
 }
@@ -272,6 +288,7 @@ PyObject *timer_object(const struct timer_table *self, const struct timer *timer
         PyLong_FromLong(timer->message_id),
         bytes_from(timer->bytes + timer->key_bytes, timer->body_bytes),
         cause_object(self, timer),
+        tick_object(self, timer->tick),
     };
     PyObject *new_timer = PyErr_Occurred() ? NULL : PyType_GenericAlloc(self->timer_type, 0);
     for (int field = 0; field < TIMER_FIELDS; field++) {
@@ -486,17 +503,24 @@ static PyObject *timers_hold_due(PyObject *object, PyObject *arguments)
     struct timer_table *self = table_of(object);
     unsigned long long now_ns;
     Py_ssize_t count;
-    int only_attempts = 0;
-    if (!PyArg_ParseTuple(arguments, "Kn|p", &now_ns, &count, &only_attempts))
+    if (!PyArg_ParseTuple(arguments, "Kn", &now_ns, &count))
         return NULL;
     PyObject *new_due = PyList_New(0);
     while (new_due && Py_SIZE(new_due) < count) {
-        struct timer *timer = only_attempts ? first_queued(&self->queues[ATTEMPT_TIMERS]) : first_timer(self);
+        struct timer *timer = first_timer(self, 0);
         if (!timer || timer->deadline_ns > now_ns)
             break;
         append_or_clear(&new_due, move_to_queue(self, timer, HELD_TIMERS) ? timer_object(self, timer) : NULL);
     }
     return new_due;
+}
+
+static PyObject *timers_hold(PyObject *self, PyObject *id)
+{
+    struct timer *timer = find_timer(table_of(self), id);
+    if (!timer && !PyErr_Occurred())
+        PyErr_SetObject(PyExc_KeyError, id);
+    return timer && move_to_queue(table_of(self), timer, HELD_TIMERS) ? Py_NewRef(Py_None) : NULL;
 }
 
 static PyObject *timers_wake(PyObject *object, PyObject *unused)
@@ -512,11 +536,20 @@ static PyObject *timers_wake(PyObject *object, PyObject *unused)
     Py_RETURN_NONE;
 }
 
-static PyObject *timers_first(PyObject *self, PyObject *unused)
+static PyObject *timer_or_none(PyObject *self, const struct timer *timer)
+{
+    return timer ? timer_object(table_of(self), timer) : Py_NewRef(Py_None);
+}
+
+static PyObject *timers_first(PyObject *self, PyObject *ticks_give_way)
+{
+    return timer_or_none(self, first_timer(table_of(self), ticks_give_way == Py_True));
+}
+
+static PyObject *timers_first_of_attempts(PyObject *self, PyObject *unused)
 {
     (void)unused;
-    const struct timer *first = first_timer(table_of(self));
-    return first ? timer_object(table_of(self), first) : Py_NewRef(Py_None);
+    return timer_or_none(self, first_queued(&table_of(self)->queues[ATTEMPT_TIMERS]));
 }
 
 static PyObject *timers_set_own_ids(PyObject *object, PyObject *packed)
@@ -549,7 +582,7 @@ static PyObject *timers_set_own_ids(PyObject *object, PyObject *packed)
 static PyObject *timers_next_deadline(PyObject *self, PyObject *unused)
 {
     (void)unused;
-    const struct timer *first = first_timer(table_of(self));
+    const struct timer *first = first_timer(table_of(self), 0);
     return first ? PyLong_FromUnsignedLongLong(first->deadline_ns) : Py_NewRef(Py_None);
 }
 
@@ -610,15 +643,15 @@ static PyObject *timers_clear(PyObject *self, PyObject *unused)
 static PyObject *timers_new(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     (void)names;
-    static const char *fields[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause"};
-    PyObject *timer_type, *no_cause;
-    struct timer_table *self = PyArg_ParseTuple(arguments, "O!O", &PyType_Type, &timer_type, &no_cause) ? new_instance(type) : NULL;
+    static const char *fields[TIMER_FIELDS] = {"id", "deadline_ns", "actor_type", "key", "message_id", "body", "cause", "tick"};
+    PyObject *timer_type, *unset;
+    struct timer_table *self = PyArg_ParseTuple(arguments, "O!O", &PyType_Type, &timer_type, &unset) ? new_instance(type) : NULL;
     if (!self)
         return NULL;
     for (int heap = 0; heap < HELD_TIMERS; heap++)
         self->queues[heap].is_heap = 1;
     self->timer_type = (PyTypeObject *)Py_NewRef(timer_type);
-    self->no_cause = Py_NewRef(no_cause);
+    self->unset = Py_NewRef(unset);
     for (int field = 0; self && field < TIMER_FIELDS; field++)
         if (!(self->offsets[field] = slot_offset(self->timer_type, fields[field])))
             Py_CLEAR(self);
@@ -630,7 +663,7 @@ static void timers_end(PyObject *self)
     clear_timers(table_of(self));
     PyMem_Free(table_of(self)->own_ids);
     Py_XDECREF((PyObject *)table_of(self)->timer_type);
-    Py_XDECREF(table_of(self)->no_cause);
+    Py_XDECREF(table_of(self)->unset);
     end_instance(self);
 }
 
@@ -644,15 +677,17 @@ static PyMethodDef methods[] = {
     {"take", timers_take, METH_O, "(id): remove and return a timer; None if there is none."},
     {"page", timers_page, METH_VARARGS, "(position, count): the next timers in the order of insertion, and the position after them."},
     {"of_actor", timers_of_actor, METH_VARARGS, "(actor type, key): its timers, oldest first."},
-    {"hold_due", timers_hold_due, METH_VARARGS, "(now_ns, count, only_attempts=False): the first that are due. They are not due again until `wake`."},
+    {"hold_due", timers_hold_due, METH_VARARGS, "(now_ns, count): the first that are due. They are not due again until `wake`."},
+    {"hold", timers_hold, METH_O, "(id): this timer is not due again until `wake`."},
     {"wake", timers_wake, METH_NOARGS, "Make the held timers due again."},
     {"next_deadline_ns", timers_next_deadline, METH_NOARGS, "The first deadline of those that are not held, or None."},
-    {"first", timers_first, METH_NOARGS, "The timer that has that deadline, or None."},
+    {"first", timers_first, METH_O, "(whether skipping ticks give way): the timer that fires next, or None."},
+    {"first_of_attempts", timers_first_of_attempts, METH_NOARGS, "The first timer that ends a lease or a backoff, or None."},
     {"set_own_ids", timers_set_own_ids, METH_O, "(message ids, as native u16s): the timers that are leftfold's own, like effects."},
     {"set_entry_room", timers_set_entry_room, METH_VARARGS,
      "(room, most timers, sizes by message id, size of the others): what `outlook` takes one entry to fire."},
     {"note_overrun", timers_note_overrun, METH_O, "(time_ns): an entry of this time had no room for all due timers. 0: it had."},
-    {"outlook", timers_outlook, METH_NOARGS, "When the app's first timer is due, and from when on there is a backlog."},
+    {"outlook", timers_outlook, METH_NOARGS, "The fields of `struct timer_deadlines`."},
     {"kinds", timers_kinds, METH_NOARGS, "Each (message id, actor type) that a timer has."},
     {"check", timers_check, METH_NOARGS, "Raise AssertionError unless the table's invariants hold."},
     {"clear", timers_clear, METH_NOARGS, "Remove all timers."},
@@ -661,7 +696,7 @@ static PyMethodDef methods[] = {
 };
 
 static PyType_Slot parts[] = {
-    {Py_tp_doc, "(the class Timer, the `cause` of one that has none): timers by id."},
+    {Py_tp_doc, "(the class Timer, the value of a field that is not set): timers by id."},
     {Py_tp_new, timers_new},
     {Py_tp_dealloc, timers_end},
     {Py_tp_methods, methods},

@@ -11,6 +11,9 @@
 /* The message id of a timer that holds an effect, as in pending_effects.py. */
 enum { EFFECT = 0 };
 
+/* `Tick` of ticks.py. */
+enum { NO_TICK, TICK_CATCHES_UP, TICK_SKIPS };
+
 /* An id begins with the index of an entry, so under older cluster versions a long log needs more than 64 bits. */
 struct timer_id {
     uint64_t low, high;
@@ -23,18 +26,20 @@ struct timer {
     uint32_t place;                /* in its queue */
     uint32_t body_bytes;
     uint16_t key_bytes, message_id;
-    uint8_t queue, has_cause;
+    uint8_t queue, has_cause : 1, tick : 2;
     uint16_t actor_type; /* with the key that follows it, the name of its actor */
     uint8_t bytes[];     /* the key and the body; then, if the timer has a cause, its length as a u32 and its bytes */
 };
 
-enum { TIMER_ID, TIMER_DEADLINE, TIMER_ACTOR_TYPE, TIMER_KEY, TIMER_MESSAGE_ID, TIMER_BODY, TIMER_CAUSE, TIMER_FIELDS };
+enum { TIMER_ID, TIMER_DEADLINE, TIMER_ACTOR_TYPE, TIMER_KEY, TIMER_MESSAGE_ID, TIMER_BODY, TIMER_CAUSE, TIMER_TICK, TIMER_FIELDS };
 
-/* All queues before HELD_TIMERS are heaps by (deadline, id). Only APP_TIMERS hold up requests. */
+/* All queues before HELD_TIMERS are heaps by (deadline, id). Only the app's timers, and not its ticks, always hold up requests. */
 enum {
     APP_TIMERS,
+    CATCHING_UP_TICKS,
     ATTEMPT_TIMERS, /* those that end an effect's lease or backoff, and so run no method */
     OWN_TIMERS,     /* the other timers of effects, and those of leftfold's own actors */
+    SKIPPING_TICKS, /* the last heap, since an entry may leave it out; unlike `own_ids`, what is in it is replicated */
     HELD_TIMERS,    /* those that were returned as due, and have been neither removed nor woken since */
     TIMER_QUEUES
 };
@@ -66,7 +71,7 @@ struct timer_table {
     uint16_t *own_ids; /* the message ids of leftfold's own actors' timers */
     Py_ssize_t own_ids_count;
     PyTypeObject *timer_type;
-    PyObject *no_cause; /* the `cause` of a `Timer` that has none */
+    PyObject *unset; /* the `cause` or the `tick` of a `Timer` that has none */
     size_t offsets[TIMER_FIELDS];
 };
 
@@ -93,6 +98,9 @@ static inline PyObject *timer_field(const struct timer_table *self, PyObject *ti
 {
     return *(PyObject **)((char *)timer + self->offsets[field]);
 }
+
+/* A new reference to the `tick` of a `Timer`. */
+static inline PyObject *tick_object(const struct timer_table *self, int tick) { return tick ? PyLong_FromLong(tick) : Py_NewRef(self->unset); }
 
 /* NULL: there is none, or an exception is set. */
 struct timer *find_timer(struct timer_table *self, PyObject *id);
@@ -122,11 +130,12 @@ static inline uint32_t count_queued(const struct timer_table *self)
     return count;
 }
 
-/* The timer that fires next, or NULL. */
-static inline struct timer *first_timer(const struct timer_table *self)
+/* The timer that fires next, or NULL. If skipping ticks give way, it is none of those. */
+static inline struct timer *first_timer(const struct timer_table *self, int ticks_give_way)
 {
     const struct timer_queue *first = &self->queues[0];
-    for (int heap = 1; heap < HELD_TIMERS; heap++) {
+    int heaps = ticks_give_way ? SKIPPING_TICKS : HELD_TIMERS;
+    for (int heap = 1; heap < heaps; heap++) {
         const struct timer_queue *other = &self->queues[heap];
         if (other->count && (!first->count || fires_before(queued_at(other, 0), queued_at(first, 0))))
             first = other;
@@ -139,8 +148,9 @@ int ends_lease_or_backoff(const struct timer *timer);
 
 /* timer_outlook.c */
 void note_queue_change(struct timer_table *self, const struct timer *timer, int is_added);
-/* The first two fields of runtime/replica/timer_outlook.h. Returns 0 with an exception set. */
-int find_timer_outlook(struct timer_table *self, int64_t *due_ns, int64_t *backlog_ns);
+struct timer_deadlines;
+/* Returns 0 with an exception set. */
+int find_timer_outlook(struct timer_table *self, struct timer_deadlines *deadlines);
 PyObject *timers_outlook(PyObject *self, PyObject *unused);
 PyObject *timers_note_overrun(PyObject *self, PyObject *time);
 PyObject *timers_set_entry_room(PyObject *self, PyObject *arguments);

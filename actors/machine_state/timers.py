@@ -70,6 +70,8 @@ class Timer:
     body: bytes
     cause: bytes | msgspec.UnsetType = field(default=msgspec.UNSET, repr=False)
     """The encoded `TimerCause`, unless the timer is its own cause (timer_causes.py)."""
+    tick: int | msgspec.UnsetType = field(default=msgspec.UNSET, repr=False)
+    """A `Tick`, if it is one (ticks.py)."""
 
     @property
     def owner(self) -> tuple[int, bytes]:
@@ -78,7 +80,7 @@ class Timer:
 
     def rewritten(self, id: int, body: bytes, rules: Rules) -> "Timer":
         """Return the same call under another id, or in another encoding."""
-        timer = Timer(id, self.deadline_ns, self.actor_type, self.key, self.message_id, body)
+        timer = evolve(self, id=id, body=body, cause=msgspec.UNSET)
         if rules.timer_causes_kept:
             return with_cause(timer, cause_of(self))
         return timer

@@ -477,6 +477,10 @@ class Rules:
     """A timer that a timer sets for its own due time or earlier keeps that time in `context.due`, a job
     keeps the `due` of the timer that has started it, and there is `context.local_due`. Before, the
     first saw the time of the entry that set it, and the second saw `now`."""
+    timers_awaited = Rule(16)
+    """Ticks are marked (machine_state/ticks.py), and in a backlog those that skip give way to the timers
+    that requests follow. No lease ends while requests wait for timers. Before, every timer kept its
+    place, and a worker had to renew its leases. Leaders let requests wait by default from here on."""
     lost_calls_fail = Rule(16)
     """A handler fails if it drops a message or tests one for truth, calls an actor's class, writes in a
     query or to a deleted actor, or cancels what is not its own (machine/cancellations.py). A missing

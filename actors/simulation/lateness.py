@@ -2,7 +2,7 @@
 
 A request that was in time on the way then comes after its deadline, a schedule misses several runs,
 and a job lasts across timers. The search takes only steps that a cluster can take. So requests
-overtake a backlog only if the App does not wait for its timers. A backlog may be short here, since
+overtake only ticks, unless the App waits for no timers. A backlog may be short here, since
 on a cluster the timers of other actors can come before it.
 
 These histories have their own random numbers and budget, and so take nothing from the others.

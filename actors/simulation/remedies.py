@@ -12,9 +12,9 @@ LATE_TIMERS = (
     "`at=context.due + step`. A schedule makes up every missed run, unless it has `catch_up=False`."
 )
 OVERTAKING = (
-    "A request or an effect's result ran before timers that were overdue, as it can during a "
-    "backlog. Compare `context.now` with the deadline in its handler, or make it wait with "
-    "`App(wait_for_timers_s=60)`."
+    "A request or an effect's result ran before overdue ticks, or before other timers because of "
+    "`wait_for_timers_s=0`. Compare `context.now` with the deadline in its handler, or make it wait "
+    "for ticks that catch up with `App(wait_for_timers_s=60)`."
 )
 LASTING_JOBS = (
     "A job may still run when later timers fire. Pass its command whatever a visit needs, such "

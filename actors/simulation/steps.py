@@ -173,8 +173,8 @@ class BoundedScenario(Scenario):
 
     @property
     def waits_for_timers(self) -> bool:
-        """Whether a request would first let a backlog fire."""
-        return self.app.wait_for_timers_s is not None
+        """Whether a request would first let the backlog fire, or a part of it."""
+        return self._waits_for_timers
 
     def pause(self, step: Pause, entries_max: int) -> None:
         """Let time pass. Raises PauseTooBusy if that takes more than `entries_max` entries. So does

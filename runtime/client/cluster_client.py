@@ -303,7 +303,7 @@ class ClusterClient:
                         self._outage.end()
                 elif isinstance(frame, frames.Queued) and session.connected_now:
                     session.take_queued(frame, now_s)
-                    if not frame.is_paused:  # The leader is serving others, so it is alive.
+                    if frame.is_leader_advancing:
                         self._liveness.answered()
                 elif isinstance(frame, frames.Error):
                     if frame.code == FORBIDDEN and session.connected_now:

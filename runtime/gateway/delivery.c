@@ -57,8 +57,8 @@ static void route_queued(struct gateway *gateway, const uint8_t *slot)
     if (!route)
         return;
     struct connection *connection = &gateway->connections[route->connection];
-    int is_paused = wire_u16(slot + WIRE_TAG_AT);
-    if (!is_paused)
+    int is_leader_advancing = wire_u16(slot + WIRE_TAG_AT) != QUEUE_PAUSED;
+    if (is_leader_advancing)
         connection->queued_ns = gateway->now_ns;
     if (connection->reads_queued)
         connection_send(gateway, connection, slot, WIRE_QUEUED_BYTES);

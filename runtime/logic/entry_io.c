@@ -102,7 +102,7 @@ int entry_io_give(struct entry_io *io, const uint8_t *outputs, uint64_t bytes)
 {
     set(io->running, 0);
     if (io->costs)
-        request_costs_set_outlook(io->costs, io->source.timers_due_ns, io->source.timers_backlog_ns);
+        request_costs_set_outlook(io->costs, &io->source.timers);
     if (io->acknowledged)
         set(io->acknowledged, io->source.index << 32 | io->source.digest);
     io->passed_bytes += bytes;

@@ -83,7 +83,7 @@ class TimerPacer:
         table = machine.state.timers.by_id
         if machine.app is not self._app or table is not self._table:
             self._follow(machine)
-        self.shared.set_outlook(*table.outlook())
+        self.shared.set_outlook(table.outlook())
 
     def _follow(self, machine: Machine) -> None:
         """Another build has taken over, or another state was restored."""
@@ -94,9 +94,10 @@ class TimerPacer:
         own_ids = [id for id, route in app.timers.items() if _is_from(route, CACHE, FIX)]
         table.set_own_ids(array("H", own_ids).tobytes())
         self._size_forecast(machine)
+        wait_s = app.wait_for_timers_s
         self.shared.set_timer_options(
             has_timers=len(app.timers) > len(own_ids),
-            wait_ns=round((app.wait_for_timers_s or 0) * NS_PER_S),
+            wait_ns=None if wait_s is None else round(wait_s * NS_PER_S),
             exempt_ids=_exempt_ids(app),
         )
 
@@ -109,6 +110,7 @@ class TimerPacer:
         """Learn from the timers that have just fired. Returns the slot for consensus, if any."""
         fired = Counter(timer.message_id for timer in machine.fired)
         self._learn(fired, ended_ns - began_ns)
+        self._name_busiest(machine.app, fired)
 
         waited_ns = 0 if self._waiting_since_ns is None else began_ns - self._waiting_since_ns
         next_ns = machine.state.timers.next_deadline_ns
@@ -127,6 +129,12 @@ class TimerPacer:
         if widest != former.widest:
             self._size_forecast(machine)
         return pack_timer_pace(paces)
+
+    def _name_busiest(self, app: App, fired: Counter[int]) -> None:
+        of_app = [id for id in fired if id in app.timers]
+        if of_app:
+            busiest = max(of_app, key=lambda id: fired[id] * self._costs_ns.get(id, 0))
+            self.shared.set_busiest_timer(app.timers[busiest].method.name)
 
     def _pace_for(self, turn_ns: int, count_max: int) -> Pace:
         costs_ns = self._costs_ns.items()

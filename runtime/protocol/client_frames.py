@@ -72,6 +72,8 @@ ROSTER = Struct("<IHHQQQ")
 SECRET = Struct("<IHH8s32s")
 PROGRESS = Struct("<IHHQII")
 QUEUED = Struct("<IHH16sIIII")
+QUEUE_PAUSED, QUEUE_WAITS_FOR_TIMERS = 1, 2
+"""The flags in its tag, as in slots.h."""
 FRAME_LIMIT = Struct("<IHHI4x")
 ACTIVATION = Struct("<IHHQ")
 RECALL = Struct("<IHH16sQQ")
@@ -266,6 +268,13 @@ class Queued:
     """Whether nothing is being served, as during a migration."""
     others_ms: int = 0
     """The part of `service_ms` that only the more expensive requests of other sessions need."""
+    is_for_timers: bool = False
+    """Whether the pause is a wait for a backlog of timers."""
+
+    @property
+    def is_leader_advancing(self) -> bool:
+        """Whether the leader is serving others or firing timers, so that no other would be quicker."""
+        return not self.is_paused or self.is_for_timers
 
 
 @define
@@ -416,7 +425,9 @@ def decode(frame: bytes) -> Frame:
             return Progress(PROGRESS.unpack_from(frame)[3:])
         case SlotType.QUEUED:
             session, waited_ms, service_ms, overloaded_ms, others_ms = QUEUED.unpack_from(frame)[3:]
-            return Queued(session, waited_ms, service_ms, overloaded_ms, bool(tag & 1), others_ms)
+            is_paused, is_for_timers = bool(tag & QUEUE_PAUSED), bool(tag & QUEUE_WAITS_FOR_TIMERS)
+            times_ms = waited_ms, service_ms, overloaded_ms
+            return Queued(session, *times_ms, is_paused, others_ms, is_for_timers)
         case SlotType.REFUSED:
             _, _, _, session, request = REFUSED.unpack_from(frame)
             hint = frame[REFUSED.size :].decode(errors="replace")

@@ -89,6 +89,9 @@ enum wire_type {
 };
 
 /* Why a request is refused: the low byte of a REFUSED slot's tag. */
+/* The tag of a QUEUED slot. A wait for timers is a pause too. */
+enum { QUEUE_PAUSED = 1, QUEUE_WAITS_FOR_TIMERS = 2 };
+
 enum refusal_reason {
     REFUSED_NOT_LEADER = 1,
     REFUSED_NOT_READY = 2,

@@ -103,10 +103,13 @@ int any_request_follows_timers(const struct timer_outlook *timers, const uint8_t
     return 0;
 }
 
-void request_costs_set_outlook(struct request_costs *costs, int64_t due_ns, int64_t backlog_ns)
+void request_costs_set_outlook(struct request_costs *costs, const struct timer_deadlines *deadlines)
 {
-    set((uint64_t *)&costs->timers.backlog_ns, (uint64_t)backlog_ns);
-    set((uint64_t *)&costs->timers.due_ns, (uint64_t)due_ns);
+    struct timer_deadlines *shared = &costs->timers.deadlines;
+    set((uint64_t *)&shared->backlog_ns, (uint64_t)deadlines->backlog_ns);
+    set((uint64_t *)&shared->holding_ns, (uint64_t)deadlines->holding_ns);
+    set((uint64_t *)&shared->ordered_ns, (uint64_t)deadlines->ordered_ns);
+    set((uint64_t *)&shared->due_ns, (uint64_t)deadlines->due_ns);
 }
 
 static uint64_t recent_samples(const struct request_cost *cost, int64_t now_ns)

@@ -70,7 +70,7 @@ void request_costs_answered(struct request_costs *costs, const uint8_t *run, uin
 void request_costs_own_turn(struct request_costs *costs, int64_t began_ns, int64_t now_ns);
 
 /* Logic has applied an entry, after which the timers look like this. */
-void request_costs_set_outlook(struct request_costs *costs, int64_t due_ns, int64_t backlog_ns);
+void request_costs_set_outlook(struct request_costs *costs, const struct timer_deadlines *deadlines);
 
 #ifndef CFFI_CDEF
 /* Relaxed: an estimate needs no order between words, only whole words. */

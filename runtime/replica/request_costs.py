@@ -33,18 +33,24 @@ class RequestCosts:
         """Logic has fired timers, or applied a batch of jobs."""
         lib.request_costs_own_turn(self.table, began_ns, now_ns)
 
-    def set_outlook(self, due_ns: int, backlog_ns: int) -> None:
+    def set_outlook(self, deadlines_ns: tuple[int, int, int, int]) -> None:
         """Logic has applied an entry, after which the timers look like this (timer_outlook.h)."""
-        lib.request_costs_set_outlook(self.table, due_ns, backlog_ns)
+        lib.request_costs_set_outlook(self.table, ffi.new("struct timer_deadlines *", deadlines_ns))
 
     def set_fill_time(self, fill_ns: int) -> None:
         """Logic has fired timers, which fall due at this rate (timer_outlook.h)."""
         self.table.timers.fill_ns = fill_ns
 
-    def set_timer_options(self, *, has_timers: bool, wait_ns: int, exempt_ids: list[int]) -> None:
+    def set_busiest_timer(self, name: str) -> None:
+        """Logic has fired timers, most of all of this method."""
+        self.table.timers.busiest = name.encode()[: lib.METHOD_NAME_BYTES - 1]
+
+    def set_timer_options(
+        self, *, has_timers: bool, wait_ns: int | None, exempt_ids: list[int]
+    ) -> None:
         """Logic has a new build: set the other fields of timer_outlook.h."""
         timers = self.table.timers
         padded_ids = exempt_ids + [0] * lib.EXEMPT_MESSAGES_MAX
         timers.exempt_ids = padded_ids[: lib.EXEMPT_MESSAGES_MAX]
-        timers.wait_ns = wait_ns
+        timers.wait_ns = lib.WAIT_NOT_SET if wait_ns is None else wait_ns
         timers.has_timers = has_timers

@@ -8,17 +8,19 @@
  */
 #ifndef CFFI_CDEF
 #pragma once
-#include <stdint.h>
+#include "../../actors/machine/entry_source.h"
 #endif
 
 #define EXEMPT_MESSAGES_MAX 8
+#define METHOD_NAME_BYTES 96
+#define WAIT_NOT_SET -1
 
 struct timer_outlook {
-    int64_t due_ns;      /* the log time of the first timer; INT64_MAX if there is none */
-    int64_t backlog_ns;  /* from this log time on, a timer is due that one entry will not reach */
+    struct timer_deadlines deadlines;
     int64_t fill_ns;     /* how much log time it has recently taken for one entry's worth of timers to fall due */
+    char busiest[METHOD_NAME_BYTES]; /* the method that took the most time in the last entry, for reports only */
     /* These depend only on the active build. */
     uint64_t has_timers; /* whether it has timer methods; if not, nothing else here counts */
-    int64_t wait_ns;     /* its `wait_for_timers_s`, or 0 */
+    int64_t wait_ns;     /* its `wait_for_timers_s`, or WAIT_NOT_SET */
     uint16_t exempt_ids[EXEMPT_MESSAGES_MAX]; /* of the cache's queries and FIX's heartbeats; the rest is 0 */
 };

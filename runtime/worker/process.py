@@ -82,6 +82,13 @@ WAIT_S = 5.0
 """How long the cluster may hold a query that finds no effect."""
 LEASING_S = 2.0
 """How long a worker that is stopping waits for the leases that it has asked for."""
+STOPPING_POLL_S = 1.0
+HELD_RESULTS = (
+    "{:,} results wait for the cluster's late timers. If this worker is ended first, their effects "
+    "may run again."
+)
+TRIAL_WAIT_S = 60.0
+"""How long the result of a suspect may wait for timers, unless the app says otherwise."""
 NEW_CODE = "; if the app was upgraded or rolled back, restart the workers with the active code"
 
 
@@ -96,6 +103,8 @@ class Worker:
     concurrency: int
     concurrency_per_host: int | None = None
     trials: Trials = field(factory=Trials)
+    postpone_exit: Callable[[], None] = field(default=lambda: None, init=False)
+    """A worker that is stopping calls this every few seconds while its results wait for timers."""
     finished: int = field(default=0, init=False)
     _attempts: dict[asyncio.Task[None], LeasedAttempt] = field(
         factory=dict[asyncio.Task[None], LeasedAttempt], init=False
@@ -132,8 +141,7 @@ class Worker:
         self._slots = Slots(
             self.concurrency, {}, self.concurrency_per_host, hung=self._hung.limited
         )
-        may_wait = self.app.wait_for_timers_s is not None
-        self._results = Results(self.cluster, self.concurrency, may_wait)
+        self._results = Results(self.cluster, self.concurrency, may_wait=bool(self.app.timers))
 
     @property
     def lease_s(self) -> float:
@@ -145,6 +153,12 @@ class Worker:
         now_s = time.monotonic()
         leases = (attempt.lease for attempt in self._attempts.copy().values())
         return [lease for lease in leases if lease.end_s > now_s]
+
+    def unreported_leases(self) -> list[HeldLease]:
+        """Those whose function has not ended. A result that waits at the leader still counts."""
+        attempts = self._attempts.copy().values()
+        reported = {each.key for each in attempts if each.phase is AttemptPhase.REPORTING}
+        return [lease for lease in self.leases() if lease.effect.key not in reported]
 
     def _attempts_in_functions(self) -> list[LeasedAttempt]:
         return [attempt for attempt in self._attempts.values() if attempt.phase in IN_FUNCTION]
@@ -226,13 +240,27 @@ class Worker:
         if attempts := self._attempts_not_hung():
             notice = f"Waiting for {len(attempts)} effects; Ctrl-C again stops immediately."
             self.cluster.report("info", notice)
-            await asyncio.wait([attempt.task for attempt in attempts], timeout=self.lease_s)
+            await self._wait_for([attempt.task for attempt in attempts])
         if attempts := self._attempts_not_hung():
             warning = (
                 f"The cluster has no result for {len(attempts)} effects that this worker "
                 "began: they may run again."
             )
             self.cluster.report("warning", warning)
+
+    async def _wait_for(self, attempts: list[asyncio.Task[None]]) -> None:
+        """Wait for as long as a lease lasts, and beyond that while results wait for timers."""
+        end_s, has_told = time.monotonic() + self.lease_s, False
+        while not all(attempt.done() for attempt in attempts):
+            if held := await self._results.count_held():
+                self.postpone_exit()
+                end_s = max(end_s, time.monotonic() + STOPPING_POLL_S)
+                if not has_told:
+                    self.cluster.report("info", HELD_RESULTS.format(held))
+                has_told = True
+            if (left_s := end_s - time.monotonic()) <= 0:
+                return
+            await asyncio.wait(attempts, timeout=min(left_s, STOPPING_POLL_S))
 
     async def _lease_effects(self) -> None:
         await self._refresh_ids()
@@ -365,8 +393,11 @@ class Worker:
     async def _run_in_second_process(self, pending: PendingEffect) -> None:
         """After a crash, the lease runs out as usual: the function's own children may still be at work."""
         lease_s = self._options[pending.message_id].lease_s
+        wait_s = self.app.wait_for_timers_s
+        if wait_s is None:
+            wait_s = TRIAL_WAIT_S if self.app.timers else 0
         try:
-            has_finished = await self.trials.run(pending, lease_s, self.app.wait_for_timers_s or 0)
+            has_finished = await self.trials.run(pending, lease_s, wait_s)
         except TrialDied as death:
             if not self._is_stopping:
                 warning = (

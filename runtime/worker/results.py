@@ -1,7 +1,8 @@
 """Sends a worker's results to the cluster.
 
-A result runs a handler. So in an app with `wait_for_timers_s`, it waits for a backlog of timers like any
-command, and so does whatever follows it in its session. There, results have a session of their own.
+A result runs a handler. So it waits for a backlog of timers like any command, and so does whatever follows
+it in its session. In an app with timers, results therefore have a session of their own. If the worker's
+code has no timers yet, it only stands still: no lease ends during the wait.
 
 Guarantees: the effects of results that wait stay leased, and the worker goes on with others. So the wait
 makes no effect run again, and none misses its retry period, unless WAITING_MAX results wait. While the
@@ -29,6 +30,7 @@ TICK_S = 0.25
 """Results count as waiting for timers once none was answered for a whole tick."""
 WARNING_TICKS = 40
 WAITING_MAX = 4_000
+PROBE_S = 1.5
 
 
 @define(eq=False)
@@ -47,7 +49,7 @@ class Results:
     cluster: ServiceClient
     concurrency: int
     may_wait: bool
-    """Whether the app has `wait_for_timers_s`."""
+    """Whether the app has timers. Its `wait_for_timers_s` may differ from that of the cluster's."""
     _own_session: ServiceClient | None = field(default=None, init=False)
     _unanswered: set[_Unanswered] = field(factory=set[_Unanswered], init=False)
     _silent_ticks: int = field(default=0, init=False)
@@ -84,9 +86,23 @@ class Results:
 
     async def wait_for_room(self) -> None:
         """Call this before leasing more effects."""
-        while len(self._unanswered) > (WAITING_MAX if self._silent_ticks > 1 else self.concurrency):
+        while len(self._unanswered) > (WAITING_MAX if self._is_silent else self.concurrency):
             self._changed.clear()
             await self._changed.wait()
+
+    @property
+    def _is_silent(self) -> bool:
+        return self._silent_ticks > 1
+
+    async def count_held(self) -> int:
+        """How many results wait for timers. The cluster then answers all else, unlike in an outage."""
+        if not self._is_silent:
+            return 0
+        with suppress(TimeoutError):
+            async with asyncio.timeout(PROBE_S):
+                await self._renew([*self._unanswered])
+                return len(self._unanswered)
+        return 0
 
     async def _watch(self) -> None:
         while True:

@@ -94,6 +94,7 @@ class Watchdog:
     _ticks_left: float = field(default=inf, init=False)
     _grace_end_s: float = field(default=inf, init=False)
     _is_signalled: bool = field(default=False, init=False)
+    _is_urgent: bool = field(default=False, init=False)
     _failure: str = field(default="", init=False)
 
     @asynccontextmanager
@@ -124,9 +125,15 @@ class Watchdog:
 
     def _note_signal(self, signum: int, _: object) -> None:
         is_urgent = self._is_signalled and signum == signal.SIGINT
+        self._is_urgent |= is_urgent
         self._end_within(TICK_S * 2 if is_urgent else self.lease_s + EXIT_S)
         self._grace_end_s = min(self._grace_end_s, time.monotonic() + self.grace_s)
         self._is_signalled = True
+
+    def postpone_exit(self) -> None:
+        """Give a worker that is stopping EXIT_S more, within the grace period."""
+        if not self._is_urgent:
+            self._ticks_left = max(self._ticks_left, EXIT_S / TICK_S)
 
     def _end_within(self, seconds: float) -> None:
         self._ticks_left = min(self._ticks_left, seconds / TICK_S)

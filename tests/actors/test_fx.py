@@ -414,7 +414,8 @@ def test_day_orders_expire_even_without_a_connection(fold, pass_time):
     assert outcomes(*members(fold, "A"))[-1] == ("day", "C", "C")
 
 
-def test_a_day_order_does_not_trade_before_its_late_expiry(fold):
+def test_a_day_order_does_not_trade_before_its_late_expiry(fold, monkeypatch):
+    monkeypatch.setattr(fold.app, "wait_for_timers_s", 0)
     fold.at(Member, "A").order(order("day", BUY, 1, "1.08", time_in_force="0"))
 
     fold.outage(timedelta(days=1), backlog=True)

@@ -30,6 +30,14 @@ class Bell(Actor[str]):
         self.context.schedule(Bell.ring("hourly"), every=HOUR)
 
     @command
+    def tick(self, catch_up: bool) -> None:
+        self.context.schedule(Bell.ring("tick"), every=timedelta(seconds=1), catch_up=catch_up)
+
+    @command
+    def set_soon(self) -> None:
+        self.context.set_timer(Bell.ring("soon"), after=timedelta(seconds=2.5))
+
+    @command
     def start_visits(self) -> None:
         self.context.for_each(Bell.visit())
 
@@ -77,8 +85,8 @@ def test_missed_runs_are_made_up_without_a_warning(recwarn):
     assert not recwarn
 
 
-def test_requests_overtake_a_backlog_until_it_is_fired():
-    fold = at_midnight()
+def test_without_a_wait_requests_overtake_a_backlog_until_it_is_fired():
+    fold = at_midnight(wait_for_timers_s=0)
     bell = fold.at(Bell, "a")
     bell.repeat()
 
@@ -170,8 +178,8 @@ def test_other_invariants_hold_throughout_a_backlog():
 
 
 @pytest.mark.parametrize("request_", ["command", "query"])
-def test_a_request_lets_the_backlog_fire_if_the_app_waits(request_):
-    fold = at_midnight(wait_for_timers_s=60)
+def test_a_request_lets_the_backlog_fire(request_):
+    fold = at_midnight()
     bell = fold.at(Bell, "a")
     bell.repeat()
     bell.start_visits()
@@ -185,8 +193,22 @@ def test_a_request_lets_the_backlog_fire_if_the_app_waits(request_):
     assert (len(fold.actor(Bell, "a").rung), fold.actor(Bell, "a").visits) == (3, 0)
 
 
-def test_a_release_overtakes_the_backlog_even_if_the_app_waits():
-    fold = at_midnight(wait_for_timers_s=60)
+@pytest.mark.parametrize(
+    ("wait_s", "catch_up", "has_timer", "rings"),
+    [(None, True, False, 0), (None, True, True, 3), (60, True, False, 5), (60, False, False, 0)],
+)
+def test_a_request_overtakes_ticks_unless_they_hold_it(wait_s, catch_up, has_timer, rings):
+    fold = at_midnight(wait_for_timers_s=wait_s)
+    bell = fold.at(Bell, "a")
+    bell.tick(catch_up)
+    if has_timer:
+        bell.set_soon()
+    fold.outage(seconds=5, backlog=True)
+    assert bell.rings() == rings
+
+
+def test_a_release_overtakes_the_backlog():
+    fold = at_midnight()
     fold.at(Bell, "a").repeat()
     fold.outage(3 * HOUR, backlog=True)
     fold.upgrade(App(actors=[Bell], wait_for_timers_s=30))
@@ -199,7 +221,7 @@ def test_a_release_overtakes_the_backlog_even_if_the_app_waits():
     fold.check_replay()
 
 
-@pytest.mark.parametrize(("wait_s", "rings"), [(None, 0), (60, 3)])
+@pytest.mark.parametrize(("wait_s", "rings"), [(0, 0), (None, 3), (60, 3)])
 def test_a_result_overtakes_the_backlog_unless_the_app_waits(wait_s, rings):
     fold = at_midnight(wait_for_timers_s=wait_s)
     fold.at(Bell, "a").repeat()
@@ -209,8 +231,8 @@ def test_a_result_overtakes_the_backlog_unless_the_app_waits(wait_s, rings):
     assert (fold.effects, len(fold.actor(Bell, "a").rung)) == ([], rings)
 
 
-def test_jobs_wait_for_the_backlog_if_the_app_waits():
-    fold = at_midnight(wait_for_timers_s=60)
+def test_jobs_wait_for_the_backlog():
+    fold = at_midnight()
     fold.at(Bell, "a").repeat()
     fold.at(Bell, "a").start_visits()
     fold.outage(3 * HOUR, backlog=True)

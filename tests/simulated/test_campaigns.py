@@ -30,6 +30,7 @@ FINDINGS = {
     "jobs_of_a_schedule_interleave": "before that of an earlier run",
     "new_leader_takes_requests_first": "overtakes a timer",
     "no_entry_ahead_of_requests": "overtakes a timer",
+    "requests_wait_only_with_the_option": "although it is no tick",
     "schedule_runs_once_per_entry": "stops after|fall ever further behind",
 }
 BLOCK_FINDINGS = {

@@ -10,7 +10,7 @@ from simulated_cluster.services import service
 
 from leftfold import Folded
 from leftfold.actors.machine.requests.lease_grace import GRACE_NS
-from leftfold.runtime.worker import results
+from leftfold.runtime.worker import process, results
 from leftfold.runtime.worker.process import Worker
 
 SOURCE = """
@@ -51,7 +51,7 @@ class Account(Actor[int]):
 
 app = App(actors=[Account], wait_for_timers_s=WAIT)
 """
-PLAIN, WAITING = (build_of(SOURCE.replace("WAIT", wait)) for wait in ("None", "60"))
+IMPATIENT, WAITING = (build_of(SOURCE.replace("WAIT", wait)) for wait in ("0", "None"))
 
 
 def worker(cluster, build, calls, failures=0, call_s=0.2):
@@ -77,7 +77,7 @@ def outcomes(cluster, build):
     return Counter(cluster.query(0, build.Account.ends()))
 
 
-@pytest.mark.parametrize(("build", "outcome"), [(PLAIN, "early"), (WAITING, "done")])
+@pytest.mark.parametrize(("build", "outcome"), [(IMPATIENT, "early"), (WAITING, "done")])
 @pytest.mark.parametrize("failures", [0, 1])
 def test_a_backlog_that_outlasts_leases_and_retry_periods_costs_no_effect(build, outcome, failures):
     calls = Counter()
@@ -120,6 +120,19 @@ def test_results_keep_their_leases_when_the_leader_changes_during_the_wait():
 
         assert outcomes(cluster, WAITING) == {"done": 8}
         assert list(calls.values()) == [1] * 8
+
+
+def test_results_that_block_their_workers_only_session_cost_no_repetition(monkeypatch):
+    monkeypatch.setattr(process, "Results", lambda *given, may_wait: results.Results(*given, False))
+    calls = Counter()
+    with Cluster(WAITING, size=1) as cluster:
+        cluster.run(GRACE_NS / SECOND)
+        with worker(cluster, WAITING, calls):
+            cluster.ask(0, WAITING.Account.charge(4, timers=1400))
+            cluster.run(1)
+            with worker(cluster, WAITING, calls):
+                assert outcomes(cluster, WAITING) == {"done": 4}
+        assert list(calls.values()) == [1] * 4
 
 
 def test_a_worker_stops_leasing_once_too_many_results_wait(monkeypatch):

@@ -32,7 +32,7 @@ class Bell(Actor[int]):
         spend(duration_ns)
         return self.rung
 
-app = App(actors=[Bell])
+app = App(actors=[Bell], wait_for_timers_s=0)
 """)
 Bell = APP.Bell
 
@@ -55,7 +55,6 @@ def waits_until_rung(cluster, count, command_ns=0):
 @pytest.mark.parametrize("ticks", [0, 2000])
 def test_slow_timers_hardly_delay_a_client_even_after_quick_ones(ticks):
     with Cluster(APP, size=1) as cluster:
-        cluster.run(0.3)  # Just after a start, requests would wait for the timers.
         cluster.ask(0, Bell.wind(ticks, 1000, 2 * MS))
         waits_s = waits_until_rung(cluster, 1000)
         assert max(waits_s) < 0.1

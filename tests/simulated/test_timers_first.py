@@ -1,4 +1,4 @@
-"""Requests run after the timers that were due before them, and wait for a backlog if the app says so."""
+"""Requests run after the timers that were due before them, and wait for a backlog, unless it is of ticks."""
 
 import asyncio
 from itertools import combinations
@@ -52,9 +52,22 @@ class Lot(Actor[int]):
         return self.is_closed
 
     @command
-    def start(self, every_us: int, cost_ns: int = 0) -> None:
+    def start(self, every_us: int, cost_ns: int = 0, catch_up: bool = True) -> None:
         every = timedelta(microseconds=every_us)
-        self.ticking = self.context.schedule(Lot.tick(cost_ns), every=every)
+        self.ticking = self.context.schedule(Lot.tick(cost_ns), every=every, catch_up=catch_up)
+
+    @command
+    def start_rooms(self, count: int, after_us: int | None) -> None:
+        for _ in range(count):
+            if after_us is None:
+                self.start(50_000, 500_000, catch_up=False)
+            else:
+                self.context.set_timer(Lot.link(after_us), after_ns=0)
+
+    @timer
+    def link(self, after_us: int) -> None:
+        spend(500_000)
+        self.context.set_timer(Lot.link(after_us), after=timedelta(microseconds=after_us))
 
     @command
     def stop(self) -> None:
@@ -80,7 +93,7 @@ class Lot(Actor[int]):
 
 app = App(actors=[Lot, Cache], wait_for_timers_s=WAIT)
 """
-PLAIN, WAITING = (build_of(SOURCE.replace("WAIT", wait)) for wait in ("None", "4"))
+PLAIN, WAITING, IMPATIENT = (build_of(SOURCE.replace("WAIT", wait)) for wait in ("None", "4", "0"))
 either_app = pytest.mark.parametrize("app", [PLAIN, WAITING], ids=["plain", "waiting"])
 
 
@@ -174,31 +187,114 @@ def test_a_new_leader_lets_a_short_backlog_go_first_in_any_app(size):
         assert not cluster.ask(1, PLAIN.Lot.overtakes())
 
 
-def test_without_the_option_requests_take_turns_with_a_backlog():
-    with Cluster(PLAIN) as cluster:
-        begin_backlog(cluster, PLAIN, seconds=2, after_s=1)
+def test_without_a_wait_requests_take_turns_with_a_backlog():
+    with Cluster(IMPATIENT) as cluster:
+        begin_backlog(cluster, IMPATIENT, seconds=2)
 
-        overtakes, took_s = timed(cluster, cluster.ask, 1, PLAIN.Lot.overtakes())
+        overtakes, took_s = timed(cluster, cluster.ask, 1, IMPATIENT.Lot.overtakes())
 
         assert overtakes
         assert took_s < 0.1
 
 
-def test_without_the_option_many_batches_give_a_backlog_no_more_time():
-    with Cluster(PLAIN) as cluster:
+def test_without_a_wait_many_batches_give_a_backlog_no_more_time():
+    with Cluster(IMPATIENT) as cluster:
         move_apart(cluster, 30)
         client = cluster.open_client()
-        begin_backlog(cluster, PLAIN, seconds=3, after_s=1)
+        begin_backlog(cluster, IMPATIENT, seconds=3, after_s=1)
 
         async def wait_s(number):
             await asyncio.sleep(number * 0.002)
             began_s = cluster.now_s
-            await client.ask(1, PLAIN.Lot.count())
+            await client.ask(1, IMPATIENT.Lot.count())
             return cluster.now_s - began_s
 
         tasks = [cluster.spawn(wait_s(number)) for number in range(200)]
 
         assert max(map(cluster.complete, tasks)) < 0.25
+
+
+def bid_at_deadlines(cluster, app):
+    """Bid just after each of many lots has closed. Returns how many overtook, and the median time."""
+    client = cluster.open_client()
+
+    async def bid(key):
+        after_ns = SECOND + key * 13 * MS
+        await client.ask(key, app.Lot.open(after_ns))
+        await asyncio.sleep(after_ns / SECOND)
+        began_s = cluster.now_s
+        return await client.ask(key, app.Lot.overtakes()), cluster.now_s - began_s
+
+    tasks = [cluster.spawn(bid(key)) for key in range(1, 80)]
+    overtook, took_s = zip(*map(cluster.complete, tasks), strict=True)
+    return sum(overtook), median(took_s)
+
+
+@pytest.mark.parametrize(
+    ("rooms", "after_us"),
+    [(140, None), (1400, 50_000), (1400, 0)],
+    ids=["schedule", "chain", "now"],
+)
+def test_skipping_ticks_beyond_capacity_neither_delay_requests_nor_let_them_overtake(
+    rooms, after_us
+):
+    def play(app):
+        with Cluster(app, size=1) as cluster:
+            for _ in range(rooms // 140):
+                cluster.ask(0, app.Lot.start_rooms(140, after_us))
+            cluster.run(1.5)
+            return bid_at_deadlines(cluster, app)
+
+    overtook, usual_s = play(IMPATIENT)
+    assert overtook
+    for app in PLAIN, WAITING:
+        overtook, took_s = play(app)
+        assert not overtook
+        assert took_s < 2 * usual_s
+
+
+def test_ticks_that_catch_up_hold_requests_only_through_a_later_timer():
+    with Cluster(PLAIN, size=1) as cluster:
+        cluster.ask(0, PLAIN.Lot.start(1_000, 2 * MS))
+        cluster.run(2)
+        _, took_s = timed(cluster, cluster.ask, 1, PLAIN.Lot.open(SECOND))
+        assert took_s < 0.1
+
+        cluster.run(1)
+        overtakes, took_s = timed(cluster, cluster.ask, 1, PLAIN.Lot.overtakes())
+        assert not overtakes
+        assert took_s > 2
+        assert timed(cluster, cluster.ask, 1, PLAIN.Lot.count())[1] < 0.1
+
+
+def test_a_slower_schedule_holds_requests_even_if_it_skips():
+    with Cluster(PLAIN, size=1) as cluster:
+        for _ in range(100):
+            cluster.ask(0, PLAIN.Lot.start(1_100_000, 5 * MS, catch_up=False))
+        cluster.leader().pause()
+        cluster.run(1.2)
+        cluster.replicas[1].resume()
+
+        assert cluster.ask(0, PLAIN.Lot.count()) == 100
+
+
+def test_a_long_wait_is_reported_and_keeps_its_clients_connected():
+    with Cluster(PLAIN) as cluster:
+        hasty, patient = cluster.open_client(deadline_s=20), cluster.open_client(deadline_s=60)
+        cluster.complete(hasty.ask(1, PLAIN.Lot.count()))
+        cluster.ask(1, PLAIN.Lot.open(100 * MS, 440, 50 * MS))
+        cluster.run(0.2)
+        bid = cluster.spawn(patient.ask(1, PLAIN.Lot.overtakes()))
+
+        with pytest.raises(Overloaded):
+            cluster.complete(hasty.ask(1, PLAIN.Lot.leave()), within_s=30)
+
+        assert not cluster.complete(bid)
+        cluster.run(0.5)
+        began, warned, ended = (line for line in cluster.timeline if "timers" in line)
+        assert "Requests wait for timers" in began and "the busiest is Lot.tick" in began
+        assert "falling further behind; the busiest is Lot.tick" in warned
+        assert "no longer wait for timers, after 22." in ended
 
 
 def test_no_command_overtakes_a_timer_while_the_end_of_a_backlog_is_in_flight():
@@ -219,13 +315,14 @@ def test_no_command_overtakes_a_timer_while_the_end_of_a_backlog_is_in_flight():
 
 
 @pytest.mark.parametrize("fast_path", [True, False])
-def test_with_the_option_only_the_apps_requests_wait_for_a_backlog(fast_path):
-    with Cluster(WAITING, fast_path=fast_path) as cluster:
+@either_app
+def test_only_the_apps_requests_wait_for_a_backlog(app, fast_path):
+    with Cluster(app, fast_path=fast_path) as cluster:
         clients = [cluster.open_client() for _ in range(3)]
         cluster.ask(0, cache.Execute([[b"SET", b"a", b"1"]]))
-        begin_backlog(cluster, WAITING, seconds=2, after_s=1)
-        command = cluster.spawn(clients[0].ask(1, WAITING.Lot.overtakes()))
-        query = cluster.spawn(clients[1].query(1, WAITING.Lot.has_closed()))
+        begin_backlog(cluster, app, seconds=2, after_s=1)
+        command = cluster.spawn(clients[0].ask(1, app.Lot.overtakes()))
+        query = cluster.spawn(clients[1].query(1, app.Lot.has_closed()))
 
         cluster.complete(clients[2].query(0, cache.Read([[b"GET", b"a"]])))
         cluster.complete(cluster.open_client().ask(NO_KEY, KeepPresent(b"", SECOND)))
@@ -241,17 +338,18 @@ def test_with_the_option_only_the_apps_requests_wait_for_a_backlog(fast_path):
 
 
 @pytest.mark.parametrize("pause_s", [0.04, 0.2, 0.6])
-def test_with_the_option_no_command_overtakes_the_runs_of_a_short_stall(pause_s):
-    with Cluster(WAITING, size=1) as cluster:
+@either_app
+def test_no_command_overtakes_the_runs_of_a_short_stall(app, pause_s):
+    with Cluster(app, size=1) as cluster:
         client = cluster.open_client()
         for _ in range(20):
-            cluster.complete(client.ask(0, WAITING.Lot.start(1_000)))
+            cluster.complete(client.ask(0, app.Lot.start(1_000)))
         cluster.run(0.3)
-        cluster.ask(1, WAITING.Lot.open(int(0.9 * pause_s * SECOND)))
+        cluster.ask(1, app.Lot.open(int(0.9 * pause_s * SECOND)))
         leader = cluster.leader()
 
         leader.pause()
-        overtakes = cluster.spawn(client.ask(1, WAITING.Lot.overtakes()))
+        overtakes = cluster.spawn(client.ask(1, app.Lot.overtakes()))
         cluster.run(pause_s)
         leader.resume()
 

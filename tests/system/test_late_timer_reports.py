@@ -24,7 +24,7 @@ from leftfold.tools.metrics.prometheus import Collector
 pytestmark = pytest.mark.campaign
 
 BUSIEST = "s late; the busiest is Mill.grind, with "
-WAITING = "requests wait for the late timers (wait_for_timers_s), with 1 request queued here"
+WAITING = "requests wait for the late timers, with 1 request queued here"
 RUN_OUT = "wait_for_timers_s has run out"
 
 
@@ -87,7 +87,7 @@ def test_late_timers_are_reported_with_the_busiest_method_until_they_have_caught
         assert EACH_S <= scraped["leftfold_timer_seconds_total Mill.grind"] <= late_after_s
         assert "leftfold_timer_seconds_total Mill.plant" not in scraped
         for shown in (status(running), top(running)):
-            assert BUSIEST in shown and REMEDY in shown and "wait_for_timers_s" not in shown
+            assert BUSIEST in shown and REMEDY in shown and "requests wait" not in shown
         with console(running.directory) as page:
             wait_until(lambda: BUSIEST in "".join(page.api("live")["timers"]), "the console does")
 

@@ -137,15 +137,16 @@ def _start_for_trials(
 async def _run(
     worker: Worker, resources: AsyncExitStack, grace_s: float, trials_fd: int | None
 ) -> None:
-    cluster, leases = worker.cluster, HeldLeases(worker.leases)
+    cluster = worker.cluster
     # With Python's few threads, one effect's slow calls would hold up those of all others.
     install_pool(worker.concurrency + SPARE_THREADS)
     if has_heartbeats(worker.app.messages):
-        leases.renew_in_thread(cluster)
-    hand_back = partial(leases.hand_back_before_exit, cluster)
+        HeldLeases(worker.leases).renew_in_thread(cluster)
+    hand_back = partial(HeldLeases(worker.unreported_leases).hand_back_before_exit, cluster)
     watchdog = Watchdog(
         worker.functions.values(), worker.lease_s, cluster.report, grace_s, hand_back
     )
+    worker.postpone_exit = watchdog.postpone_exit
     async with watchdog.watching(), resources:
         if trials_fd is not None:
             await worker.run(

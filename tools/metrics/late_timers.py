@@ -56,7 +56,7 @@ class LateTimers:
             yield f"timers are {self.late_ms / 1000:,.1f} s late{self._cause()}"
         if self.requests_wait:
             queued = counted(self.requests_queued, "request")
-            yield f"requests wait for the late timers (wait_for_timers_s), with {queued} queued here"
+            yield f"requests wait for the late timers, with {queued} queued here"
         if self.wait_has_run_out:
             yield "wait_for_timers_s has run out: requests overtake timers until those have caught up"
 

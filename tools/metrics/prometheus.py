@@ -92,7 +92,7 @@ HELP = {
         "requests_recalled": "Waiting requests that clients withdrew, to resend later or abandon.",
         "overloaded_s": "How long the leader has had more requests than it can serve; 0 if it keeps up.",
         "timers_late_ms": "How long the app's oldest timer has been due. Only the leader reports this.",
-        "waiting_for_timers": "1 while requests wait for late timers, by `wait_for_timers_s`, else 0.",
+        "waiting_for_timers": "1 while requests wait for late timers, else 0.",
         "timer_wait_expired": "1 from the end of `wait_for_timers_s` until timers catch up, else 0.",
         "expired_timer_waits": "How often `wait_for_timers_s` has run out.",
         "logic_lag_ms": "How long the oldest committed entry or query has waited for the handlers.",

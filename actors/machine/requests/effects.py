@@ -274,12 +274,13 @@ class Effects:
         """For operators, and for workers that lack a function."""
         return effect_requests.EffectCounts(count_effects(self.app, self.state))
 
-    def fire(self, timer: Timer) -> None:
-        """Handle an effect's timer that is due."""
+    def fire(self, timer: Timer, *, results_wait: bool) -> None:
+        """Handle an effect's timer that is due. While `results_wait` for timers at the leader, this
+        effect's may be among them."""
         effect = decode_effect(timer.body)
         if (timer.actor_type, timer.key) in self.state.quarantined:
             return  # Since an earlier timer of this entry. This one is woken with the actor.
-        if later_ns := self._put_off(timer, effect):
+        if later_ns := self._put_off(timer, effect, results_wait=results_wait):
             self._keep(timer, effect, later_ns)
         elif effect.phase is Phase.RUNNING:
             self._back_off(timer, effect, self._error_of_silence(effect))
@@ -309,10 +310,12 @@ class Effects:
         is_ordered = self.executor.rules.timers_ordered
         return effect.give_up_ns <= (timer.deadline_ns if is_ordered else self.state.time_ns)
 
-    def _put_off(self, timer: Timer, effect: PendingEffect) -> int | None:
+    def _put_off(self, timer: Timer, effect: PendingEffect, *, results_wait: bool) -> int | None:
         """Return the new deadline of a timer that is due, if a worker must get more time."""
         if not (grace_ns := self._grace_ns(effect)):
             return None
+        if results_wait:
+            return self.state.time_ns + grace_ns
         allows_backlog = self.executor.rules.leases_outlast_outages
         return put_off(self.state, timer.deadline_ns, grace_ns, allows_backlog=allows_backlog)
 

@@ -76,7 +76,7 @@ class Admission:
     _next_notices_ns: int = field(default=0, init=False)
     _drain_by_ns: int = field(default=UNLIMITED_NS, init=False)
     _overloaded_ns: int = field(default=0, init=False)
-    """How long the queue has been in use, less its gaps and the pauses of logic."""
+    """How long the queue has been in use, less its gaps and the pauses, such as a wait for timers."""
     _round_trip_ns: int = field(default=0, init=False)
     _timed_entry: tuple[int, int] | None = field(default=None, init=False)
     """(index, time of the proposal) of the entry whose commit is being timed."""
@@ -162,7 +162,7 @@ class Admission:
         if is_cut:
             has_given = split.body_count or split.queries_count
             self.wake_ns = now_ns if has_given else min(self.wake_ns, now_ns + NS_PER_MS)
-        is_paused = bool(lib.work_ahead_is_paused(self.ahead, now_ns))
+        is_paused = self.waits_for_timers or bool(lib.work_ahead_is_paused(self.ahead, now_ns))
         if not is_paused:
             self._overloaded_ns += now_ns - self._served_ns
         self._served_ns = now_ns
@@ -222,7 +222,9 @@ class Admission:
             expensive_ms = max(self._expensive_costs_ns) // NS_PER_MS
             service_ms = max(self.ahead.budget_ns, *self._services_ns) // NS_PER_MS
             overloaded_ms = min(self._overloaded_ns // NS_PER_MS, MILLISECONDS_MAX)
-            fields = service_ms, 0 if is_paused else overloaded_ms, is_paused, expensive_ms
+            flags = lib.QUEUE_PAUSED if is_paused else 0
+            flags |= lib.QUEUE_WAITS_FOR_TIMERS if self.waits_for_timers else 0
+            fields = service_ms, 0 if is_paused else overloaded_ms, flags, expensive_ms
             notice, rest = ffi.new("struct queue_notice *", fields), self._output + size
             size += lib.fair_queue_notices(self._queue, notice, rest, room - size, now_ns)
         if size:

@@ -432,7 +432,7 @@ static uint64_t tell_sessions(const struct fair_queue *queue, const struct sessi
         uint32_t own_ms = cost_ns > EXPENSIVE_REQUEST_NS ? (uint32_t)(cost_ns / NS_PER_MS) : 0;
         uint32_t others_ms = notice->expensive_ms > own_ms ? notice->expensive_ms - own_ms : 0;
         uint32_t service_ms = notice->service_ms + own_ms + others_ms;
-        wire_header(to + bytes, WIRE_QUEUED_BYTES, WIRE_QUEUED, (uint16_t)notice->is_paused);
+        wire_header(to + bytes, WIRE_QUEUED_BYTES, WIRE_QUEUED, (uint16_t)notice->flags);
         memcpy(to + bytes + WIRE_SESSION_OFFSET, session->requests.first->slot + WIRE_SESSION_OFFSET, SESSION_BYTES);
         uint32_t times_ms[4] = {(uint32_t)(waited_ns / NS_PER_MS), service_ms, notice->overloaded_ms, others_ms};
         memcpy(to + bytes + WIRE_SESSION_OFFSET + SESSION_BYTES, times_ms, sizeof times_ms);

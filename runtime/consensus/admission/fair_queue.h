@@ -47,7 +47,7 @@ struct fair_queue {
 
 /* The fields that all QUEUED slots of one moment share (`Queued` in runtime/protocol/client_frames.py).
  * Here, `service_ms` leaves out the cost of expensive requests, which is `expensive_ms`. */
-struct queue_notice { uint32_t service_ms, overloaded_ms, is_paused, expensive_ms; };
+struct queue_notice { uint32_t service_ms, overloaded_ms, flags, expensive_ms; };
 
 /* NULL if there is no memory. */
 struct fair_queue *fair_queue_new(const struct request_costs *costs, uint64_t bytes_max, uint64_t seed);

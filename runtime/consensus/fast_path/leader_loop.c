@@ -176,7 +176,7 @@ static int64_t log_time(const struct leader_loop *l, int64_t now_ns)
 /* Whether Python must let timers go first (../proposing/timers_first.py). */
 static int would_overtake_timer(const struct leader_loop *l, const struct wire_split *s, int64_t now_ns)
 {
-    if (!l->timers || log_time(l, now_ns) < (int64_t)request_costs_read((const uint64_t *)&l->timers->due_ns))
+    if (!l->timers || log_time(l, now_ns) < (int64_t)request_costs_read((const uint64_t *)&l->timers->deadlines.due_ns))
         return 0;
     return s->body_count || any_request_follows_timers(l->timers, s->queries, s->queries_bytes);
 }

@@ -24,8 +24,6 @@ from ..network import Network
 from .proposer import Proposer
 
 NEVER_NS = 1 << 63
-WIDEST_ROOMS = 2
-"""The forecast of a backlog may be out of date by half an entry (timer_outlook.c)."""
 
 
 class Reason(Enum):
@@ -120,7 +118,7 @@ class TimeEntries:
 
     def _usual_body(self, now_ns: int) -> TimeBody:
         if self.admission.waits_for_timers:
-            return TimersOnly(self.paces.usual, stops_session_clock=self._is_clock_stopped)
+            return TimersOnly.during_wait(self.paces.usual, is_first=not self._is_clock_stopped)
         return Paced(self.paces.usual, self.admission.longest_wait_ns(now_ns))
 
     def record_last_digest(self, now_ns: int, covered: int) -> None:
@@ -134,12 +132,11 @@ class TimeEntries:
     # Ahead of requests. The caller has checked for room.
 
     def propose_ahead(self, now_ns: int, *, must_fire_all: bool) -> None:
-        """Fire the due timers before the requests that follow. Unless it must fire all, the entry
-        leaves a backlog alone, which would otherwise get an entry's time for each batch."""
+        """Fire the due timers before the requests that follow."""
         if must_fire_all:
-            body = TimersOnly(self.paces.widest, WIDEST_ROOMS)
+            body = TimersOnly.all_due(self.paces.widest)
         else:
-            body = TimersOnly(self.paces.usual, skips_backlog=True)
+            body = TimersOnly.unless_backlog(self.paces.usual)
         self._append(Reason.REQUESTS, body.encode(), now_ns)
 
     def stop_session_clock(self, now_ns: int) -> bool:
@@ -147,8 +144,7 @@ class TimeEntries:
         clock. Returns whether that took an entry."""
         if not self._is_clock_stopped:
             return False
-        body = TimersOnly(rooms=0, stops_session_clock=True)
-        self._append(Reason.REQUESTS, body.encode(), now_ns)
+        self._append(Reason.REQUESTS, TimersOnly.clock_stop().encode(), now_ns)
         return True
 
     def follow_wait(self) -> None:

@@ -2,8 +2,15 @@
 
 If a timer is due, an entry that fires timers goes just ahead of the requests. Both commit together, so a
 command pays no further round trip. One entry may not be enough, and then there is a *backlog*. Requests
-wait for it in admission's queue: for START_NS after a start or an election, and otherwise for the app's
-`wait_for_timers_s`. After that, they take turns with the timers until the backlog is gone.
+wait in admission's queue for as long as it holds a timer that they must follow:
+
+    wait_for_timers_s   the timers that hold requests      for how long
+    not set             all but ticks                      until the requests' own deadlines
+    N                   those, and ticks that catch up     N seconds
+    0                   none
+
+Otherwise requests take turns with the backlog. Unless the option is 0, a new leader lets them wait for
+START_NS for all but skipping ticks. Cluster version 15 marks no ticks, so by default it has only that wait.
 
 Guarantees: log time never stops, so no request is backdated. While requests wait, the session clock
 does stop, so the wait ends no session and no presence. A leader that cannot write holds nothing.
@@ -12,37 +19,45 @@ fast_path/leader_loop.c leaves them to Python while a timer is due.
 """
 
 from collections.abc import Callable
+from enum import Enum, auto
 from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
+from ....actors.protocol.rules import Rules
 from ....shm import Counters
 from ..._native import lib
-from ...replica.config import NS_PER_MS, NS_PER_S
+from ...replica.config import NS_PER_MS
 from ..admission.admission import Admission
 from ..admission.ingress_split import IngressSplit
+from .late_timer_reports import LateTimerReports
 from .proposer import Proposer
 from .term import Term
-from .time_entries import TimeEntries
+from .time_entries import NEVER_NS, TimeEntries
 
 if TYPE_CHECKING:
     from ..._native import CData
 
 START_NS = 250 * NS_PER_MS
-"""How long a new leader lets requests wait for a backlog, in any app."""
+"""How long a new leader lets requests wait for the ticks that were missed."""
 LATE_NS_MIN, LATE_NS_MAX = 10 * NS_PER_MS, 250 * NS_PER_MS
 """A late timer may stand for many missed runs, which no forecast counts. So it is taken for a backlog
 once an entry's worth of timers would have fallen due at their recent rate, within these bounds."""
 
 
-@define
-class _Backlog:
-    """One backlog, from the moment at which the leader has noticed it."""
+class Phase(Enum):
+    """How a leader's requests relate to its timers."""
 
-    began_ns: int
-    first_index: int
-    """The entries from here on were written because of it."""
-    has_outlasted_wait: bool = False
+    IDLE = auto()
+    """The replica cannot write, or the app has no timers."""
+    LEARNING = auto()
+    """Requests wait until logic has applied the earlier terms, and so knows the timers."""
+    IN_ORDER = auto()
+    """The timers that hold requests fit into an entry ahead of them."""
+    WAITING = auto()
+    """They do not, so requests wait."""
+    OVERTAKING = auto()
+    """That backlog has outlasted `wait_for_timers_s`."""
 
 
 @define(eq=False)
@@ -57,32 +72,57 @@ class TimersFirst:
     admission: Admission
     counters: Counters
     report: Callable[[dict[str, Any]], None]
-    backlog: _Backlog | None = field(default=None, init=False)
-    _start_until_ns: int | None = field(default=None, init=False)
-    """When the wait of a new leader ends; None until logic has applied the earlier terms."""
+    phase: Phase = field(default=Phase.IDLE, init=False)
+    _reports: LateTimerReports = field(init=False)
+    _backlog_began_ns: int = field(default=0, init=False)
+    _backlog_first_index: int = field(default=0, init=False)
+    """The entries from here on were written because of the latest backlog."""
+    _start_until_ns: int = field(default=0, init=False)
+    """When the wait of a new leader ends."""
     _term: int = field(default=0, init=False)
     _usual_lateness_ns: int = field(default=0, init=False)
     """How late timers look only because commits are slow."""
+
+    def __attrs_post_init__(self) -> None:
+        self._reports = LateTimerReports(self.outlook, self.report)
 
     # Waiting for a backlog
 
     def poll(self, now_ns: int) -> None:
         """Decide whether requests wait. Call it before taking any, and often while they do."""
-        lifecycle, term = self.proposer.lifecycle, self.proposer.raft.term
-        if term != self._term:
-            self._term, self._start_until_ns, self.backlog = term, None, None
-        can_write = lifecycle.leader and self.proposer.compaction.refusal is None
-        can_write = can_write and self.proposer.floor.is_reached
-        if not (can_write and self.outlook.has_timers):
-            self.backlog = None
-            self.admission.waits_for_timers = False
-        elif self._start_until_ns is None and not self._knows_timers:
-            self.admission.waits_for_timers = True
-        else:
-            self._start_until_ns = self._start_until_ns or now_ns + START_NS
-            self._watch_backlog(now_ns)
-            self.admission.waits_for_timers = self._must_wait(now_ns)
+        if (term := self.proposer.raft.term) != self._term:
+            self._term, self.phase = term, Phase.IDLE
+        self.phase = phase = self._next_phase(now_ns)
+        self.admission.waits_for_timers = phase is Phase.WAITING or phase is Phase.LEARNING
         self.time_entries.follow_wait()
+
+    def _next_phase(self, now_ns: int) -> Phase:
+        phase = self.phase
+        if not (self.outlook.has_timers and self._can_write):
+            return Phase.IDLE
+        if phase is Phase.IDLE or phase is Phase.LEARNING:
+            if not self._knows_timers:
+                return Phase.LEARNING
+            self._start_until_ns, phase = now_ns + START_NS, Phase.IN_ORDER
+        if not self._has_backlog(now_ns):
+            if phase is Phase.OVERTAKING:
+                self._reports.order_restored()
+            return Phase.IN_ORDER
+        if phase is Phase.IN_ORDER:
+            self._backlog_began_ns = now_ns
+            self._backlog_first_index = self.proposer.raft.log.last + 1
+            return Phase.WAITING
+        if phase is Phase.WAITING and self._has_wait_run_out(now_ns):
+            self.counters.counters["expired_timer_waits"].add()
+            self._reports.wait_ran_out(self.outlook.wait_ns)
+            return Phase.OVERTAKING
+        return phase
+
+    @property
+    def _can_write(self) -> bool:
+        proposer = self.proposer
+        has_room = proposer.compaction.refusal is None
+        return proposer.lifecycle.leader and has_room and proposer.floor.is_reached
 
     @property
     def _knows_timers(self) -> bool:
@@ -90,45 +130,47 @@ class TimersFirst:
         serve_from = self.term.serve_from or 0
         return self.proposer.lifecycle.serving and self.proposer.feed.applied_index >= serve_from
 
-    def _watch_backlog(self, now_ns: int) -> None:
-        time_ns = self.proposer.time_ns(now_ns)
-        late_ns = time_ns - self.outlook.due_ns
-        is_full = time_ns >= self.outlook.backlog_ns
-        if self.backlog is not None and not is_full and self._has_caught_up(self.backlog):
-            self._usual_lateness_ns = max(0, late_ns)
+    def _has_backlog(self, now_ns: int) -> bool:
+        """Whether a timer that holds requests is due, and one entry might not reach it."""
+        time_ns, deadlines = self.proposer.time_ns(now_ns), self.outlook.deadlines
+        late_ns = time_ns - deadlines.ordered_ns
+        if late_ns < 0:
+            self._usual_lateness_ns = 0
+            return False
+        is_full = time_ns >= deadlines.backlog_ns
+        if not is_full and self._has_caught_up:
+            self._usual_lateness_ns = late_ns
         fill_ns = min(max(self.outlook.fill_ns or LATE_NS_MAX, LATE_NS_MIN), LATE_NS_MAX)
         is_late = late_ns > fill_ns + 2 * self._usual_lateness_ns
-        if is_full or is_late:
-            self.backlog = self.backlog or _Backlog(now_ns, self.proposer.raft.log.last + 1)
-            return
-        if self._has_run_out:
-            self.report({"notice": "The timers have caught up, and requests follow them again."})
-        self.backlog = None
-
-    def _has_caught_up(self, backlog: _Backlog) -> bool:
-        """Whether logic's outlook is that after the newest entry for timers, and that entry is
-        younger than the backlog."""
-        return backlog.first_index <= self.time_entries.newest <= self.proposer.feed.applied_index
-
-    def _must_wait(self, now_ns: int) -> bool:
-        backlog, wait_ns = self.backlog, self.outlook.wait_ns
-        if backlog is None or backlog.has_outlasted_wait:
-            return False
-        if self._is_starting(now_ns) or now_ns < backlog.began_ns + wait_ns:
-            return True
-        if wait_ns:
-            backlog.has_outlasted_wait = True
-            self.counters.counters["expired_timer_waits"].add()
-            self.report({"warning": _outlasted_warning(wait_ns)})
-        return False
+        return (is_full or is_late) and time_ns >= self._first_holding_ns(now_ns)
 
     @property
-    def _has_run_out(self) -> bool:
-        """Whether the present backlog has outlasted the app's wait."""
-        return self.backlog is not None and self.backlog.has_outlasted_wait
+    def _has_caught_up(self) -> bool:
+        """Whether logic's outlook is that after the newest entry for timers, and that entry was
+        written for the present backlog."""
+        if self.phase is not Phase.WAITING and self.phase is not Phase.OVERTAKING:
+            return False
+        applied_index = self.proposer.feed.applied_index
+        return self._backlog_first_index <= self.time_entries.newest <= applied_index
+
+    def _first_holding_ns(self, now_ns: int) -> int:
+        """When the first timer that holds requests is due."""
+        wait_ns, deadlines = self.outlook.wait_ns, self.outlook.deadlines
+        if wait_ns == 0:
+            return NEVER_NS
+        if wait_ns != lib.WAIT_NOT_SET or self._is_starting(now_ns):
+            return deadlines.ordered_ns
+        is_default = Rules(self.proposer.upgrades.active.rules).timers_awaited
+        return deadlines.holding_ns if is_default else NEVER_NS
+
+    def _has_wait_run_out(self, now_ns: int) -> bool:
+        wait_ns = self.outlook.wait_ns
+        if wait_ns == lib.WAIT_NOT_SET or self._is_starting(now_ns):
+            return False
+        return now_ns >= self._backlog_began_ns + wait_ns
 
     def _is_starting(self, now_ns: int) -> bool:
-        return now_ns < (self._start_until_ns or 0)
+        return now_ns < self._start_until_ns
 
     # The entry ahead
 
@@ -141,32 +183,31 @@ class TimersFirst:
             return False
         if not self.proposer.floor.is_reached:  # The requests are being refused.
             return False
-        if self.proposer.time_ns(now_ns) < self.outlook.due_ns:
+        time_ns = self.proposer.time_ns(now_ns)
+        if time_ns < self.outlook.deadlines.due_ns:
             return False
         # The fast path does not tell commands apart either (`would_overtake_timer`).
         queries = split.queries
         if not (split.count or lib.any_request_follows_timers(self.outlook, queries, len(queries))):
             return False
-        would_wait = bool(self.outlook.wait_ns) or self._is_starting(now_ns)
-        self.time_entries.propose_ahead(now_ns, must_fire_all=would_wait and not self._has_run_out)
+        is_held = self.phase is not Phase.OVERTAKING and time_ns >= self._first_holding_ns(now_ns)
+        self.time_entries.propose_ahead(now_ns, must_fire_all=is_held)
         return True
 
     # Reports
 
     def publish(self, now_ns: int) -> None:
-        """Set the counters by which operators see late timers."""
+        """Tell operators of late timers, in the counters and in the output."""
         late_ns = 0
-        if self.outlook.has_timers and self._start_until_ns and self.proposer.lifecycle.leader:
-            late_ns = max(0, self.proposer.time_ns(now_ns) - self.outlook.due_ns)
+        is_known = self.phase is not Phase.LEARNING and self.proposer.lifecycle.leader
+        if self.outlook.has_timers and is_known:
+            late_ns = max(0, self.proposer.time_ns(now_ns) - self.outlook.deadlines.due_ns)
         counters = self.counters.counters
         counters["timers_late_ms"].set(late_ns // NS_PER_MS)
         counters["waiting_for_timers"].set(self.admission.waits_for_timers)
-        counters["timer_wait_expired"].set(self._has_run_out)
-
-
-def _outlasted_warning(wait_ns: int) -> str:
-    return (
-        f"The timers are still late after {wait_ns / NS_PER_S:g} s (wait_for_timers_s), so requests "
-        "now overtake them until they have caught up. `leftfold status` names the busiest timer "
-        "method. Make it cheaper or rarer, or schedule it with catch_up=False."
-    )
+        counters["timer_wait_expired"].set(self.phase is Phase.OVERTAKING)
+        if self.phase is Phase.IDLE:  # Cheaper timers would not help.
+            late_ns = 0
+        is_waiting = self.phase is Phase.WAITING
+        self._reports.follow_wait(self._backlog_began_ns if is_waiting else None, late_ns, now_ns)
+        self._reports.follow_lateness(late_ns, now_ns, requests_wait=is_waiting)

@@ -262,6 +262,9 @@ class ClusterLink:
                 case SlotType.REFUSED:
                     if not self._leave_refusing(connection, frame):
                         forwarded.append((kind, _without_hint(frame)))
+                case SlotType.QUEUED:
+                    self._note_queued(frame)
+                    forwarded.append((kind, frame))
                 case SlotType.PONG | SlotType.PROOF | SlotType.SECRET:
                     pass
                 case _:
@@ -274,6 +277,14 @@ class ClusterLink:
         self._liveness.answered()
         self.addresses.served()
         self._outage.end()
+
+    def _note_queued(self, frame: bytes) -> None:
+        """On another connection, the requests would wait again, and could no longer be recalled."""
+        notice = frames.decode(frame)
+        assert isinstance(notice, frames.Queued)
+        if notice.is_for_timers:
+            self._waiting = False
+            self._liveness.answered()
 
     def _leave_refusing(self, connection: _Connection, frame: bytes) -> bool:
         """Leave the replica if the failover rule says so; the listener then hears of the next

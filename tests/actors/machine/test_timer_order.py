@@ -117,10 +117,10 @@ def test_an_entry_stops_when_it_is_full_and_says_so():
     began_ns = fold.time_ns
 
     late_entry(fold, 10, USUAL)
-    assert table.outlook() == (began_ns + 5 * SECOND_NS,) * 2
+    assert table.outlook() == (first_ns := began_ns + 5 * SECOND_NS, first_ns, NEVER_NS, first_ns)
 
     late_entry(fold, 0, TimersOnly(rooms=2))
-    assert table.outlook() == (began_ns + 11 * SECOND_NS, NEVER_NS)
+    assert table.outlook() == (first_ns := began_ns + 11 * SECOND_NS, first_ns, NEVER_NS, NEVER_NS)
 
 
 def test_an_entry_that_skips_a_backlog_fires_as_soon_as_that_has_ended():
@@ -228,7 +228,7 @@ def test_the_outlook_foresees_a_backlog_within_half_an_entry(seed):
         own_ids = (EFFECT, own_id) if id >= 100 else (EFFECT,)
         of_app = [each.deadline_ns for each in table.values() if each.message_id not in own_ids]
 
-        due_ns, backlog_ns = table.outlook()
+        due_ns, _, _, backlog_ns = table.outlook()
 
         assert due_ns == min(of_app, default=NEVER_NS)
         assert backlog_ns == due_ns or size_until(backlog_ns) < 2
@@ -236,7 +236,7 @@ def test_the_outlook_foresees_a_backlog_within_half_an_entry(seed):
     table.check()
 
 
-@pytest.mark.parametrize("wait_s", [0, -1, True, "60", float("nan"), float("inf")])
-def test_the_wait_for_timers_is_a_positive_number_of_seconds(wait_s):
+@pytest.mark.parametrize("wait_s", [-1, True, "60", float("nan"), float("inf")])
+def test_the_wait_for_timers_is_a_number_of_seconds(wait_s):
     with pytest.raises(DefinitionError, match="give the longest wait in seconds"):
         App(actors=[Diary], wait_for_timers_s=wait_s)

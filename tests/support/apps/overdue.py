@@ -34,6 +34,6 @@ class Mill(Actor[str]):
             select([], [], [], EACH_S)  # Handlers may not call `time.sleep`.
 
 
-app = App(actors=[Mill])
-patient_app = App(actors=[Mill], wait_for_timers_s=600)
+app = App(actors=[Mill], wait_for_timers_s=0)
+patient_app = App(actors=[Mill])
 impatient_app = App(actors=[Mill], wait_for_timers_s=0.5)

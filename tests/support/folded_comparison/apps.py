@@ -85,7 +85,7 @@ class AppSource:
     commands: list[str]
     """Each takes a serial number."""
     waits: bool
-    """Whether its `app` has `wait_for_timers_s`. Its `impatient_app` never does."""
+    """Whether its `app` has `wait_for_timers_s`. Its `impatient_app` never waits."""
 
 
 def draw_app(rng):
@@ -111,7 +111,7 @@ class _Writer:
         option = ", wait_for_timers_s=60" if waits else ""
         apps = (
             f"app = App(actors=[Journal, Cell], strict_releases=True{option})\n"
-            "impatient_app = App(actors=[Journal, Cell], strict_releases=True)\n"
+            "impatient_app = App(actors=[Journal, Cell], strict_releases=True, wait_for_timers_s=0)\n"
         )
         return AppSource("\n".join([PREAMBLE, *methods, "", apps]), commands, waits)
 

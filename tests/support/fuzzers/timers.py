@@ -41,8 +41,8 @@ def check(data):
         expected = {each.id for each in model.values() if (each.actor_type, each.key) == actor}
         assert {each.id for each in table.of_actor(*actor)} == expected
         assert table.take(timer.id) == model.pop(timer.id)
-        due_ns, backlog_ns = table.outlook()
-        assert due_ns <= backlog_ns
+        due_ns, ordered_ns, holding_ns, backlog_ns = table.outlook()
+        assert due_ns <= ordered_ns <= min(holding_ns, backlog_ns)
     in_order = sorted(model.values(), key=lambda timer: (timer.deadline_ns, timer.id))
     for _ in range(2):
         assert table.hold_due(END_OF_TIME_NS, ALL) == in_order

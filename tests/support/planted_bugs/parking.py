@@ -239,4 +239,4 @@ def deposits_match_the_holds() -> None:
         assert driver.deposit_cents == holds[driver.key] * DEPOSIT_CENTS
 
 
-app = App(actors=[Town, Driver, SeasonTicket, Bay], strict_releases=True)
+app = App(actors=[Town, Driver, SeasonTicket, Bay], wait_for_timers_s=0, strict_releases=True)

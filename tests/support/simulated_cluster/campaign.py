@@ -79,7 +79,7 @@ RARE_PATHS = (
     *("job cancelled", "job resumed", "job retried", "job discarded"),
     *("item retried", "item discarded", "paid order entered again"),
     *("backlog", "backlog overtaken", "wait for timers", "wait for timers run out"),
-    "queued job of a schedule",
+    *("ticks giving way", "queued job of a schedule"),
 )
 
 

@@ -69,6 +69,18 @@ class Errand(Actor[int]):
         self.context.set_timer(Errand.end(), after_ns=after_ns)
 
     @command
+    def crowd(self, rooms: int, cost_ns: int, every: timedelta, until_ns: int) -> None:
+        for _ in range(rooms):
+            self.context.set_timer(Errand.frame(cost_ns, every), after=every)
+        self.context.set_timer(Errand.end(), after_ns=until_ns)
+
+    @timer
+    def frame(self, cost_ns: int, every: timedelta) -> None:
+        if self.result is None:
+            spend(cost_ns)
+            self.context.set_timer(Errand.frame(cost_ns, every), after=every)
+
+    @command
     def nightly(self, nights: int, every: timedelta, savers: int) -> None:
         for key in range(savers):
             Saver.at(key).nights[self.key] = 0
@@ -117,7 +129,9 @@ ENDS_WITHIN_S = 30
 
 
 def with_clockwork(number, wait_s=None):
-    """One of the successive builds of `tallies`, with these actors and `wait_for_timers_s`."""
+    """One of the successive builds of `tallies`, with these actors. All but the first have this
+    `wait_for_timers_s`, so every seed begins with the default."""
+    wait_s = wait_s if number else None
     actors = "[Tally, Alarm, Ballast, Saver, Errand]"
     app = f'app = App(actors={actors}, name="tallies", wait_for_timers_s={wait_s})'
     return build_of(workload.source_of(number).replace(APP, SOURCE + app))
@@ -130,7 +144,7 @@ class Clockwork:
         self.cluster, self.rng = cluster, cluster.rng
         self.errand = cluster.build.Errand
         kinds = self._deposit, self._game, self._chain, self._repeat, self._nightly
-        self._kinds = self.rng.sample((*kinds, self._lot, self._burst), 3)
+        self._kinds = self.rng.sample((*kinds, self._lot, self._burst, self._crowd), 3)
         self._expected = {}
         """By key: the command that began an errand, and the count that it must end with."""
         self._keys = itertools.count()
@@ -178,6 +192,15 @@ class Clockwork:
     async def _burst(self, client, key):
         size, cost_ns = self.rng.choice((10, 150)), self.rng.choice((0, 4 * MS))
         await self._bid_at_deadline(client, key, size, cost_ns)
+
+    async def _crowd(self, client, key):
+        """Ticks that need half as much time again as there is, and deadlines among them."""
+        until_ns = 6 * self.cluster.hardware.commit_ns + SECOND
+        every = timedelta(milliseconds=100)
+        await self._begin(client, key, self.errand.crowd(30, 5 * MS, every, until_ns), 0)
+        for _ in range(2):
+            await self._bid_at_deadline(client, next(self._keys), 0, 0)
+        await asyncio.sleep(until_ns / SECOND)
 
     async def _bid_at_deadline(self, client, key, size, cost_ns):
         """Send requests that arrive around the time at which some timers are due."""

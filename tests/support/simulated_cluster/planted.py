@@ -172,6 +172,16 @@ def no_entry_ahead_of_requests():
     return mock.patch.object(TimersFirst, "go_ahead_of", lambda *_: False)
 
 
+def requests_wait_only_with_the_option():
+    """On a healthy cluster, a hold is captured after it has expired among many others."""
+    first_holding_ns = TimersFirst._first_holding_ns
+
+    def only_at_first(self, now_ns):
+        return first_holding_ns(self, now_ns) if self._is_starting(now_ns) else 1 << 63
+
+    return mock.patch.object(TimersFirst, "_first_holding_ns", only_at_first)
+
+
 def schedule_runs_once_per_entry():
     """With replicas far apart, a game ticks at the rate of the commits."""
     next_timer = DueTimers._next
@@ -207,6 +217,7 @@ PLANTED = {
         jobs_of_a_schedule_interleave,
         new_leader_takes_requests_first,
         no_entry_ahead_of_requests,
+        requests_wait_only_with_the_option,
         schedule_runs_once_per_entry,
     )
 }

@@ -2,8 +2,9 @@
 
     Log time has whole microseconds.
     Timers fire in the order of their due times, and an entry fires all that it has room for.
+    Only skipping ticks give way, and only in an entry for requests.
     The jobs of a schedule run in the order of its runs.
-    No command or query overtakes a timer, except within the stated limits.
+    No command or query overtakes a timer, except within the stated limits: by default, only a tick.
 
 They are judged by the table of timers, and by when each leader has applied what. The leader's outlook,
 its paces and its idea of a backlog play no part. promises.py checks that a schedule keeps its rate.
@@ -12,16 +13,19 @@ its paces and its idea of a backlog play no part. promises.py checks that a sche
 import contextlib
 from bisect import bisect_right
 from collections import defaultdict, deque
+from functools import partial
 from math import inf
 from typing import NamedTuple
 from unittest import mock
 
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state.pending_effects import EFFECT
+from leftfold.actors.machine_state.ticks import Tick
 from leftfold.actors.machine_state.timers import position_in
 from leftfold.actors.protocol import time_bodies
 from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from leftfold.runtime._native import ffi, lib
+from leftfold.runtime.consensus.proposing.timers_first import Phase
 from leftfold.runtime.logic.reads import Reads
 from leftfold.runtime.protocol import slots
 
@@ -73,6 +77,9 @@ class TimeRules:
         """By index: the log time at which the leader that wrote an entry has applied it."""
         self._ordered_from = None
         """The entry at which the cluster version began to order timers."""
+        self._awaited_from = None
+        """The entry from which requests have waited for timers by default, under builds without the
+        option."""
         self._recent = deque(maxlen=RECENT_MAX)
         self._has_left_some = False
         """Whether the last entry that could fire timers has left any due."""
@@ -94,7 +101,7 @@ class TimeRules:
             return
         if consensus.compaction.refusal is not None:
             self._full_until_ns[replica.id] = time_ns
-        if consensus.timers_first.backlog and consensus.ingress.admission.waits_for_timers:
+        if consensus.timers_first.phase is Phase.WAITING:
             self.cluster.reached["wait for timers"] += 1
 
     def requests_arrived(self, replica, run):
@@ -146,6 +153,10 @@ class TimeRules:
             self._ordered_from = None
         elif self._ordered_from is None:
             self._ordered_from = state.index
+        if not machine.active_rules.timers_awaited or machine.app.wait_for_timers_s is not None:
+            self._awaited_from = None
+        elif self._awaited_from is None:
+            self._awaited_from = state.index
 
     # Entries that fire timers or advance jobs
 
@@ -159,13 +170,16 @@ class TimeRules:
             if has_skipped or not body.rooms:
                 return
         left = _due_timers(state, state.time_ns)
-        _check_order(state, fired, left)
+        may_give_way = isinstance(body, time_bodies.TimersOnly) and not body.skips_backlog
+        _check_order(state, fired, left, may_give_way)
         self._note_jobs(state, fired)
         methods = [timer.message_id for timer in fired]
         if fired:
             self._dearest_ns = max(self._dearest_ns, took_ns // len(fired))
         overdue = [timer for timer in left if _could_fire(state, timer, fired)]
-        if overdue:
+        if may_give_way and overdue and all(timer.tick == Tick.SKIPS for timer in overdue):
+            self.cluster.reached["ticks giving way"] += 1
+        elif overdue:
             self.cluster.reached["backlog"] += 1
             is_short = not body.pace and len(fired) >= UNMEASURED_COUNT
             require(
@@ -174,7 +188,8 @@ class TimeRules:
             )
         self._has_left_some = bool(left)
         if fired:
-            self._recent.append(Firing(state.index, fired[0].deadline_ns, methods, bool(overdue)))
+            first_due_ns = min(timer.deadline_ns for timer in fired)
+            self._recent.append(Firing(state.index, first_due_ns, methods, bool(overdue)))
         for method in methods:
             self._first_runs.setdefault(method, state.index)
 
@@ -204,26 +219,36 @@ class TimeRules:
 
     def _judge_request(self, machine, request):
         state = machine.state
-        if self._ordered_from is None or request.earliest_ns < self._known_ns(self._ordered_from):
+        if not self._is_known(self._ordered_from, request):
             return
         due = _due_timers(state, request.earliest_ns)
         overtaken = [timer for timer in due if self._holds_requests(machine.app, timer)]
         if not overtaken:
             return
-        first = min(overtaken, key=lambda timer: timer.deadline_ns)
-        late_us = (request.earliest_ns - first.deadline_ns) // US
-
-        def finding(circumstance):
-            return f"{request.name} overtakes a timer by {late_us} us, {circumstance}: {first}"
-
+        finding = partial(_finding, request, overtaken)
         require(self._has_backlog(machine, request), finding("without a backlog"))
+        self.cluster.reached["backlog overtaken"] += 1
+        ordered = [timer for timer in overtaken if timer.tick != Tick.SKIPS]
+        if ordered and machine.app.wait_for_timers_s != 0:
+            self._judge_wait(machine, request, ordered)
+
+    def _judge_wait(self, machine, request, overtaken):
+        """A request has overtaken these timers in a backlog. None is a skipping tick."""
+        finding = partial(_finding, request, overtaken)
         since_start_ns = request.latest_ns - self._term_starts[-1][1]
         require(since_start_ns >= START_NS, finding("just after an election"))
         if (wait_s := machine.app.wait_for_timers_s) is not None:
+            first = min(overtaken, key=lambda timer: timer.deadline_ns)
             waited_ns = request.latest_ns - self._backlog_began_ns(first)
             require(2 * waited_ns >= wait_s * SECOND, finding("before the wait has run out"))
             self.cluster.reached["wait for timers run out"] += 1
-        self.cluster.reached["backlog overtaken"] += 1
+        elif self._is_known(self._awaited_from, request):
+            holding = [timer for timer in overtaken if not timer.tick]
+            require(not holding, _finding(request, holding or overtaken, "although it is no tick"))
+
+    def _is_known(self, index, request):
+        """Whether the leader had applied this entry, if there is one, when the request came."""
+        return index is not None and request.earliest_ns >= self._known_ns(index)
 
     def _holds_requests(self, app, timer):
         if timer.message_id == EFFECT or timer.id in self._failed:
@@ -275,7 +300,13 @@ class TimeRules:
         return max(began_ns, self._term_starts[-1][1])
 
 
-def _check_order(state, fired, left):
+def _finding(request, overtaken, circumstance):
+    first = min(overtaken, key=lambda timer: timer.deadline_ns)
+    late_us = (request.earliest_ns - first.deadline_ns) // US
+    return f"{request.name} overtakes a timer by {late_us} us, {circumstance}: {first}"
+
+
+def _check_order(state, fired, left, may_give_way):
     """A timer goes before all later ones that fire after it was set. Effects have no such order."""
     latest_ns = 0
     for place, timer in enumerate([*fired, *left]):
@@ -285,6 +316,8 @@ def _check_order(state, fired, left):
         if timer.deadline_ns < latest_ns:
             index, ordinal = position_in(timer.id)
             rivals = fired[ordinal + 1 if index == state.index else 0 : place]
+            if may_give_way and timer.tick == Tick.SKIPS:
+                rivals = [rival for rival in rivals if rival.tick == Tick.SKIPS]
             for rival in rivals:
                 require(
                     rival.message_id == EFFECT or rival.deadline_ns <= timer.deadline_ns,

@@ -105,7 +105,7 @@ class Metronome(Actor[str]):
 
 
 savings = App(actors=[Savings])
-auction = App(actors=[Lot])
+auction = App(actors=[Lot], wait_for_timers_s=0)
 bank = App(actors=[Branch])
 
 
@@ -144,7 +144,7 @@ def test_a_failure_shrinks_to_a_short_test_with_a_remedy(app, kinds, remedy, tmp
 
 @pytest.mark.campaign
 def test_no_request_overtakes_the_timers_of_an_app_that_waits():
-    assert simulate(App(actors=[Lot], wait_for_timers_s=60), histories=60, determinism=False)
+    assert simulate(App(actors=[Lot]), histories=60, determinism=False)
 
 
 def shrunk(history, app):
@@ -189,7 +189,7 @@ def test_an_outage_with_endless_timers_is_abandoned(backlog, monkeypatch):
     assert isinstance(error, PauseTooBusy)
 
 
-@pytest.mark.parametrize("wait_for_timers_s", [None, 60])
+@pytest.mark.parametrize("wait_for_timers_s", [None, 0])
 def test_a_fixture_may_have_outages(wait_for_timers_s):
     app = App(actors=[Lot, Branch], wait_for_timers_s=wait_for_timers_s)
     fold = Folded(app)

@@ -34,7 +34,7 @@ class Tallies(Trial):
     def __init__(self, rng):
         super().__init__(rng)
         limits = rng.choice((TINY_LIMITS, LIMITS, LIMITS, REAL_LIMITS))
-        self.build_with = partial(with_clockwork, wait_s=rng.choice((None, None, 0.3, 60)))
+        self.build_with = partial(with_clockwork, wait_s=rng.choice((None, None, 0, 0.3, 60)))
         self.build = self.build_with(0)
         if limits is not TINY_LIMITS and rng.random() < 0.3:
             self.build = self.build.with_rules(OLDEST_LIVE)
