@@ -230,7 +230,7 @@ class Folded:
         public event."""
         self.posts: list[Post] = []
         """The cross-shard messages that `carry` has not delivered yet."""
-        self.time_ns = self._start_ns if now is None else instant_ns(now, "now")
+        self.time_ns: int = self._start_ns if now is None else instant_ns(now, "now")
         self._has_backlog = False
         """Whether an outage has left timers overdue."""
         self._requests: dict[str, int] = {}
@@ -512,11 +512,15 @@ class Folded:
                 break
             if self.machine.state.timers.effects.by_key:
                 self._warn_of_unanswered(deadline)
-            self.time_ns = max(self.time_ns, deadline)
+            self.time_ns = max(self.time_ns, deadline + self._delay_ns(deadline, end_ns))
             self._apply_timers(QUICKEST_PACE)
             self._raise_if_failed_since(before)
         self.time_ns = end_ns
         self.apply(EntryKind.TIME, b"")
+
+    def _delay_ns(self, deadline_ns: int, end_ns: int) -> int:
+        """How late the entry for this deadline comes, in an `advance` until `end_ns`."""
+        return 0
 
     def outage(
         self,

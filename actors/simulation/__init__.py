@@ -1,6 +1,7 @@
 """Finds bugs in an App by running random histories on the production machine, in memory.
 
 scenario.py    `Scenario`: a `Folded` that checks invariants, restarts and upgrades
+idle_schedules.py  skips the runs of a poll in a long pause
 steps.py       the steps of a history: how each runs, and how it reads in a test
 run.py         one history as it is taken, and the ids that its steps produce
 fixtures.py    the steps that a prepared `Folded` has taken
@@ -24,6 +25,7 @@ repetitions.py known ways, with a step or an item twice
 openings.py    the steps that have succeeded while timers were pending
 lateness.py    the ways to those, with an outage that makes the timers late
 generation.py  random histories
+shortfalls.py  what has cut a search short
 shrinking.py   the shortest and simplest history that still fails
 remedies.py    what usually cures a failure that needs an outage
 source.py      values as Python source

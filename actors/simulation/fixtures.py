@@ -165,7 +165,7 @@ class _Reader:
             copy.apply(entry.kind, entry.body)
             if not entry.body and (deadline_ns is None or deadline_ns > entry.time_ns):
                 break
-        return Advance((copy.time_ns - began_ns) / SECOND_NS)
+        return Advance((copy.time_ns - began_ns) / SECOND_NS, skips_idle=False)
 
     def _step_at(self, position: int) -> Step:
         entry = self._fixture.log[position]

@@ -15,6 +15,8 @@ from math import inf
 from random import Random
 from typing import Any
 
+from attrs import evolve
+
 from ..fields.text_keys import Key
 from . import beginnings, edges, steps
 from .app_code import Code, Lines
@@ -29,7 +31,8 @@ from .repetitions import Beginning, repeated_items, repeated_steps
 from .run import Run, StrictTrial
 from .scenario import Scenario
 from .shortening import Shortener
-from .steps import Ask, History, PauseTooBusy, Setup, Step, Upgrade
+from .shortfalls import Shortfalls
+from .steps import Advance, Ask, History, PauseTooBusy, Setup, Step, Upgrade
 from .survey import Surveyor
 from .values import Strategy, Values
 from .walk import Choices, Walk
@@ -51,6 +54,8 @@ TRIES_PER_STEP = 2
 ENDING_STEPS_MAX = 20
 REPETITION_STEPS_MAX = 2_000
 """The budget of all repetitions, which is enough for a fixture of about thirty commands."""
+QUICK_FIXTURE_ENTRIES_MAX = 200
+"""A fixture with no more entries is repeated exactly."""
 LATE_SHARE = 0.3
 """The budget of the late histories, next to that of the random ones. Their steps are quicker."""
 LATE_START_STEPS = 4
@@ -74,6 +79,7 @@ class Generator:
         self.lines = Lines(setup.app, setup.previous)
         code = self._code = Code.of(setup.app, setup.previous)
         self.guide = Guide(setup.app, code)
+        self.shortfalls = Shortfalls()
         self._surveyor = Surveyor(code)
         self._fixture: History = setup.fixture
         self._new_run = partial(Run, setup, surveyor=self._surveyor, lines=self.lines)
@@ -114,6 +120,7 @@ class Generator:
                     run.take(step, is_checked=is_new, is_traced=is_new)
             except PauseTooBusy:  # The history ends before it: no test could repeat half a pause.
                 self.guide.spend(run)
+                self.shortfalls.note_history(run, was_too_busy=True)
                 return self._replayed(history[:-1], upgrades, None)
             except Exception as error:  # noqa: BLE001 - every kind is a finding
                 return self._replayed(history, upgrades, error)
@@ -129,6 +136,7 @@ class Generator:
         is_long_fixture = number == 0 and len(self._fixture) > USUAL_LENGTH
         if not is_long_fixture:  # That alone could use up the budget.
             self.guide.spend(run)
+            self.shortfalls.note_history(run, was_too_busy=False)
         try:
             self._repeat_strictly(history, upgrades, has_edges)
         except Exception as error:  # noqa: BLE001 - as above
@@ -212,6 +220,8 @@ class Generator:
             scenario, raised = steps.replay(history, self.setup, lambda step, _: taken.append(step))
             if not upgrades or Upgrade() in taken:
                 return taken, scenario, raised or error
+        if error is not None:
+            self.shortfalls.note_failure_before_upgrade()
         return [], steps.begin(self.setup, False), None  # The old version's bug.
 
     def with_current_ids(self, history: History, *, skips_refused: bool = False) -> History:
@@ -238,7 +248,7 @@ class Generator:
         run = walk.run
         length_max = steps_max + len(self._fixture)
         if number == 0:
-            yield from self._fixture
+            yield from self._quick_fixture()
             self._fixture = list(run.history)  # Now its steps know their ids.
             self._plan_repetitions(self._fixture, repeated_items(self._fixture, self.values))
             self._plan_repetitions(self._fixture, repeated_steps(self._fixture))
@@ -265,6 +275,19 @@ class Generator:
             if len(run.history) - max(began, self.guide.landmarks.last_rare_step) >= patience:
                 break
         yield from islice(walk.ending(), ENDING_STEPS_MAX)
+
+    def _quick_fixture(self) -> History:
+        """The fixture, with pauses that skip idle runs. That moves later steps in the log, and so
+        changes their ids."""
+        if self.setup.fixture_entries_count <= QUICK_FIXTURE_ENTRIES_MAX:
+            return self._fixture
+        with_ids = self.with_current_ids(self._fixture)
+        return self.with_current_ids(
+            [
+                evolve(step, skips_idle=True) if isinstance(step, Advance) else step
+                for step in with_ids
+            ]
+        )
 
     def _discovery(self, upgrades: bool) -> History:
         """The shortened way to some new code, if there is one."""

@@ -92,8 +92,9 @@ class Pauses:
                 return
 
     def _quiet_s(self) -> float:
-        """The time until the next timer fires."""
-        timers = self.timers()
+        """The time until the next timer fires, apart from idle schedules."""
+        idle_ids = self._run.scenario.idle_ids
+        timers = [timer for timer in self.timers() if timer.id not in idle_ids]
         return self.seconds_until(timers[0]) if timers else WAIT_MAX_S
 
 

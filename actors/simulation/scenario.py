@@ -31,6 +31,7 @@ from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
 from ..schema.routes import encode_body, key_and_message
 from ..system_messages import system_requests as requests
 from ..testing import START_NS, CommandFailed, Folded
+from .idle_schedules import IdleSchedules
 
 IGNORED_SLOT = COMMAND.pack(COMMAND.size, SlotType.PING, 0, bytes(16), 0, 0, 0, 0)
 IMPORTED = "imported"
@@ -100,6 +101,8 @@ class Scenario(Folded):
         self.added_invariants = tuple(invariants)
         self.noted_calls: list[NotedCall] = []
         self._invariants: Invariants | None = None
+        self._idle = IdleSchedules()
+        self._skips_idle = False
         self._padding = b""
         self._returned = 0
         self._start_ns = time_ns
@@ -116,6 +119,24 @@ class Scenario(Folded):
         """Open a caller's session now, instead of at their first request. This shifts the log
         positions of later commands, which changes their `context.rng` values."""
         self._ensure_session(caller)
+
+    def advance(
+        self,
+        by: timedelta = timedelta(),
+        /,
+        *,
+        seconds: float = 0,
+        ns: int = 0,
+        skip_idle: bool = False,
+    ) -> None:
+        """As in `Folded`. With `skip_idle=True`, a schedule with `catch_up=False` skips most of its
+        runs for as long as they change nothing. That is how `simulate` takes a long pause."""
+        self._skips_idle = skip_idle
+        self._idle.begin_pause()
+        super().advance(by, seconds=seconds, ns=ns)
+
+    def _delay_ns(self, deadline_ns: int, end_ns: int) -> int:
+        return self._idle.delay_ns(self.machine, deadline_ns, end_ns) if self._skips_idle else 0
 
     def _warn_of_unanswered(self, next_ns: int) -> None:
         """A simulation leaves effects unanswered on purpose."""

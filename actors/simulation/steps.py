@@ -85,6 +85,8 @@ class Advance(_Step):
     """Time passes, and timers fire."""
 
     seconds: float
+    skips_idle: bool = field(default=True, kw_only=True, eq=False, repr=False)
+    """As in `Scenario.advance`. A fixture's own pauses have skipped nothing."""
 
 
 @frozen
@@ -163,6 +165,8 @@ class BoundedScenario(Scenario):
     might otherwise fire it every second for a year."""
 
     timers_fired = 0
+    last_timer_id = 0
+    """The message id of the timer that has fired last."""
     _entries_max: float = inf
     _late_timers_left: float = inf
 
@@ -176,6 +180,16 @@ class BoundedScenario(Scenario):
         """Whether a request would first let the backlog fire, or a part of it."""
         return self._waits_for_timers
 
+    @property
+    def idle_ids(self) -> set[int]:
+        """The schedules whose latest runs have changed nothing."""
+        return self._idle.ids
+
+    @property
+    def has_skipped_runs(self) -> bool:
+        """Whether a pause has skipped any of their runs."""
+        return self._idle.has_skipped
+
     def pause(self, step: Pause, entries_max: int) -> None:
         """Let time pass. Raises PauseTooBusy if that takes more than `entries_max` entries. So does
         any step that fires more than that many of an outage's late timers."""
@@ -186,7 +200,7 @@ class BoundedScenario(Scenario):
                 self._late_timers_left = entries_max
                 self.outage(duration, backlog=step.backlog)
             else:
-                self.advance(duration)
+                self.advance(duration, skip_idle=step.skips_idle)
         finally:
             self._entries_max = inf
 
@@ -201,6 +215,8 @@ class BoundedScenario(Scenario):
         super()._apply_timers(count_max)
         self._late_timers_left -= len(self.machine.fired)
         self.timers_fired += len(self.machine.fired)
+        if self.machine.fired:
+            self.last_timer_id = self.machine.fired[-1].message_id
 
 
 S = TypeVar("S", bound=BoundedScenario)
@@ -264,7 +280,7 @@ def replay(
     before: Callable[[Step, BoundedScenario], None] | None = None,
     *,
     is_limited: bool = True,
-) -> tuple[Scenario, Exception | None]:
+) -> tuple[BoundedScenario, Exception | None]:
     """Run a history until it fails; returns the scenario, and what was raised. Unless it
     `is_limited`, a debugger sees it, and nothing stops a handler that never ends."""
     scenario = begin(setup, Upgrade() in history)
@@ -298,6 +314,8 @@ def write_test(
         start += f", time_ns={setup.time_ns:_}"
     source.lines.append(f"scenario = {source.name('leftfold.testing', 'Scenario')}({start})")
 
+    has_skipped_runs = replay(history, setup)[0].has_skipped_runs
+
     def write(step: Step, scenario: Scenario) -> None:
         match step:
             case Ask(key, message, caller):
@@ -306,7 +324,9 @@ def write_test(
                 to = "" if is_keyless else f"{source.of(key)}, "
                 call = f"attempt({to}{source.of(message)}{caller_argument})"
             case Advance(seconds):
-                call = f"advance({source.of(timedelta(seconds=seconds)) if seconds else ''})"
+                duration = source.of(timedelta(seconds=seconds)) if seconds else ""
+                skips = seconds and step.skips_idle and has_skipped_runs
+                call = f"advance({duration}{', skip_idle=True' if skips else ''})"
             case Outage(seconds, backlog):
                 backlog_argument = ", backlog=True" if backlog else ""
                 call = f"outage({source.of(timedelta(seconds=seconds))}{backlog_argument})"

@@ -228,6 +228,9 @@ def simulate(
     never_succeeded = generator.guide.never_succeeded()
     if never_succeeded:
         _warn(_describe_untested(never_succeeded, has_start=start is not None))
+    has_budget = histories is None and generator.guide.is_spent(steps_max)
+    for warning in generator.shortfalls.warnings(has_budget=has_budget):
+        _warn(warning)
     return _summary(generator, count, commands, time.monotonic() - began_s)
 
 

@@ -64,7 +64,7 @@ class Gate:
         poll_soon: Callable[[], None],
     ) -> None:
         self.policy = policy
-        self.logins = Logins(config, warn)
+        self.logins = Logins(config, warn, calls.wait_for_timers)
         self.is_open = False
         """Whether the policy comes from the cluster, and the events that it has retained are here.
         To a reader that subscribes from now on, they would look new."""

@@ -19,7 +19,7 @@ import inspect
 import math
 import time
 import traceback
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from datetime import datetime
 from functools import cached_property, partial
@@ -45,6 +45,8 @@ CLOSE_WAIT_S = 1.0
 TOKEN_POLL_S = 0.5
 RENEW_BEFORE_S = 10.0
 """How long before its expiry a page is asked for a new token; at most half of what is left."""
+SLOW_FAILURE_S = 0.5
+"""A check that fails only after this time may have been waiting for the cluster's timers."""
 NAME_TYPES = (str, int, UUID)
 EXPIRED = "The login has expired."
 OWN_FRAMES = (__name__, LoginMemory.__module__, "asyncio.", "concurrent.")
@@ -81,6 +83,8 @@ class Logins:
 
     config: WebConfig
     warn: Callable[[str], None]
+    wait_for_timers: Callable[[], Awaitable[None]] | None = None
+    """Returns once the cluster's requests get through."""
     _function: Callable[..., Any] | None = field(init=False)
     _memory: LoginMemory | None = field(default=None, init=False)
     _request_parameter: inspect.Parameter | None = field(default=None, init=False)
@@ -133,6 +137,19 @@ class Logins:
             self._refusals.note(request.address, "it has expired")
             return None
         return principal if may_write else evolve(principal, may_write=False)
+
+    async def check_again(self, token: str, request: LoginRequest) -> Principal | None:
+        """Like `check`, for an open connection. If the function queries the cluster, a wait for
+        timers may outlast its time, so it gets a second try after any such wait."""
+        clock = asyncio.get_running_loop().time
+        began_s = clock()
+        try:
+            return await self.check(token, request, may_recall=False)
+        except LoginFailed:
+            if self.wait_for_timers is None or clock() - began_s < SLOW_FAILURE_S:
+                raise
+        await self.wait_for_timers()
+        return await self.check(token, request, may_recall=False)
 
     async def _ask(
         self, function: Callable[..., Any], token: str, request: LoginRequest
@@ -279,7 +296,7 @@ class LoginWatch:
     async def _check(self) -> None:
         checked = self.token
         try:
-            principal = await self.logins.check(checked, self.request, may_recall=False)
+            principal = await self.logins.check_again(checked, self.request)
         except LoginFailed as failed:
             self.end(str(failed))
             return

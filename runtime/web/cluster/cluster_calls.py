@@ -13,6 +13,7 @@ import asyncio
 import secrets
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache, cached_property
 from typing import Any, TypeVar
 from zlib import crc32
@@ -20,7 +21,7 @@ from zlib import crc32
 import msgspec
 from attrs import define, field
 
-from ....actors.message import Command, message_version
+from ....actors.message import ID_MAX, Command, message_version
 from ....actors.notices.limit_warnings import REQUEST_REMEDY
 from ....actors.protocol.slot_layout import COMMAND, REPLY, SlotType, Status
 from ....actors.schema.routes import encode_body, reply_types
@@ -40,6 +41,7 @@ ANSWER_S_MAX = 30.0
 RESEND_S_MAX = 1_800.0
 """Half of a session's life. A request gets this old only if the machine was suspended, which stops
 its timers."""
+UNKNOWN_VERSION = 0xFFFF
 SHARES = 8
 SHARE_MARK, SHARE_BYTES = b"shr/", 8
 """Sessions have one share if their ids begin with this mark, and agree in so many bytes (fair_queue.h)."""
@@ -147,6 +149,13 @@ class ClusterCalls:
         recallable = None if id == SYSTEM else SlotType.QUERY
         call = Call(number, frame, self._loop.create_future(), time.time(), recallable)
         return await self._call((session, number), call)
+
+    async def wait_for_timers(self) -> None:
+        """Return once the app's requests get through. It asks a query that no handler can take."""
+        while True:
+            with suppress(TurnedAway):
+                await self.query(ID_MAX, UNKNOWN_VERSION, NO_KEY, b"", b"")
+                return
 
     def _query_session_of(self, user: str) -> bytes:
         return self._query_sessions[crc32(user.encode("utf-8", "surrogatepass")) % SHARES]

@@ -5,6 +5,9 @@ long as it takes, and is told that it is behind. An HTTP request that would wait
 but only if the overload is *sustained*: the leader keeps working, and requests still arrive at least as fast
 as they end. So a single burst, and the backlog of a single pause, are served in full.
 
+A wait for timers is such a pause, but it may outlast an HTTP request's time. Those requests then all wait at
+the leader, and are recalled just before their time is up, so that they are known not to have run.
+
 Turning a crowd away can saturate the web server itself. Its event loop then lags, so it keeps more requests
 in flight, or the leader would run out of work, and lets fewer wait, or they would be served too late.
 
@@ -36,6 +39,8 @@ QUEUED_S = 0.1
 WAIT_S_MAX = 0.5
 """After this wait, an HTTP request may be turned away, and a page is behind."""
 RECALL_AFTER_S = 0.8
+RECALL_S = 2.0
+"""The time that is left for a recall, when a request has waited for timers in vain."""
 CALM_S = 1.0
 """An overload, or a page's delay, is over once there has been no sign of it for this long."""
 PERIOD_S, SUSTAINED_PERIODS = 0.35, 2
@@ -113,6 +118,8 @@ class Overload:
     pages: WaitingRoom = field(factory=WaitingRoom, init=False)
     http: WaitingRoom = field(factory=WaitingRoom, init=False)
     _noticed_s: float = field(default=-inf, init=False)
+    _timers_noticed_s: float = field(default=-inf, init=False)
+    """When a notice last said that requests wait for timers."""
     _waited_s: float = field(default=-inf, init=False)
     """When an HTTP request last found no room."""
     _ticked_s: float = field(default=0.0, init=False)
@@ -143,6 +150,8 @@ class Overload:
         self._begin(now_s)
         self.calls.may_recall = self._period.was_queueing = True
         self._period.was_paused |= notice.is_paused
+        if notice.is_for_timers:
+            self._timers_noticed_s, self._overloaded_periods = now_s, 0
         for room in (self.pages, self.http):
             room.limit(now_s - notice.service_ms / 1e3 - QUEUED_S - LAGS_PER_TRIP * self._lag_s)
         if notice.waited_ms >= 1e3 * WAIT_S_MAX and (page := self.browsers.get(notice.session)):
@@ -240,7 +249,10 @@ class Overload:
         self._update_late_pages(now_s)
         self.http.forget_expected()
         self._adjust_ceiling(now_s)
-        if self._is_sustained:
+        if now_s < self._timers_noticed_s + PERIOD_S:
+            self.http.start_all()
+            self.calls.recall_older(ANSWER_S_MAX - RECALL_S)
+        elif self._is_sustained:
             self.http.turn_away(now_s - WAIT_S_MAX)
             if self.http.in_flight > 2 * self.http.in_flight_max:  # They came before the limit.
                 self.calls.recall_older(RECALL_AFTER_S)

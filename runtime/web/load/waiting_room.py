@@ -165,6 +165,12 @@ class WaitingRoom:
                 self.withdraw(ticket)
                 ticket.turn_away()
 
+    def start_all(self) -> None:
+        """Start the requests that wait, whatever the limit."""
+        was_limited, self.is_limited = self.is_limited, False
+        self._start_next()
+        self.is_limited = was_limited
+
     def _start_next(self) -> None:
         while self._lines and not (self.is_limited and self.in_flight >= self.in_flight_max):
             user, line = next(iter(self._lines.items()))

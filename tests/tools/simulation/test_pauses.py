@@ -10,7 +10,7 @@ from leftfold.actors.simulation.app_code import Code
 from leftfold.actors.simulation.generation import Generator
 from leftfold.actors.simulation.shrinking import shrink
 from leftfold.actors.simulation.steps import CALLERS, Advance, Ask, Setup
-from leftfold.testing import CommandFailed, Folded, Scenario, simulate
+from leftfold.testing import CommandFailed, Folded, Scenario, SimulationFailed, simulate
 
 YEAR = timedelta(days=365)
 
@@ -112,3 +112,74 @@ def test_times_count_wherever_they_are_written():
     code = Code.of(App(actors=[Invoice]))
     assert code.durations == [timedelta(days=30)]
     assert code.moments == [datetime(2024, 1, 1, tzinfo=UTC), DUE]
+
+
+class Poller(Actor[str]):
+    months: int = 0
+    late_minutes: int = 0
+
+    @command(creates=True)
+    def open(self) -> None:
+        self.context.schedule(Poller.end_month(), "0 0 1 * *")
+        self.context.schedule(Poller.poll(), every=timedelta(minutes=5), catch_up=False)
+
+    @timer
+    def poll(self) -> None:
+        pass
+
+    @timer
+    def end_month(self) -> None:
+        self.months += 1
+        self.late_minutes += (self.context.now - self.context.due) // timedelta(minutes=1)
+
+    @command
+    def audit(self) -> None:
+        assert not self.months
+
+
+def test_a_long_pause_skips_idle_runs_and_makes_no_other_timer_late():
+    scenario = Scenario(App(actors=[Poller]))
+    scenario.at(Poller, "a").open()
+
+    scenario.advance(YEAR, skip_idle=True)
+
+    poller = scenario.actor(Poller, "a")
+    assert (poller.months, poller.late_minutes) == (12, 0)
+    assert len(scenario.log) < 500
+    scenario.check_replay()
+
+
+def test_an_idle_schedule_hides_no_bug_and_its_test_skips_the_same_runs(tmp_path):
+    with pytest.raises(SimulationFailed, match="skip_idle=True"):
+        simulate(App(actors=[Poller]), determinism=False, directory=tmp_path)
+
+
+class Counter(Actor[str]):
+    seconds: int = 0
+
+    @command(creates=True)
+    def start(self) -> None:
+        self.context.schedule(Counter.count(), every=timedelta(seconds=1), catch_up=False)
+
+    @timer
+    def count(self) -> None:
+        self.seconds += 1
+
+
+def test_a_schedule_that_changes_the_state_skips_nothing():
+    scenario = Scenario(App(actors=[Counter]))
+    scenario.at(Counter, "a").start()
+
+    scenario.advance(seconds=100, skip_idle=True)
+
+    assert scenario.actor(Counter, "a").seconds == 100
+
+
+def test_a_search_that_timers_cut_short_says_so():
+    app = App(actors=[Counter])
+    fold = Folded(app)
+    fold.at(Counter, "a").start()
+    fold.advance(seconds=600)
+
+    with pytest.warns(UserWarning, match="simulate (stopped|ended) .* Counter.count"):
+        simulate(app, start=fold, determinism=False)

@@ -1,0 +1,66 @@
+"""What has kept a search from doing all that it would have, so that a thin one never passes in silence."""
+
+from collections import Counter
+
+from ..machine_state.pending_effects import EFFECT
+from .guidance import ENTRIES_PER_STEP
+from .run import Run
+
+ENDED_SHARE = 0.25
+"""Some histories end early in any search. From this share on, the author is told."""
+BUDGET_SHARE = 0.5
+"""The same for the share of the budget that has gone into timers."""
+TIMER_REMEDY = (
+    "If runs of its schedule may be skipped, give it `catch_up=False`: `simulate` then skips those that "
+    "change nothing. Otherwise use a fixture with shorter pauses, or a longer period in tests."
+)
+
+
+class Shortfalls:
+    """Counts for the random histories of one search."""
+
+    def __init__(self) -> None:
+        self._histories = 0
+        self._steps = 0
+        self._busy_pauses = 0
+        self._failures_before_upgrade = 0
+        self._timer_steps = Counter[str]()
+        """By timer method, the steps' worth of budget that its pauses have taken."""
+
+    def note_history(self, run: Run, *, was_too_busy: bool) -> None:
+        """A history has ended, perhaps at a pause in which too many timers fired."""
+        scenario = run.scenario
+        self._histories += 1
+        self._busy_pauses += was_too_busy
+        self._steps += len(run.history)
+        excess = len(scenario.log) // ENTRIES_PER_STEP - len(run.history)
+        if excess > 0 and scenario.last_timer_id != EFFECT:
+            route = scenario.app.timers.get(scenario.last_timer_id)
+            self._timer_steps[route.method.name if route else "a former timer"] += excess
+
+    def note_failure_before_upgrade(self) -> None:
+        """A history has met a bug of the previous version, which is not reported."""
+        self._failures_before_upgrade += 1
+
+    def warnings(self, *, has_budget: bool) -> list[str]:
+        """`has_budget`: whether the default budget has ended the search."""
+        found: list[str] = []
+        histories = self._histories + self._failures_before_upgrade
+        busiest = next((name for name, _ in self._timer_steps.most_common(1)), "a timer")
+        timer_steps = self._timer_steps.total()
+        if self._busy_pauses > ENDED_SHARE * histories:
+            found.append(
+                f"simulate ended {self._busy_pauses:,} of {histories:,} histories early, because "
+                f"{busiest} fired too often in one pause. {TIMER_REMEDY}"
+            )
+        elif has_budget and timer_steps > BUDGET_SHARE * (timer_steps + self._steps):
+            found.append(
+                f"simulate stopped after {histories:,} histories, because timers such as {busiest} "
+                f"used up most of its budget. {TIMER_REMEDY} Or ask for more with `histories=`."
+            )
+        if self._failures_before_upgrade > ENDED_SHARE * histories:
+            found.append(
+                f"simulate dropped {self._failures_before_upgrade:,} of {histories:,} histories, "
+                "because `previous` failed before the upgrade. Simulate that App alone to see why."
+            )
+        return found
