@@ -124,6 +124,19 @@ groups:
             The busiest is {{ . | first | label "handler" }}. Make timers cheaper or fewer, or give
             catch_up=False to a schedule whose runs may be skipped.{{ end }}
           runbook: docs/operations/monitoring.md#leftfoldtimerslate
+      - alert: LeftfoldRequestsWaitForTimers
+        expr: >-
+          max by (job) (
+            leftfold_consensus_timers_late_ms and leftfold_consensus_waiting_for_timers == 1 and leftfold_up == 1
+          ) / 1000 > 5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The requests of {{ $labels.job }} wait for timers that are {{ $value | humanizeDuration }} late.
+            {{- with printf "topk(1, rate(leftfold_timer_seconds_total{job=%q}[2m]) > 0)" $labels.job | query }}
+            The busiest is {{ . | first | label "handler" }}.{{ end }}
+          runbook: docs/operations/monitoring.md#leftfoldrequestswaitfortimers
       # The counter catches a backlog that has ended between two scrapes.
       - alert: LeftfoldTimerWaitExpired
         expr: >-

@@ -1,4 +1,4 @@
-"""The rules of time in docs/concepts/guarantees.md, which a campaign checks for every entry and query.
+"""The rules of time in docs/guides/events-and-timers.md, which a campaign checks for every entry and query.
 
     Log time has whole microseconds.
     Timers fire in the order of their due times, and an entry fires all that it has room for.

@@ -336,6 +336,24 @@ tests:
               summary: The timers of full are 10s late.
               runbook: docs/operations/monitoring.md#leftfoldtimerslate
       - {alertname: LeftfoldTimersLate, eval_time: 3m, exp_alerts: []}
+  - name: requests that keep waiting for timers are reported with the busiest method, unlike late ticks
+    interval: 30s
+    input_series:
+      - {series: 'leftfold_up{job="bank", instance="1"}', values: "1x4"}
+      - {series: 'leftfold_consensus_timers_late_ms{job="bank", instance="1"}', values: "10000+10000x4"}
+      - {series: 'leftfold_consensus_waiting_for_timers{job="bank", instance="1"}', values: "1x4"}
+      - {series: 'leftfold_timer_seconds_total{job="bank", instance="1", handler="Account.pay"}', values: "0+29x4"}
+      - {series: 'leftfold_up{job="game", instance="1"}', values: "1x4"}
+      - {series: 'leftfold_consensus_timers_late_ms{job="game", instance="1"}', values: "10000+10000x4"}
+      - {series: 'leftfold_consensus_waiting_for_timers{job="game", instance="1"}', values: "0x4"}
+    alert_rule_test:
+      - alertname: LeftfoldRequestsWaitForTimers
+        eval_time: 90s
+        exp_alerts:
+          - exp_labels: {severity: critical, job: bank}
+            exp_annotations:
+              summary: The requests of bank wait for timers that are 40s late. The busiest is Account.pay.
+              runbook: docs/operations/monitoring.md#leftfoldrequestswaitfortimers
   - name: a wait for timers that has run out is reported while that lasts, and even if no scrape saw it
     interval: 1m
     input_series:
