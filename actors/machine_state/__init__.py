@@ -7,6 +7,7 @@ timers.py            messages scheduled for later
 timer_causes.py      what identifies a timer in the keys of its effects
 ticks.py             which timers recur so often that requests do not wait for them
 timer_table.c        finds timers by id, actor and deadline
+timer_ids.c          converts their ids
 timer_queue.c        keeps them in the order of their deadlines
 timer_outlook.c      foresees a backlog of them
 effect_timers.c      tells which timers of effects end a lease or a backoff

@@ -48,51 +48,6 @@ static int move_to_queue(struct timer_table *self, struct timer *timer, uint8_t 
     return 1;
 }
 
-/* Ids */
-
-/* Read an id of more than 63 bits. Returns 1, or 0 if no timer can have this id, or -1 with an exception set. */
-static int read_long_id(PyObject *number, struct timer_id *id)
-{
-    PyObject *new_shift = PyLong_FromLong(64);
-    PyObject *new_high = new_shift ? PyNumber_Rshift(number, new_shift) : NULL;
-    int overflow = 0;
-    long long high = new_high ? PyLong_AsLongLongAndOverflow(new_high, &overflow) : -1;
-    Py_XDECREF(new_shift);
-    Py_XDECREF(new_high);
-    if (PyErr_Occurred())
-        return -1;
-    *id = (struct timer_id){PyLong_AsUnsignedLongLongMask(number), (uint64_t)high};
-    return high >= 0;
-}
-
-/* Like `read_long_id`, for any object. As with a dict, a number finds the id that it equals, and what has no hash raises. */
-static int read_id(PyObject *object, struct timer_id *id)
-{
-    if (PyLong_Check(object)) {
-        int overflow;
-        long long number = PyLong_AsLongLongAndOverflow(object, &overflow);
-        *id = (struct timer_id){(uint64_t)number, 0};
-        return overflow > 0 ? read_long_id(object, id) : number >= 0;
-    }
-    if (PyObject_Hash(object) == -1)
-        return -1;
-    PyObject *new_number = PyNumber_Check(object) ? PyNumber_Long(object) : NULL;
-    PyErr_Clear();
-    int is_equal = new_number ? PyObject_RichCompareBool(new_number, object, Py_EQ) : 0;
-    int result = is_equal > 0 ? read_id(new_number, id) : is_equal;
-    Py_XDECREF(new_number);
-    return result;
-}
-
-PyObject *timer_id_object(const struct timer_id *id)
-{
-    if (!id->high)
-        return PyLong_FromUnsignedLongLong(id->low);
-    char digits[33];
-    PyOS_snprintf(digits, sizeof digits, "%llx%016llx", (unsigned long long)id->high, (unsigned long long)id->low);
-    return PyLong_FromString(digits, NULL, 16);
-}
-
 /* The hash tables */
 
 static struct record *find_id(const struct timer_table *self, const struct timer_id *id, struct key *key)
@@ -253,8 +208,8 @@ static struct timer *read_timer(const struct timer_table *self, PyObject *object
         return NULL;
     }
     struct timer_id id, deadline;
-    int has_id = read_id(timer_field(self, object, TIMER_ID), &id);
-    int has_deadline = read_id(timer_field(self, object, TIMER_DEADLINE), &deadline);
+    int has_id = read_timer_id(timer_field(self, object, TIMER_ID), &id);
+    int has_deadline = read_timer_id(timer_field(self, object, TIMER_DEADLINE), &deadline);
     long message_id = PyLong_AsLong(timer_field(self, object, TIMER_MESSAGE_ID));
     long actor_type = PyLong_AsLong(timer_field(self, object, TIMER_ACTOR_TYPE));
     if (!PyErr_Occurred() && (!has_id || !has_deadline || message_id < 0 || message_id > UINT16_MAX))
@@ -309,7 +264,7 @@ struct timer *timer_with_id(const struct timer_table *self, const struct timer_i
 struct timer *find_timer(struct timer_table *self, PyObject *id_object)
 {
     struct timer_id id;
-    return read_id(id_object, &id) > 0 ? timer_with_id(self, &id) : NULL;
+    return read_timer_id(id_object, &id) > 0 ? timer_with_id(self, &id) : NULL;
 }
 
 static int is_of_same_actor(const struct timer *left, const struct timer *right)

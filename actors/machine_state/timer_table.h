@@ -105,7 +105,6 @@ static inline PyObject *tick_object(const struct timer_table *self, int tick) { 
 /* NULL: there is none, or an exception is set. */
 struct timer *find_timer(struct timer_table *self, PyObject *id);
 struct timer *timer_with_id(const struct timer_table *self, const struct timer_id *id);
-PyObject *timer_id_object(const struct timer_id *id);
 /* Add a `Timer`. If there is one with its id, it takes that one's place in the order of insertion. */
 int put_timer(struct timer_table *self, PyObject *timer);
 void remove_timer(struct timer_table *self, struct timer *timer);
@@ -142,6 +141,10 @@ static inline struct timer *first_timer(const struct timer_table *self, int tick
     }
     return first_queued(first);
 }
+
+/* timer_ids.c. Returns 1, or 0 if no timer can have this id, or -1 with an exception set. */
+int read_timer_id(PyObject *object, struct timer_id *id);
+PyObject *timer_id_object(const struct timer_id *id);
 
 /* effect_timers.c. Whether an effect's timer belongs in ATTEMPT_TIMERS. Accepts any body. */
 int ends_lease_or_backoff(const struct timer *timer);

@@ -225,13 +225,18 @@ def simulate(
             if number + 1 == count:
                 break
         collect()
-    never_succeeded = generator.guide.never_succeeded()
-    if never_succeeded:
-        _warn(_describe_untested(never_succeeded, has_start=start is not None))
     has_budget = histories is None and generator.guide.is_spent(steps_max)
-    for warning in generator.shortfalls.warnings(has_budget=has_budget):
+    for warning in _warnings(generator, has_budget=has_budget, has_start=start is not None):
         _warn(warning)
     return _summary(generator, count, commands, time.monotonic() - began_s)
+
+
+def _warnings(generator: "Generator", *, has_budget: bool, has_start: bool) -> list[str]:
+    """What a search that has found nothing has left out."""
+    found = generator.shortfalls.warnings(has_budget=has_budget)
+    if never_succeeded := generator.guide.never_succeeded():
+        found.append(_describe_untested(never_succeeded, has_start=has_start))
+    return found
 
 
 def _summary(generator: "Generator", histories: int, commands: int, seconds: float) -> Simulation:
