@@ -4,20 +4,19 @@ These checks apply only to new code, and nothing replicated depends on them.
 """
 
 import ast
+import sys
 from collections.abc import Iterator, Sequence
 from inspect import unwrap
 from types import FunctionType, NoneType, UnionType
-from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, TypeVar, Union, get_args, get_origin
 
 from ..access.function_source import definition_of, variables_of
 from ..actor import Declaration, Method
 from ..app_modules.class_scope import evaluated, signature_of
-from ..effect import GaveUp
+from ..effect import Effect, GaveUp
 from ..fields.aliases import without_alias
 from ..fields.refusals import refuse_new_code
-from ..message import is_boxed
 from ..notices.app_warnings import Place
-from ..schema.routes import reply_types
 from .contents import ignore_result
 from .mentions import messages_named_by, reached_from, values_named_by
 
@@ -67,9 +66,12 @@ def _check_annotation(method: Method) -> None:
 
 def _results_of(effect: type) -> list[type]:
     """The classes that a worker may return for this effect, as far as they are plain to see."""
-    results = reply_types(effect)
-    if is_boxed(results[0]):
-        results = _members(get_type_hints(results[0])["value"])
+    bases = (base for base in vars(effect).get("__orig_bases__", ()) if get_origin(base) is Effect)
+    hint = next((get_args(base)[0] for base in bases), None)
+    try:
+        results = [*_members(evaluated(hint, vars(sys.modules[effect.__module__]), {}))]
+    except (KeyError, NameError):
+        return []
     return [each for each in results if isinstance(each, type) and each not in (object, Any)]
 
 

@@ -3,6 +3,7 @@
 import functools
 import inspect
 from collections.abc import Sequence
+from dataclasses import dataclass
 from typing import Any, Literal
 
 import pytest
@@ -34,6 +35,20 @@ class Charge(Effect[str | list[int]]):
 @effect
 class Mail(Effect[None]):
     to: str
+
+
+@dataclass
+class Captured:
+    receipt: str
+
+
+@dataclass
+class Declined:
+    reason: str
+
+
+@effect
+class Capture(Effect[Captured | Declined]): ...
 
 
 def check_refused(actors, problem, **options):
@@ -189,6 +204,7 @@ def order_with(started, hint):
         (Charge, "Unknown", "also gets GaveUp"),
         (Charge, GaveUp, "also gets str and list"),
         (Charge, str | GaveUp, "also gets list"),
+        (Capture, Captured | GaveUp, "also gets Declined"),
         (Mail, None, "also gets GaveUp"),
         (Mail, GaveUp, "also gets None"),
     ],
@@ -209,6 +225,10 @@ def test_a_result_whose_type_leaves_an_outcome_out(started, hint, problem):
 )
 def test_a_result_whose_type_has_every_outcome(hint):
     assert App(actors=[order_with(Charge, hint)]).results
+
+
+def test_a_result_that_is_one_of_several_classes():
+    assert App(actors=[order_with(Capture, Captured | Declined | GaveUp)]).results
 
 
 def test_an_effect_whose_only_method_is_on_a_class_that_never_starts_it():

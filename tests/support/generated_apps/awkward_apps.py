@@ -332,7 +332,7 @@ class Account(Actor[int], version={version}, indexes=[{indexes}]):
     def ring(self, x: int) -> None:
         self._write(x)
         if x % 7 == 0:
-            self.context.delete()
+            self.context.delete(cancel_effects=self.context._rules.lost_calls_fail)
         if x % 7 == 1:
             raise Rejected("no")
         assert x % 7 != 2
