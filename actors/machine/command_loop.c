@@ -203,17 +203,16 @@ static void find_key_fields(struct target *target)
 static int add_target(struct command_loop *self, PyObject *id, PyObject *fields)
 {
     struct target target = {0};
-    PyObject *codec, *state;
+    PyObject *codec;
     const char *key_type;
     Py_ssize_t route;
-    static char *names[] = {"decode", "instances", "call",  "replies",      "actor",       "actor_type", "version",
-                            "row",    "codec",     "state", "reply_codecs", "table_paths", "route",      "guard",
-                            "allow",  "leaves",    "key_type", "is_function", NULL};
+    static char *names[] = {"decode", "instances", "replies", "actor", "actor_type", "version", "row", "codec", "reply_codecs",
+                            "table_paths", "route", "guard", "allow", "leaves", "key_type", "is_function", NULL};
     target.id = (uint16_t)PyLong_AsUnsignedLong(id);
     if (PyErr_Occurred() ||
-        !parse_named(fields, "OO!OO!OHHHOOO!O!niOpsp", names, &target.decode, table_type, &target.instances, &target.call,
+        !parse_named(fields, "OO!O!OHHHOO!O!niOpsp", names, &target.decode, table_type, &target.instances,
                      &PyDict_Type, &target.replies, &target.actor, &target.actor_type, &target.version, &target.row,
-                     &codec, &state, &PyDict_Type, &target.reply_codecs, &PyTuple_Type, &target.table_paths, &route, &target.guard,
+                     &codec, &PyDict_Type, &target.reply_codecs, &PyTuple_Type, &target.table_paths, &route, &target.guard,
                      &target.allow, &target.leaves, &key_type, &target.is_function))
         return 0;
     target.key_type_bytes = strlen(key_type);
@@ -231,9 +230,8 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *fields)
     for (Py_ssize_t at = 0; at < PyTuple_Size(target.table_paths); at++)
         if (!add_table(&target, PyTuple_GetItem(target.table_paths, at)))
             return 0;
-    if ((codec != Py_None && Py_TYPE(codec) != message_codec_type) ||
-        (state != Py_None && Py_TYPE(state) != message_codec_type)) {
-        PyErr_SetString(PyExc_TypeError, "what reads a message or checks an actor is a MessageCodec or None");
+    if (codec != Py_None && Py_TYPE(codec) != message_codec_type) {
+        PyErr_SetString(PyExc_TypeError, "what reads a message is a MessageCodec or None");
         return 0;
     }
     if (!has_handler_row((struct handler_times *)self->handlers, target.row)) {
@@ -241,14 +239,11 @@ static int add_target(struct command_loop *self, PyObject *id, PyObject *fields)
         return 0;
     }
     target.codec = codec == Py_None ? NULL : (struct message_codec *)codec;
-    target.state = state == Py_None ? NULL : (struct message_codec *)state;
     find_key_fields(&target);
     Py_XINCREF((PyObject *)target.codec);
-    Py_XINCREF((PyObject *)target.state);
     Py_INCREF(target.reply_codecs);
     Py_INCREF(target.decode);
     Py_INCREF(target.instances);
-    Py_INCREF(target.call);
     Py_INCREF(target.allow);
     Py_INCREF(target.replies);
     Py_INCREF(target.actor);
@@ -428,12 +423,8 @@ static int add_committer(struct command_loop *self, PyObject *executor)
     PyObject *new_committer = PyObject_GetAttrString(executor, "committer");
     int done = new_committer && (self->events = read_typed(new_committer, "events", retained_events_type)) &&
                (self->timers = read_typed(new_committer, "timers", timer_table_type)) &&
-               (self->holds = PyObject_GetAttrString(new_committer, "holds")) &&
-               read_size(new_committer, "timers_max", &self->timers_max) && read_size(new_committer, "holds_max", &self->holds_max) &&
                add_dict(self, new_committer, "versions", add_versions);
     Py_XDECREF(new_committer);
-    if (done && self->holds != Py_None && !PyDict_Check(self->holds))
-        return PyErr_Format(PyExc_TypeError, "holds is a dict or None") != NULL;
     return done;
 }
 
@@ -464,9 +455,7 @@ static int add_executor(struct command_loop *self, PyObject *executor)
         return 0;
     Py_INCREF(executor);
     self->executor = executor;
-    return (self->name_actor = PyUnicode_InternFromString("_actor")) &&
-           (self->name_reason = PyUnicode_InternFromString("reason")) &&
-           (self->name_key = PyUnicode_InternFromString("_key"));
+    return (self->name_reason = PyUnicode_InternFromString("reason")) != NULL;
 }
 
 /* For the calls of web_calls.c. */
@@ -514,19 +503,16 @@ static int loop_traverse(PyObject *object, visitproc visit, void *arg)
     Py_VISIT(self->commit);
     Py_VISIT(self->control);
     Py_VISIT(self->timers);
-    Py_VISIT(self->holds);
     Py_VISIT(self->exposed);
     Py_VISIT(self->is_withdrawn);
     for (size_t at = 0; at < self->targets_count; at++) {
         Py_VISIT(self->targets[at].decode);
         Py_VISIT(self->targets[at].instances);
-        Py_VISIT(self->targets[at].call);
         Py_VISIT(self->targets[at].allow);
         Py_VISIT(self->targets[at].replies);
         Py_VISIT(self->targets[at].actor);
         Py_VISIT(self->targets[at].table_paths);
         Py_VISIT((PyObject *)self->targets[at].codec);
-        Py_VISIT((PyObject *)self->targets[at].state);
         Py_VISIT(self->targets[at].reply_codecs);
     }
     return 0;
@@ -548,20 +534,17 @@ static int loop_clear(PyObject *object)
     Py_CLEAR(self->commit);
     Py_CLEAR(self->control);
     Py_CLEAR(self->timers);
-    Py_CLEAR(self->holds);
     Py_CLEAR(self->exposed);
     Py_CLEAR(self->is_withdrawn);
     while (self->targets_count) {
         struct target target = self->targets[--self->targets_count];
         Py_DECREF(target.decode);
         Py_DECREF(target.instances);
-        Py_DECREF(target.call);
         Py_DECREF(target.allow);
         Py_DECREF(target.replies);
         Py_DECREF(target.actor);
         Py_DECREF(target.table_paths);
         Py_XDECREF((PyObject *)target.codec);
-        Py_XDECREF((PyObject *)target.state);
         Py_DECREF(target.reply_codecs);
     }
     return 0;
@@ -580,8 +563,6 @@ static void loop_end(PyObject *object)
     Py_XDECREF(self->handlers);
     Py_XDECREF(self->transaction);
     Py_XDECREF(self->context_key);
-    Py_XDECREF(self->name_actor);
-    Py_XDECREF(self->name_key);
     Py_XDECREF(self->name_reason);
     Py_XDECREF(self->rejected);
     Py_XDECREF(self->is_among);

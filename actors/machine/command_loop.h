@@ -16,9 +16,8 @@ enum guard { ALLOWS_ANYONE, ALLOWS_USERS, ALLOWS_OWNER, ALLOWS_LISTED, ALLOWS_LI
 /* The destination of a message that clients may send. It is created once, with the machine. */
 struct target {
     uint16_t id, version, actor_type, row; /* row: of handlers */
-    PyObject *decode, *instances, *call, *replies, *actor, *table_paths;
+    PyObject *decode, *instances, *replies, *actor, *table_paths;
     const struct message_codec *codec; /* reads the message; NULL: only `decode` does */
-    const struct message_codec *state; /* checks the actor after its handler; NULL: nothing is checked */
     PyObject *reply_codecs;            /* reply encoders, by class */
     PyTypeObject *reply_type;        /* the class of the last reply, one of `replies`; NULL: none yet */
     uint16_t reply_id;               /* its id */
@@ -56,12 +55,11 @@ struct command_loop {
     PyObject *answers; /* of answers.py */
     PyObject *run_command, *refuse_body, *end_command, *wrong_reply, *commit;
     PyObject *handlers; /* a struct handler_times */
-    PyObject *timers;   /* by id; with timers_max of them, Python runs every command */
-    PyObject *holds;    /* by name, or None; the same with holds_max */
+    PyObject *timers;   /* by id */
     PyObject *transaction; /* a struct transaction; None under older rules */
     PyObject *control; /* handles slots that are not commands */
     PyObject *refusals[STATUSES];
-    PyObject *name_actor, *name_key, *name_reason;
+    PyObject *name_reason;
     PyObject *rejected; /* the class */
     PyObject *is_among; /* of access/__init__.py */
     PyObject *ids_by_name; /* a Table; None if the cluster version has no AskAs */
@@ -78,7 +76,7 @@ struct command_loop {
     uint64_t checks_stamps;       /* the rule withdrawn_methods_refused */
     PyObject *exposed;            /* a frozenset of message ids */
     PyObject *is_withdrawn;       /* of withdrawn_methods.py; it takes a message id and a stamp */
-    Py_ssize_t timers_max, holds_max, reason_bytes_max;
+    Py_ssize_t reason_bytes_max;
     int slow;                    /* every command in Python, for strict mode and for watchers */
     int has_failures;            /* a reply of this entry says FAILED */
     int ran_system_request;      /* it may have set a deadline (entry_loop.c) */

@@ -2,7 +2,7 @@
  *
  * It does the same as Executor.run_command in execution.py, byte for byte, and a test runs both. Python is called for
  * the rare cases, so that each rule has one definition: an actor that may not be created, a quarantined one, a message of
- * another version, no room for timers or holds, strict mode, and any exception but a plain `Rejected`.
+ * another version, a cluster version without transactions, strict mode, and any exception but a plain `Rejected`.
  *
  * A handler may change any object that it can reach. So this file holds a reference to whatever it uses afterwards.
  */
@@ -101,7 +101,7 @@ static int end_undecoded(struct command_loop *self, const struct execution *exec
 /* The reason of a `Rejected` that needs neither details, escapes nor truncation; else NULL, without an exception. */
 static PyObject *plain_reason(const struct command_loop *self, PyObject *error)
 {
-    if (self->transaction == Py_None || (PyObject *)Py_TYPE(error) != self->rejected)
+    if ((PyObject *)Py_TYPE(error) != self->rejected)
         return NULL;
     Py_ssize_t length;
     PyObject *new_reason = PyObject_GetAttr(error, self->name_reason);
@@ -146,20 +146,15 @@ static int is_context_key(const struct command_loop *self, const struct executio
 /* The key as an object. An actor's own saves an allocation, but among very many actors it would be a cache miss. */
 static PyObject *key_for(const struct target *target, const struct execution *execution, PyObject *instance)
 {
-    int may_share = instance && target->route && target->route->actors->keeps_key && !is_large(items_of(target->instances));
+    int may_share = instance && target->route->actors->keeps_key && !is_large(items_of(target->instances));
     PyObject *own = may_share ? ((struct keyed_actor *)instance)->key : NULL;
     return own && PyBytes_CheckExact(own) ? Py_NewRef(own) : bytes_from(execution->key, execution->command->key_length);
 }
 
-/* Find this command's actor, which is NULL if it does not exist, and set the context. Only what differs from the previous
- * command is changed. A transaction sets the context itself, and needs only the key. */
+/* Find this command's actor, which is NULL if it does not exist, and keep its key for the transaction. */
 static inline int set_context(struct command_loop *self, const struct target *target, const struct execution *execution,
                               PyObject **instance)
 {
-    const struct target *context_target = self->context_target;
-    self->context_target = NULL; /* the context is inconsistent until all of it is set */
-    if (!target->route && context_target != target && PyObject_SetAttr(self->context, self->name_actor, target->actor) < 0)
-        return 0;
     int is_same = is_context_key(self, execution);
     if (!is_same)
         make_key(&self->table_key, KEY_BYTES, execution->key, execution->command->key_length);
@@ -172,8 +167,6 @@ static inline int set_context(struct command_loop *self, const struct target *ta
         if (is_long(&self->table_key.stored)) /* it outlives the entry */
             self->table_key.stored.outside.bytes = (uint8_t *)PyBytes_AsString(self->context_key);
     }
-    if (!target->route && !(is_same && context_target) && PyObject_SetAttr(self->context, self->name_key, self->context_key) < 0)
-        return 0;
     self->context_target = target;
     return 1;
 }
@@ -357,35 +350,6 @@ static PyObject *decode(const struct execution *execution, const struct target *
     return new_message;
 }
 
-/* Run a command under older rules. Its actor exists and is not quarantined. Holds its own reference to `instance`. */
-static int run_handler(struct command_loop *self, const struct execution *execution, struct target *target,
-                       PyObject *instance)
-{
-    PyObject *new_message = decode(execution, target);
-    if (!new_message)
-        return end_undecoded(self, execution);
-    Py_INCREF(instance); /* whatever the handler does to the table of actors */
-    PyObject *new_result = call_handler((struct handler_times *)self->handlers, target->row, target->call,
-                                        (PyObject *[]){instance, new_message, self->context}, 3, NULL);
-    struct encoded encoded;
-    encoded.length = 0;
-    encoded.new_text = NULL;
-    int done;
-    /* The reply is encoded before the sends are delivered, which may change objects that it refers to. */
-    if (new_result && (!target->state || codec_check(target->state, instance)) &&
-        encode(self, target, new_result, &encoded) &&
-        (!PyList_Size(self->outputs) || commit(self, execution)))
-        done = answer_encoded(self, execution, &encoded);
-    else
-        done = end_raised(self, execution);
-    Py_XDECREF(encoded.new_text);
-    if (new_result)
-        release_message(new_result);
-    Py_DECREF(instance);
-    release_message(new_message);
-    return done;
-}
-
 /* For a warning: tell the executor if the message has more than half of the bytes that it may have. */
 static inline int measure_request(struct command_loop *self, const struct execution *execution)
 {
@@ -397,7 +361,7 @@ static inline int measure_request(struct command_loop *self, const struct execut
     return new_none != NULL;
 }
 
-/* `run_handler` as a transaction. */
+/* Run a command whose actor is not quarantined. */
 static int run_transaction(struct command_loop *self, const struct execution *execution, struct target *target,
                            PyObject *instance)
 {
@@ -427,12 +391,6 @@ static int run_transaction(struct command_loop *self, const struct execution *ex
         done = roll_back_transaction(transaction) && end_raised(self, execution);
     Py_XDECREF(encoded.new_text);
     return done;
-}
-
-static int is_at_shared_limit(const struct command_loop *self)
-{
-    return count_timers(self->timers) >= self->timers_max ||
-           (self->holds != Py_None && PyDict_Size(self->holds) >= self->holds_max);
 }
 
 /* `run_transaction` after the guard's function, if there is one. This is the last step, so Python never runs the function
@@ -473,8 +431,8 @@ int run(struct command_loop *self, const struct execution *execution)
 {
     const struct command *command = execution->command;
     struct target *target = target_of(self, command->tag);
-    if (!target || target->version != command->version || self->slow || execution->body_bytes > ARGUMENTS_BYTES_MAX ||
-        (target->route ? target->route->is_query : is_at_shared_limit(self)) || (target->guard && !may_admit(target, execution)))
+    if (!target || !target->route || target->route->is_query || target->version != command->version || self->slow ||
+        execution->body_bytes > ARGUMENTS_BYTES_MAX || (target->guard && !may_admit(target, execution)))
         return run_slowly(self, execution);
     uint64_t *position = self->position.buf;
     position[1] = execution->ordinal;
@@ -484,12 +442,12 @@ int run(struct command_loop *self, const struct execution *execution)
     if (!set_context(self, target, execution, &instance))
         return 0;
     if (!instance)
-        return target->route ? run_creation(self, execution, target) : run_slowly(self, execution);
+        return run_creation(self, execution, target);
     __builtin_prefetch(instance, 1); /* it arrives while the message is decoded */
     int quarantined = is_quarantined(self, target);
     if (quarantined)
         return quarantined < 0 ? 0 : run_slowly(self, execution);
-    return (target->route ? run_guarded : run_handler)(self, execution, target, instance);
+    return run_guarded(self, execution, target, instance);
 }
 
 /* Queries */

@@ -4,6 +4,7 @@ httpx still reads the environment, chooses the proxy for each URL, and builds th
 that it creates, direct or for one proxy, gets a twin that takes the same route. Whatever is unusual
 stays with httpx's own: a proxy that speaks TLS or SOCKS, and a request that the two might frame or
 judge differently. If httpx stops calling the methods that are overridden here, it is only slower.
+Both are needed: httpx takes over ten times the CPU time at 100 requests at once, and aiohttp has no SOCKS.
 
 Each response is copied into the current transcript (transcripts.py). No error quotes a URL or a header.
 """

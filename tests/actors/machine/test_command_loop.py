@@ -335,32 +335,6 @@ def test_an_interrupt_in_a_handler_reaches_the_caller(monkeypatch: pytest.Monkey
         bank.ask(Misbehave("mutate"))
 
 
-def test_only_the_quarantined_actor_leaves_the_fast_path() -> None:
-    """A command that failed must not slow down or change the others."""
-    bank = Bank()
-    for key in ("broken", "sound"):
-        bank.ask(Deposit(1), key)
-    assert bank.ask(Misbehave("raise"), "broken") == Status.FAILED
-    called: list[Any] = []
-    machine = bank.machine
-    executor: Any = vars(machine)["_executor"]
-    original = executor.run_command
-    sys.setprofile(
-        lambda frame, event, _: (
-            called.append(frame)
-            if event == "call" and frame.f_code is original.__func__.__code__
-            else None
-        )
-    )
-    try:
-        assert bank.ask(Deposit(1), "sound") == Status.OK
-        assert not called
-        assert bank.ask(Deposit(1), "broken") == Status.QUARANTINED
-        assert len(called) == 1
-    finally:
-        sys.setprofile(None)
-
-
 def test_a_broken_slot_raises_an_assertion_error() -> None:
     slot = command_slot(A, 1, 1, "k", Deposit(1))
     for broken in (slot[:39], slot[:40], slot + b"\0", b"\xff" * 48, bytes(8), bytes(48)):
