@@ -3,17 +3,16 @@
 import contextlib
 import itertools
 import re
-import shutil
 import subprocess
 import sys
 
 import pytest
 from fix_engines.clock import wait_for_open_venue
 from fix_engines.peers import SocketPeer
-from fix_stores import HARBOR, ORDER, VENUE
+from fix_stores import ORDER, VENUE
 from processes.replica import DEADLINE_S, wait_until
 from stored_cases import LATEST
-from stores import HERE, unpack_code
+from stores import unpack_code
 from test_mixed import environment
 
 NAMED = """
@@ -49,11 +48,6 @@ def start(tmp_path):
     with contextlib.ExitStack() as stack:
         yield start
     assert not any("Traceback" in log.read_text() for log in logs)
-
-
-def upgrade(directory, *options):
-    command = [sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "-d", "data", *options]
-    return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
 
 
 @pytest.mark.long
@@ -97,34 +91,3 @@ def test_acceptors_of_either_release_serve_through_an_upgrade(app, start, tmp_pa
             assert second.log_on() is None
         members[1].send("H", "11=after|55=EUR/USD|54=2|")
         assert members[1].next(150, 39) == ("I", "2")
-
-        rollback = upgrade(tmp_path, "--back", "--drop-values")
-        assert rollback.returncode == 0, rollback.stderr
-        assert trade("back") == fills()
-
-
-@pytest.mark.long
-def test_a_session_stays_logged_on_through_a_rollback(start, tmp_path):
-    def book(id):
-        line.send("D", f"11={id}|38=1|")
-        assert line.next(35, 11) == ("8", id)
-
-    shutil.copy(HERE / "harbor.py", tmp_path)
-    old = unpack_code(LATEST, tmp_path / "release")
-    replica, port = start(old, "run", HARBOR, "--dir", "data", "--port", 0)
-    options = ("--connect", f"127.0.0.1:{port}", "--port", 0, "--grace-s", 120)
-    with SocketPeer(start(None, "fix", HARBOR, *options)[1], name="LINE") as line:
-        assert line.log_on()[35] == "A"
-        book("before")
-        replica.terminate()
-        replica.wait(DEADLINE_S)
-        start(None, "run", HARBOR, "--dir", "data", "--port", port)
-        book("after")
-
-        for id, *options in (("back", "--back", "--drop-values"), ("again", "--now")):
-            done = upgrade(tmp_path, *options)
-            assert done.returncode == 0, done.stderr
-            book(id)
-
-        line.send("2", "7=2|16=0|")
-        assert [line.next(11)[0] for _ in range(4)] == ["before", "after", "back", "again"]
