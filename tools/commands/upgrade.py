@@ -14,6 +14,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from ...actors.fields.refusals import listing_mistakes
 from ...actors.protocol import error_texts
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build
@@ -181,11 +182,13 @@ def _check(
     history = open_history(replica)
     if replica != directory and not json:
         print(f"leftfold: checking against the log in {replica}.", file=sys.stderr)
-    with redirect_stdout(sys.stderr):  # The app may print when it is imported.
+    # The app may print when it is imported.
+    with redirect_stdout(sys.stderr), listing_mistakes() as mistakes:
         warnings = check_start(app, history)
         saved = read_schema(schema) if schema else _default_schema(warnings)
         result = check_upgrade(history, app, Path.cwd(), last, None, sample, saved)
     result.warnings += warnings
+    result.mistakes = mistakes
     if json:
         print(msgspec.json.encode(result.to_dict() | {"directory": str(replica)}).decode())
     else:

@@ -75,11 +75,21 @@ class LaterWork(Witness):
         is_over = effect.phase is Phase.FINISHED or effect.give_up_ns == CANCELLED_NS
         return timer if isinstance(id, str) and not is_over else None
 
+    def raw(self) -> bytes:
+        """What the last entry started and cancelled, without any names."""
+        return b"".join(
+            b"%d %b" % (ordinal, _raw(timer, is_cancelled))
+            for ordinal, timer, is_cancelled in self._seen
+        )
+
+    def forget(self) -> None:
+        """In place of `take`, if nobody needs the last entry's work."""
+        self._seen.clear()
+
     def digest(self, crc: int) -> int:
         """Continue a checksum with what the last entry started and cancelled."""
-        for ordinal, timer, is_cancelled in self._seen:
-            crc = zlib.crc32(b"%d %b" % (ordinal, _raw(timer, is_cancelled)), crc)
-        self._seen.clear()
+        crc = zlib.crc32(self.raw(), crc)
+        self.forget()
         return crc
 
     def take(self, *, with_raw: bool = False) -> dict[int, list[Line]]:

@@ -7,6 +7,7 @@ import json
 import sys
 from contextlib import redirect_stdout
 
+from ....actors.fields.refusals import listing_mistakes
 from ....actors.machine.self_test import check_interpreter
 from ....runtime.builds.load_app import load_app
 from ....runtime.errors import OperatorError
@@ -16,7 +17,8 @@ from ....runtime.supervisor.offered_build import NO_ENVIRONMENT
 def main() -> int:
     """Return the exit code."""
     try:
-        with redirect_stdout(sys.stderr):  # The app may print.
+        # The app may print, and the check lists its mistakes by itself.
+        with redirect_stdout(sys.stderr), listing_mistakes():
             app = load_app(sys.argv[1], settings=json.load(sys.stdin), failure_hint=NO_ENVIRONMENT)
         check_interpreter(with_sets=app.has_sets)
     except (OperatorError, RuntimeError) as error:

@@ -34,8 +34,14 @@ def print_check(result: UpgradeCheck) -> None:
     """Print all of it."""
     console = stdout_console(soft_wrap=True, markup=False)
     report = result.to_dict()
+    if result.mistakes:
+        mistakes = counted(len(result.mistakes), "mistake")
+        console.print(f"error: A replica would not start, because of {mistakes} in the app:")
+        for mistake in result.mistakes:
+            console.print(f"  {mistake}")
     if result.verdict == "accepted":
-        console.print("The cluster would accept this build.")
+        subject = "Apart from that, the cluster" if result.mistakes else "The cluster"
+        console.print(f"{subject} would accept this build.")
         _print_drops(console, report)
         if not (result.drops or result.dropped or result.given_up):
             console.print("It drops no field that holds a value.")
@@ -57,7 +63,7 @@ def print_check(result: UpgradeCheck) -> None:
         _print_comparison(console, result, report)
         for part in result.not_tried:
             console.print(f"Not tried: {part}.")
-        if result.errors or not result.trial.passes:
+        if result.mistakes or result.errors or not result.trial.passes:
             console.print("error: Do not release this build: see the errors above.")
 
 

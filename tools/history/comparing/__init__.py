@@ -10,10 +10,12 @@ field_alignment.py    leaves renamed fields and new defaults out of such compari
 member_names.py       shows the members of enums by name in them
 actor_digests.py      which actors two states may differ in
 outcomes.py           what a replayed command has led to
+agreement.py          passes over the entries that two builds answer with the same bytes
 answer_difference.py  which commands two builds answer differently
 answer_groups.py      sums up those that differ in the same way
 build_difference.py   what another build of the app would have answered, in logs without sources
 upgrade_check.py      what new code would change, before it is rolled out
+version_changes.py    the code that a new cluster version treats differently
 release_trial.py      what follows its activation; trial_worker.py is the program for that
 backfill_trial.py     runs its backfills on the copy
 invariant_trial.py    which invariants it breaks

@@ -13,6 +13,9 @@ from attrs import frozen
 from ..decoding import Line
 from ..outputs import command_text, output_text
 
+SOURCE = "source"
+"""The key under which a worker adds the line of its app to a command."""
+
 
 @frozen
 class Answer:
@@ -32,6 +35,8 @@ class Difference:
     command: Line
     old: list[Line] | None
     new: list[Line]
+    source: str | None = None
+    """The line of the new code at which it fails, or else that of its handler."""
 
     def summary(self) -> str:
         """A human-readable line."""
@@ -85,7 +90,10 @@ def differences(old: Iterator[Answer], new: Iterator[Answer]) -> Iterator[Differ
             for head in heads
         )
         if was != now:
-            yield Difference(*position, *map(_decoded, (at_position[0].command, was, now)))
+            command = _command_of(at_position[0])
+            is_answered = heads[1] in at_position
+            source = _decoded(at_position[-1].command).get(SOURCE) if is_answered else None
+            yield Difference(*position, command, _decoded(was), _decoded(now), source)
         heads = [
             next(side, None) if head in at_position else head
             for side, head in zip(answers, heads, strict=True)
@@ -99,7 +107,11 @@ def unanswered(new: Iterator[Answer]) -> Iterator[Difference]:
     for answer in new:
         outputs = _decoded(answer.outputs)
         if any(output.get("status", "OK") != "OK" for output in outputs):
-            yield Difference(*answer.position, _decoded(answer.command), None, outputs)
+            yield Difference(*answer.position, _command_of(answer), None, outputs)
+
+
+def _command_of(answer: Answer) -> Line:
+    return {key: value for key, value in _decoded(answer.command).items() if key != SOURCE}
 
 
 def _decoded(text: bytes) -> Any:

@@ -18,7 +18,7 @@ from .field_alignment import FieldAlignment
 from .state_difference import ABSENT, field_differences
 
 GROUPS_MAX = 20
-"""After these, each method gets only one more group. A path may hold the key of a dict."""
+"""After these, each line of the app gets only one more group. A path may hold the key of a dict."""
 EXAMPLES_MAX = 2
 LINE_MAX = 280
 """A longer example shows only what differs, and not all outputs."""
@@ -34,6 +34,8 @@ class AnswerGroup:
     message: str
     places: tuple[str, ...]
     """Where their outputs differ; empty for the group of all further ways."""
+    source: str | None = None
+    """The line of the new code at which they fail, or else that of their handler."""
     count: int = 0
     examples: list[str] = Factory(list[str])
 
@@ -54,9 +56,10 @@ class AnswerGroups:
         found = [*_differing_places(old, new)]
         message = difference.command.get("message") or difference.command["kind"]
         places = tuple(dict.fromkeys(ITEM.sub("[]", place) for place, _, _ in found))
-        if (message, places) not in self._groups and len(self._groups) >= GROUPS_MAX:
-            places = ()
-        group = self._groups.setdefault((message, places), AnswerGroup(message, places))
+        key = message, places, difference.source
+        if key not in self._groups and len(self._groups) >= GROUPS_MAX:
+            key = message, (), difference.source
+        group = self._groups.setdefault(key, AnswerGroup(*key))
         group.count += 1
         if len(group.examples) < EXAMPLES_MAX:
             group.examples.append(_example(evolve(difference, old=old, new=new), found))
@@ -69,7 +72,8 @@ class AnswerGroups:
     def lines(self) -> Iterator[str]:
         """The examples of each group, and the number of its other commands."""
         for group in self.by_size():
-            yield from (f"  {example}" for example in group.examples)
+            where = f" ({group.source})" if group.source else ""
+            yield from (f"  {example}{where}" for example in group.examples)
             if more := group.count - len(group.examples):
                 verb = "differs" if more == 1 else "differ"
                 how = f" that {verb} in the same way" if group.places else ""

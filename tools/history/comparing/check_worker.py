@@ -53,6 +53,7 @@ from ..fold import advance_to, begin
 from ..log_reader import History, open_history
 from . import fold_worker, replay_check
 from .actor_digests import Actor
+from .agreement import Agreement
 from .change_counts import Conversion, Encodings, encodings_of, survey
 from .invariant_trial import has_invariants
 from .worker import Forker, never_freed, take_stdin, take_stdout
@@ -142,8 +143,10 @@ def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
             active = BuildRecord.read(build) if builds.load else active
             before.state.ids = ids | before.state.ids  # Later entries use them.
     arguments = history, builds, before, first, last
-    forker.fork(UPGRADED, fold_worker.upgraded(*arguments))
-    forker.fork(BASELINE, fold_worker.baseline(*arguments, active))
+    new, old = Agreement.pair()
+    with new.own, old.own:
+        forker.fork(UPGRADED, fold_worker.upgraded(*arguments, new))
+        forker.fork(BASELINE, fold_worker.baseline(*arguments, active, old))
 
 
 def _activation(

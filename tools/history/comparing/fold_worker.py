@@ -48,6 +48,7 @@ import msgspec
 from ....actors import ActorsError, App
 from ....actors.codec.json_values import STATE, to_plain
 from ....actors.machine.adoption import adopt_all
+from ....actors.machine.failures import Failure
 from ....actors.machine.machine import Machine, Outputs
 from ....actors.machine.recording.change_log import OBSERVED_MAX
 from ....actors.machine.upgrade.converting.build_change import ids_with, rules_of, take_over
@@ -71,6 +72,8 @@ from ..later_work import LaterWork
 from ..log_reader import BUILD_KINDS, History, open_history
 from ..outputs import by_ordinal
 from .actor_digests import Actor, digests_of, type_name
+from .agreement import Agreement
+from .answer_difference import SOURCE
 from .field_alignment import records_of
 from .member_names import with_member_names
 from .outcomes import Outcomes
@@ -79,6 +82,7 @@ from .worker import never_freed, serve, take_stdin
 MARK = struct.Struct("<QII")
 """The index, a crc of the entry (kind, log time and body), and a digest of outputs and later work."""
 ENTRY_HEADER = struct.Struct("<Hq")
+PROGRESS_ENTRIES = 256
 FROM_LOG = "-"
 """In place of an app: the builds that the log names."""
 
@@ -162,22 +166,50 @@ def commands(history: History, builds: Builds, index: int, with_later: int = 0) 
 
 def answers(history: History, builds: Builds, first: int, last: int) -> Iterator[bytes]:
     """The commands of several entries with their outputs."""
-    yield from answers_of(_before(history, builds, first), history, first, last)
+    machine = _before(history, builds, first)
+    outcomes = Outcomes(machine)
+    for applied in _applied(machine, history, first, last):
+        yield from _answers(outcomes, *applied, failures={})
 
 
-def answers_of(
-    machine: Machine, history: History, first: int, last: int, renamed: App | None = None
+def _compared_answers(
+    outcomes: Outcomes, history: History, first: int, last: int, agreement: Agreement
 ) -> Iterator[bytes]:
-    """The commands of several entries with their outputs, for a machine at the entry before
-    `first`. The effects and timers that a command starts or cancels follow its reply. Messages and
-    actors get the names that they have in `renamed`."""
-    outcomes = Outcomes(machine, renamed)
-    for entry, body, egress in _applied(machine, history, first, last):
-        later = outcomes.take()
-        for line, slots in outputs_by_command(machine.app, entry, body, egress, later):
-            if outputs := outcomes.outputs(line, slots) + later.get(line["ordinal"], []):
-                command, described = _exact(line), _exact(outputs)
-                yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, described)
+    """As `answers`, for the entries whose outcome is another on the other side.
+
+    The reader takes the lines of both sides in step, and the sides wait for each other. So each tells
+    the reader how far it is before it waits again, or the other might never get rid of its lines.
+    """
+    must_report = True
+    for entry, body, egress in _applied(outcomes.machine, history, first, last):
+        if must_report or entry.index % PROGRESS_ENTRIES == 0:
+            yield b"%d -1\t{}\t[]\n" % entry.index
+            yield b""
+        must_report = not agreement.holds_for(egress + outcomes.unanswered(entry.index))
+        if must_report:
+            yield from _answers(outcomes, entry, body, egress, outcomes.failures_in(entry.index))
+        else:
+            outcomes.forget()
+
+
+def _answers(
+    outcomes: Outcomes,
+    entry: EntryHeader,
+    body: memoryview,
+    egress: bytes,
+    failures: Mapping[int, Failure],
+) -> Iterator[bytes]:
+    """A line for each command of the last entry. The effects and timers that it starts or cancels
+    follow its reply. So does one of these `failures` that no reply shows, such as a timer's."""
+    later, app = outcomes.take(), outcomes.machine.app
+    for line, slots in outputs_by_command(app, entry, body, egress, {*later, *failures}):
+        outputs = outcomes.outputs(line, slots) + later.get(line["ordinal"], [])
+        failure = failures.get(line["ordinal"])
+        if failure and all(output.get("status", "OK") == "OK" for output in outputs):
+            outputs.append({"status": "FAILED", "reason": str(failure)})
+        if outputs:
+            command = _exact(line | {SOURCE: outcomes.source_of(line, failure)})
+            yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, _exact(outputs))
 
 
 def _applied(
@@ -326,6 +358,7 @@ def baseline(
     first: int,
     last: int,
     active: BuildRecord | None,
+    agreement: Agreement,
 ) -> Iterator[bytes]:
     """The answers from `first` on, and the final state, of the build that is `active` at `last`."""
     local = None
@@ -336,7 +369,7 @@ def baseline(
     # An actor that nothing changes is equal on both sides, if both convert it in the same way.
     is_converted_twice = machine.app.schema()["actors"] != before.app.schema()["actors"]
     changed = None if is_converted_twice or record.rules < NEWEST else _observed(machine)
-    yield from _continue(machine, record, history, first, last, local)
+    yield from _continue(machine, record, history, first, last, agreement, local)
     try:
         check_upcasters(machine.app, local or machine.app, may_refuse=True)
     except ActorsError as refused:
@@ -355,7 +388,7 @@ def baseline(
 
 
 def upgraded(
-    history: History, builds: Builds, before: Machine, first: int, last: int
+    history: History, builds: Builds, before: Machine, first: int, last: int, agreement: Agreement
 ) -> Iterator[bytes]:
     """The answers and the final state of the app in `sources`, if it takes over at entry
     `first`."""
@@ -367,7 +400,7 @@ def upgraded(
         machine.check_calls(True)  # As they will be for a new build.
     changed = _observed(machine)
     machine = _migrate(machine, history, transfer)
-    yield from _continue(machine, builds.local_record, history, first, last)
+    yield from _continue(machine, builds.local_record, history, first, last, agreement)
     only = yield from _narrowed(changed)
     yield from _wanted_actors(machine, only=only)
 
@@ -439,11 +472,13 @@ def _continue(
     history: History,
     first: int,
     last: int,
+    agreement: Agreement,
     renamed: App | None = None,
 ) -> Iterator[bytes]:
+    """Messages and actors get the names that they have in `renamed`."""
     build = {"build": record.name, "has_sources": bool(record.sources), "rules": record.rules}
     yield _line(build | {"schema": machine.app.schema()})
-    yield from answers_of(machine, history, first, last, renamed)
+    yield from _compared_answers(Outcomes(machine, renamed), history, first, last, agreement)
     yield b"\n"
 
 

@@ -1,8 +1,14 @@
 """Describes all that a replayed command has led to, for a comparison of two builds."""
 
+from functools import cached_property
+from itertools import takewhile
+
 from attrs import define, field
 
+from ....actors.machine.failures import Failure
 from ....actors.machine.recording.witness import Position
+from ....actors.mistakes.app_code import AppCode
+from ....actors.notices.app_warnings import Place, place_of
 from ....actors.protocol.slot_layout import Status
 from ..decoding import Line
 from ..later_work import LaterWork
@@ -23,6 +29,41 @@ class Outcomes(LaterWork):
             self._index, self._reasons = position[0], {}
         if isinstance(reason, str):
             self._reasons.setdefault(position, reason)
+
+    def failures_in(self, index: int) -> dict[int, Failure]:
+        """The handlers that have failed in the last entry, by ordinal."""
+        newest_first = reversed(self.machine.failures.recent.values())
+        return {
+            each.ordinal: each for each in takewhile(lambda it: it.index == index, newest_first)
+        }
+
+    def unanswered(self, index: int) -> bytes:
+        """All that the last entry has led to, apart from its output slots."""
+        reasons = self._reasons if self._index == index else {}
+        return self.raw() + repr((reasons, [*map(str, self.failures_in(index).values())])).encode()
+
+    def source_of(self, command: Line, failure: Failure | None) -> str | None:
+        """The line of the app at which a command has failed, or else that of its handler."""
+        for file, line, _ in reversed(failure.stack) if failure else ():
+            if file in self._own_files:
+                return str(Place(file, line))
+        handler = self._handlers.get(failure.handler if failure else command.get("message", ""))
+        return None if handler is None else str(place_of(handler))
+
+    @cached_property
+    def _own_files(self) -> set[str]:
+        return {function.__code__.co_filename for function in AppCode(self.machine.app).functions}
+
+    @cached_property
+    def _handlers(self) -> dict[str, object]:
+        """By the name of the method, and by that of its message."""
+        app = self.machine.app
+        routes = (*app.results.values(), *(app.commands | app.timers).values())
+        return {
+            name: route.method.function
+            for route in routes
+            for name in (route.method.name, route.message.__name__)
+        }
 
     def outputs(self, command: Line, slots: list[memoryview]) -> list[Line]:
         """One line for each slot of a command in the last entry."""

@@ -27,6 +27,7 @@ from attrs import define, field
 
 from ....actors import App, DefinitionError
 from ....actors.codec.json_values import to_plain
+from ....actors.fields.refusals import Mistake
 from ....actors.machine.upgrade.predicting.advice import advice_for
 from ....actors.machine.upgrade.predicting.conversion_check import reordered_conversions
 from ....actors.machine.upgrade.predicting.older_clients import with_rename_kept
@@ -66,6 +67,7 @@ from .field_alignment import FieldAlignment, records_of
 from .release_trial import ReleaseTrial, run_trial
 from .replay_check import ReplayCheck
 from .state_difference import actor_differences
+from .version_changes import version_changes
 from .worker import start_own_forks
 
 SHOWN_MAX = 1_000
@@ -103,6 +105,8 @@ class UpgradeCheck:
     warnings: list[str] = field(factory=list[str])
     errors: list[str] = field(factory=list[str])
     """Mistakes that the cluster would accept, such as an upcaster that would run twice."""
+    mistakes: list[Mistake] = field(factory=list[Mistake])
+    """What keeps a replica from importing the app. The rest of the check has put up with them."""
     conversion: Conversion = field(factory=Conversion)
     not_compared: str = ""
     """Why the comparison has failed, although the build would be accepted."""
@@ -159,7 +163,7 @@ class UpgradeCheck:
     @property
     def passes(self) -> bool:
         """Whether nothing breaks, and nothing differs."""
-        breaks = self.errors or any(finding.breaks for finding in self.findings)
+        breaks = self.mistakes or self.errors or any(finding.breaks for finding in self.findings)
         differs = self.answers or self.state.actors or not self.replay.passes
         return self.trial.passes and not (breaks or self.refused or differs or self.not_compared)
 
@@ -174,7 +178,7 @@ class UpgradeCheck:
         backfills succeed and the invariants still hold. Nor may it repeat a conversion, or come with
         a Python or a library under which a replica could not replay its log."""
         stops_replicas = self.replay.changes and not self.replay.passes
-        is_harmful = self.errors or stops_replicas
+        is_harmful = self.mistakes or self.errors or stops_replicas
         return self.verdict == "accepted" and not is_harmful and self.trial.passes
 
     @property
@@ -196,12 +200,16 @@ class UpgradeCheck:
     def to_dict(self) -> Line:
         """As plain values."""
         return {
-            "verdict": self.verdict,
+            "verdict": "refused" if self.mistakes else self.verdict,
             "is_safe": self.is_safe,
             "passes": self.passes,
             "drops": [attrs.asdict(drop) for drop in self.drops],
             "warnings": self.warnings,
             "errors": self.errors,
+            "mistakes": [
+                {"problem": problem, "remedy": remedy, "file": place.file, "line": place.line}
+                for problem, remedy, place in self.mistakes
+            ],
             "not_compared": self.not_compared or None,
             "build": self.active or None,
             "build_has_sources": self.is_known,
@@ -260,6 +268,7 @@ def check_upgrade(
     result.warnings += warnings
     if builds is None:  # `leftfold dev` takes each save in turn, and its replica prints warnings.
         result.warnings += declaration_warnings(app)
+        result.warnings += version_changes(app, result.rules)
         for finding in _out_of_order(app, saved, result.conversion):
             (result.errors if finding.breaks else result.warnings).append(finding.sentence)
         if result.active_schema is not None:

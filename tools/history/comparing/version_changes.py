@@ -1,0 +1,106 @@
+"""Finds the code that cluster version 16 accepts, but treats differently, for `upgrade --check`.
+
+A replay shows only the cases that recent commands have met, so these are found in the source. To add a
+kind, write a function that yields its findings, and list it in FINDERS.
+"""
+
+import ast
+from collections.abc import Callable, Iterable, Iterator
+from datetime import timedelta
+from types import FunctionType
+
+from ....actors import App
+from ....actors.access.function_source import variables_of
+from ....actors.app_modules.lazy_imports import names_in
+from ....actors.fields.refusals import Mistake
+from ....actors.mistakes.app_code import AppCode, syntax_of
+from ....actors.notices.app_warnings import Place
+from ....actors.plain.mentions import reached_from
+
+VERSION = 16
+TICK_MAX = timedelta(seconds=1)
+
+
+def version_changes(app: App, active_version: int) -> list[str]:
+    """A warning for each finding, unless the cluster has that version already."""
+    if active_version >= VERSION:
+        return []
+    code = AppCode(app)
+    findings = dict.fromkeys(finding for find in FINDERS for finding in find(app, code))
+    return [f"{finding}." for finding in findings]
+
+
+def context_calls(function: FunctionType, method: str) -> Iterator[tuple[ast.Call, Place]]:
+    """The calls of one of the context's methods in a function."""
+    definition = syntax_of(function) if method in names_in(function.__code__) else None
+    for node in ast.walk(definition) if definition else ():
+        match node:
+            case ast.Call(func=ast.Attribute(value=owner, attr=name)) if name == method:
+                if ast.unparse(owner).endswith(("context", "ctx")):
+                    yield node, Place(function.__code__.co_filename, node.lineno)
+            case _:
+                pass
+
+
+def _deletions_amid_effects(app: App, code: AppCode) -> Iterator[Mistake]:
+    """An expiry timer that fails this way may not have come up in any recent command."""
+    routes = [*(app.commands | app.timers).values(), *app.results.values()]
+    awaited = (route for key, route in app.results.items() if key not in app.shared_results)
+    starters = {route.actor.id for route in awaited if route.method.kind == "on_result"}
+    for actor in (app.actor_types[id] for id in sorted(starters)):
+        handlers = [route.method.function for route in routes if route.actor is actor]
+        reached = {*map(id, reached_from([actor.cls, *handlers]))}
+        for function in (each for each in code.functions if id(each) in reached):
+            for call, place in context_calls(function, "delete"):
+                if not call.keywords:
+                    yield Mistake(
+                        f"{actor.name} starts effects, and {function.__qualname__} deletes the actor. "
+                        f"From cluster version {VERSION}, that fails while an effect is pending",
+                        "Delete it once the last result has come, or call `cancel_effect` first",
+                        place,
+                    )
+
+
+def _ticks_that_catch_up(_: App, code: AppCode) -> Iterator[Mistake]:
+    for function in code.functions:
+        for call, place in context_calls(function, "schedule"):
+            options = {keyword.arg: keyword.value for keyword in call.keywords}
+            options |= dict(zip(("message", "cron"), call.args, strict=False))
+            if "catch_up" in options and _value_of(options["catch_up"], function) is False:
+                continue
+            period = options.get("every") or options.get("cron")
+            is_tick = period and _is_tick(_value_of(period, function))
+            if is_tick is not False:
+                yield Mistake(
+                    f"{function.__qualname__} {'sets' if is_tick else 'may set'} a schedule that runs "
+                    f"at least once a second, and catches up. From cluster version {VERSION}, "
+                    "requests wait for the other timers, which a backlog of such runs delays",
+                    "Pass `catch_up=False`, or give the App `wait_for_timers_s`",
+                    place,
+                )
+
+
+def _is_tick(period: object) -> bool | None:
+    """For an interval or a cron expression; None if the source does not tell."""
+    if isinstance(period, str):
+        fields = period.split()
+        return len(fields) == 6 and fields[0] in ("*", "*/1")
+    return period <= TICK_MAX if isinstance(period, timedelta) else None
+
+
+def _value_of(node: ast.expr, function: FunctionType) -> object:
+    """The value of an expression of constants and `timedelta`; else None."""
+    calls = (each for each in ast.walk(node) if isinstance(each, ast.Call))
+    if not all(ast.unparse(call.func).endswith("timedelta") for call in calls):
+        return None
+    arguments = dict.fromkeys(function.__code__.co_varnames)  # Their defaults prove nothing.
+    try:
+        return eval(ast.unparse(node), {}, {**variables_of(function), **arguments})
+    except Exception:  # noqa: BLE001 - it uses a local variable, whose value is None here
+        return None
+
+
+FINDERS: tuple[Callable[[App, AppCode], Iterable[Mistake]], ...] = (
+    _deletions_amid_effects,
+    _ticks_that_catch_up,
+)
