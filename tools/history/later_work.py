@@ -4,8 +4,10 @@ It is in neither their outputs nor their actors, so a comparison of two builds w
 charges a card a different amount. Ids are left out, since they depend on the cluster version.
 """
 
+import marshal
 import zlib
 from collections.abc import Sequence
+from typing import Any
 
 from attrs import define, field
 
@@ -26,6 +28,10 @@ from ...actors.machine_state.timers import Timer
 from ...runtime.replica.config import NS_PER_S
 from .decoding import Line, actor_name
 from .outputs import renamed_output
+
+MARSHAL_VERSION = 2
+"""The last one whose bytes do not depend on reference counts."""
+TIMERS = (Timer, SetTimer)
 
 
 @define(eq=False)
@@ -49,7 +55,7 @@ class LaterWork(Witness):
         started: dict[int | str, Timer | SetTimer] = {}
         cancelled: dict[int, Timer | SetTimer] = {}
         for output in outputs:
-            if isinstance(output, Timer | SetTimer):
+            if isinstance(output, TIMERS):
                 if output.key in state.actors[output.actor_type]:
                     is_effect = output.message_id == EFFECT
                     started[decode_effect(output.body).key if is_effect else output.id] = output
@@ -60,10 +66,12 @@ class LaterWork(Witness):
         # Only the outcome counts. A timer that is cancelled at once leaves nothing; an effect, which
         # is in `started` under its key, still gets a result.
         ordinal = position[1]
-        self._seen += [(ordinal, new, False) for id, new in started.items() if id not in cancelled]
-        self._seen += [
-            (ordinal, cancelled[id], True) for id in sorted(cancelled) if id not in started
-        ]
+        for id, timer in started.items():
+            if id not in cancelled:
+                self._seen.append((ordinal, timer, False))
+        for id in sorted(cancelled):
+            if id not in started:
+                self._seen.append((ordinal, cancelled[id], True))
 
     def _cancellable(self, id: int | str) -> Timer | None:
         """The timer with this id or the effect with this key, if cancelling would change it."""
@@ -77,10 +85,10 @@ class LaterWork(Witness):
 
     def raw(self) -> bytes:
         """What the last entry started and cancelled, without any names."""
-        return b"".join(
-            b"%d %b" % (ordinal, _raw(timer, is_cancelled))
-            for ordinal, timer, is_cancelled in self._seen
-        )
+        work = [
+            (ordinal, _essence(timer, is_cancelled)) for ordinal, timer, is_cancelled in self._seen
+        ]
+        return marshal.dumps(work, MARSHAL_VERSION) if work else b""
 
     def forget(self) -> None:
         """In place of `take`, if nobody needs the last entry's work."""
@@ -97,7 +105,7 @@ class LaterWork(Witness):
         the checksum covers."""
         lines: dict[int, list[Line]] = {}
         for ordinal, timer, is_cancelled in self._seen:
-            raw = {"raw": _raw(timer, is_cancelled).hex()} if with_raw else {}
+            raw = {"raw": repr(_essence(timer, is_cancelled)).encode().hex()} if with_raw else {}
             lines.setdefault(ordinal, []).append(self._describe(timer, is_cancelled) | raw)
         self._seen.clear()
         return lines
@@ -130,7 +138,7 @@ class LaterWork(Witness):
         return line | {"cancelled": True} if is_cancelled else line
 
 
-def _raw(timer: Timer | SetTimer, is_cancelled: bool) -> bytes:
+def _essence(timer: Timer | SetTimer, is_cancelled: bool) -> tuple[Any, ...]:
     """The timer without any names, which a build may have changed."""
     what: tuple[object, ...] = timer.message_id, timer.body, timer.deadline_ns
     if timer.message_id == EFFECT:
@@ -140,4 +148,4 @@ def _raw(timer: Timer | SetTimer, is_cancelled: bool) -> bytes:
             what += (effect.key,)
     elif isinstance(timer, SetTimer) and (schedule := timer.schedule) is not None:
         what += schedule.every_ns, schedule.cron, schedule.zone, schedule.catch_up
-    return repr((timer.actor_type, timer.key, is_cancelled, what)).encode()
+    return timer.actor_type, timer.key, is_cancelled, what

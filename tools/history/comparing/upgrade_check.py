@@ -14,10 +14,9 @@ after them. Backfills and invariants are tried last (release_trial.py).
 """
 
 import json
-from collections import deque
 from collections.abc import Iterator
 from functools import partial
-from itertools import chain, islice, takewhile
+from itertools import chain, islice, starmap, takewhile
 from pathlib import Path
 from typing import Literal
 
@@ -71,6 +70,7 @@ from .version_changes import version_changes
 from .worker import start_own_forks
 
 SHOWN_MAX = 1_000
+WINDOW_ENTRIES = 64
 SHORTENING = 10
 """The factor between the lengths of two attempts to replay. It is large, since each loads the state."""
 ROUTINE = frozenset(
@@ -348,18 +348,16 @@ def _last_change_of_build(history: History, app: App) -> int:
 def last_commands(history: History, count: int, *, after: int) -> tuple[int, int]:
     """The index of the entry in which the last `count` commands begin, and the number of
     commands from there on. Only the entries after the index `after` count."""
-    counts: deque[tuple[int, int]] = deque()
-    total = 0
-    for entry, body in history.entries(after + 1, history.last):
-        if entry.kind == EntryKind.COMMANDS:
-            commands = sum(_is_compared(*slot) for slot in slots_of(body))
-            if counts and not commands:
-                continue
-            counts.append((entry.index, commands))
-            total += commands
-            while total - counts[0][1] >= count:
-                total -= counts.popleft()[1]
-    return (counts[0][0], total) if total else (history.last + 1, 0)
+    first, total, end = history.last + 1, 0, history.last
+    while end > after and total < count:  # Backwards, since the log may be much longer.
+        start = max(after, end - WINDOW_ENTRIES)
+        entries = [*history.entries(start + 1, end)]
+        for entry, body in reversed(entries):
+            if entry.kind == EntryKind.COMMANDS and total < count:
+                first = entry.index
+                total += sum(starmap(_is_compared, slots_of(body)))
+        end = start
+    return (first, total) if total else (history.last + 1, 0)
 
 
 def _is_compared(kind: int, message_id: int, slot: memoryview) -> bool:

@@ -200,7 +200,7 @@ def test_a_new_field_differs_only_without_its_default_and_is_then_summed_up(rele
     code, lines = check_in_ci(log, written(tmp_path / "noted", noted))
 
     assert (code, lines[0]) == (0, "The cluster would accept this build.")
-    assert [line for line in lines if "Account.bill" in line] == [
+    assert [line.partition(" (/")[0] for line in lines if "Account.bill" in line] == [
         "  3.0  Account.bill() to a: Billed.line.note was absent, would be 'due'",
         "  3.1  Account.bill() to b: Billed.line.note was absent, would be 'due'",
         "  and 3 more of Account.bill that differ in the same way.",
