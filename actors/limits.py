@@ -29,7 +29,12 @@ LARGE_DROPPED_BYTES_MAX = 64 << 20
 """Limits each of: large dropped results, large dropped timers, one class's large given-up effects."""
 NOTE_BYTES_MAX = 240
 """How much of the error of an effect, a post or an imported message is kept."""
-HOLDS_MAX = SOURCES_MAX = 64
+HOLDS_MAX = 64
+KNOWN_SOURCES_MAX = 16_384
+SOURCES_MAX = 64
+"""The sources that an overview shows, and before cluster version 16 all that a cluster could have."""
+LOCATIONS_MAX = 4
+"""The paths or servers that are remembered for one source."""
 HOLDS_RESERVE = 16
 """For posts that cannot be refused (machine/replay_only/shared_limits.py)."""
 SESSIONS_RESERVE = 1_024

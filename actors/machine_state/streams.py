@@ -6,20 +6,48 @@ hold that exceeds either is dropped: it no longer retains anything, and stays in
 reason.
 
 A source's position changes in the same step as the command that its message became
-(machine/requests/imports.py), so each message is applied exactly once.
+(machine/requests/imports.py), so each message is applied exactly once. Its origin says where it was read
+and what it held, so that a copy or another file of the same name is not mistaken for it.
 """
 
-from attrs import Factory, define, evolve, field, frozen
-from msgspec import UNSET, UnsetType
+from heapq import nlargest
+from math import inf
+from typing import Annotated
 
-from ..limits import HOLD_AGE_NS, HOLD_BYTES, HOLDS_MAX, HOLDS_RESERVE, SECOND_NS
+from attrs import Factory, define, evolve, field, frozen
+from msgspec import UNSET, Meta, UnsetType
+
+from ..limits import (
+    DEAD_LETTERS_MAX,
+    HOLD_AGE_NS,
+    HOLD_BYTES,
+    HOLDS_MAX,
+    HOLDS_RESERVE,
+    KNOWN_SOURCES_MAX,
+    SECOND_NS,
+    SOURCES_MAX,
+)
 from ..post import Stamp
+from ..protocol.failure import shortened
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import EVENT
 from .retained_events import Position, RetainedEvents
 from .returned_posts import ReturnedPosts
 
 RETRY_MARK = "#"
+DIGEST_FACTOR = 0x5851F42D4C957F2D
+DIGEST_MAX = (1 << 63) - 1
+Digest = Annotated[int, Meta(ge=0, le=DIGEST_MAX)]
+
+
+def next_digest(digest: int, checksum: int) -> int:
+    """The running hash of a source after one more message. import_calls.c repeats this."""
+    return (digest * DIGEST_FACTOR + checksum + 1) & DIGEST_MAX
+
+
+def sources_max(rules: Rules) -> int:
+    """How many sources a cluster remembers."""
+    return KNOWN_SOURCES_MAX if rules.sources_recognized else SOURCES_MAX
 
 
 @frozen
@@ -61,6 +89,25 @@ class DeadLetter:
 
 
 @define
+class Origin:
+    """Where a source was read, and what it held."""
+
+    locations: list[str]
+    """Its paths or servers, the latest first."""
+    first_position: str
+    first_checksum: Digest
+    digest: Digest = 0
+    """The running hash of all consumed messages."""
+    stamp: str = ""
+    """Set if the operator has declared it new. It tells a repetition of that run from a new one."""
+    claimed_index: Digest = 0
+    """The entry at which it was last begun or resumed."""
+    early_taken: Digest = 0
+    early_digest: Digest = 0
+    """The count and the hash when it was first resumed, which identify a copy from before it grew."""
+
+
+@define
 class Source:
     """How far a stream was imported."""
 
@@ -75,6 +122,14 @@ class Source:
     set_aside: int = 0
     dead_letters: list[DeadLetter] = Factory(list[DeadLetter])
     """The most recent dead letters."""
+    origin: Origin | UnsetType = UNSET
+    """Unset before cluster version 16, and until a tool of that version has read the source."""
+
+    def add_dead_letter(self, position: str, reason: str) -> None:
+        """Count a message that has failed, and keep its reason."""
+        self.set_aside += 1
+        self.dead_letters.append(DeadLetter(position, shortened(reason)))
+        del self.dead_letters[:-DEAD_LETTERS_MAX]
 
 
 @define
@@ -111,6 +166,31 @@ class Streams:
     """By source. While unset it is left out of snapshots, as cluster versions before 6 require."""
     returns: ReturnedPosts | UnsetType = field(default=UNSET, repr=False)
     """Unset before cluster version 10, for the same reason."""
+
+    @property
+    def sources_begun(self) -> int:
+        """How many sources there have ever been."""
+        return len(self.sources) + self.forgotten
+
+    def pending_dead_letters(self, name: str) -> int:
+        """How many of a source's dead letters wait for a retry."""
+        tracking = self.tracking_of(name)
+        return self.sources[name].set_aside - tracking.retried if tracking else 0
+
+    def sources_to_show(self) -> dict[str, Source]:
+        """At most SOURCES_MAX: those with pending dead letters, and then the most recently used."""
+
+        def rank(name: str) -> tuple[bool, float]:
+            origin = self.sources[name].origin
+            return self.pending_dead_letters(name) > 0, origin.claimed_index if origin else inf
+
+        shown = {*nlargest(SOURCES_MAX, self.sources, key=rank)}
+        return {name: source for name, source in self.sources.items() if name in shown}
+
+    def forget_origins(self) -> None:
+        """For a cluster version that does not keep them up to date."""
+        for source in self.sources.values():
+            source.origin = UNSET
 
     def returned_posts(self) -> ReturnedPosts:
         """Return `returns`, which is set by its first use."""

@@ -500,6 +500,10 @@ class Rules:
     unknown_values_refused = Rule(16)
     """A request is refused if its class lacks a query's argument or a nested field, unless that is
     listed in `removed` or marked as omitted (schema/known_fields.py). Before, it was ignored."""
+    sources_recognized = Rule(16)
+    """A source has an origin, by which tools recognize it, and a correction can consume the row of a
+    file (machine/requests/origins.py). There may be 16,384 sources, and an imported message that holds
+    nothing is skipped. Before, there were at most 64, and such a message became a dead letter."""
 
 
 def __getattr__(name: str) -> int:

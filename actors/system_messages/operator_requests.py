@@ -12,7 +12,7 @@ from msgspec import Meta
 
 from ..message import Command
 from ..post import EncodedCommand, Uint16
-from .system_requests import Count, Done, system_message
+from .system_requests import Count, Done, StreamPosition, Uint32, added, system_message
 
 NAME_MAX, REASON_MAX = 64, 200
 Caller = Annotated[str, Meta(max_length=256)]
@@ -72,6 +72,22 @@ class Change:
     """Encoded as a list of one item. None removes the place."""
 
 
+OUT_OF_TURN = "the source is not at the row before this one"
+
+
+class RowProgress(NamedTuple):
+    """Consumes the rows of a file up to `position`, if its source is at `previous`."""
+
+    source: str
+    previous: StreamPosition
+    position: StreamPosition
+    checksum: Uint32
+    digest: Count
+    rows: Uint32
+    skipped: Uint32
+    """How many of those rows are left undone."""
+
+
 @system_message(103, since=8)
 class Correct(Command[Done]):
     """Make all of these changes in one transaction, or none."""
@@ -80,6 +96,15 @@ class Correct(Command[Done]):
     changes: list[Change]
     key: bytes
     type_id: Uint16
+    progress: RowProgress | None = added(since=16, default=None, repr=False)
+    """For a row of a file. The row is consumed even if its changes fail."""
+
+
+@system_message(183, since=16)
+class PassRows(Command[Done]):
+    """Consume rows of a file that change nothing."""
+
+    progress: RowProgress
 
 
 # From text, and back
@@ -188,6 +213,32 @@ class PrepareCorrection(Command[PreparedCorrection]):
 
 
 # The same for the rows of a file
+
+
+class CellKind(StrEnum):
+    """What a column holds, as far as that decides how a file may spell it."""
+
+    TEXT = "text"
+    INTEGER = "integer"
+    NUMBER = "number"
+    DATE = "date"
+    MOMENT = "moment"
+    TRUTH = "truth"
+
+
+@system_message()
+class Columns:
+    fields: list[str]
+    key: CellKind
+    places: list[CellKind]
+
+
+@system_message(184, since=16, role="operator")
+class DescribeColumns(Command[Columns]):
+    """A query: the fields of a class of actors, and the kinds of its key and of these places."""
+
+    actor: str
+    places: list[str]
 
 
 class Cell(NamedTuple):

@@ -17,7 +17,7 @@ from msgspec import Meta
 from ..effect import PauseScope
 from ..limits import HOLD_BYTES_MAX
 from ..machine_state.pending_effects import NEVER_NS, Outcome, PendingEffect
-from ..machine_state.streams import Hold, SinkEnd, Source, Tracking
+from ..machine_state.streams import Hold, Origin, SinkEnd, Source, Tracking
 from ..message import Command, make_message
 from ..post import EncodedCommand, Post
 
@@ -447,7 +447,8 @@ class ReleaseHold(Command[Done]):
 @system_message(11, role="worker")
 class ImportMessage(Command[Done]):
     """Import a stream's message, if `previous` is the last one imported. It holds a command, or a
-    post with the name of its source cluster, or the reason why it is neither.
+    post with the name of its source cluster, or the reason why it is neither. With none of these,
+    the message is only consumed.
     """
 
     source: str
@@ -477,6 +478,8 @@ class SourceState:
     can_track: bool = False
     """Whether the cluster version is one that tracks dead letters."""
     tracking: Tracking | None = None
+    knows_origins: bool = False
+    """Whether the cluster version is one that remembers what its sources held."""
 
 
 @system_message(13)
@@ -484,6 +487,49 @@ class ReadSource(Command[SourceState]):
     """A query: how far a stream was imported."""
 
     name: str
+
+
+@system_message()
+class FoundSources:
+    candidates: dict[str, Source]
+    """Without their dead letters."""
+    at_location: str
+    """The name of the last one that was read at this location; empty if there is none."""
+    sources_begun: int
+
+
+@system_message(180, since=16)
+class FindSources(Command[FoundSources]):
+    """A query: the sources with this location or first message, and those without an origin."""
+
+    location: str
+    first_checksum: Uint32
+    stream: str = ""
+    """Also those of a stream with this name, whose first messages may have expired since."""
+
+
+@system_message()
+class Begun:
+    name: str
+    """Empty if another source was begun in the meantime, so that the sender must look again."""
+
+
+@system_message(181, since=16, role="worker")
+class BeginSource(Command[Begun]):
+    """Add a source. If its name is taken, it gets a number."""
+
+    name: str
+    origin: Origin
+    sources_begun: Count
+
+
+@system_message(182, since=16, role="worker")
+class ResumeSource(Command[Done]):
+    """The sender goes on with a source, whose content up to this position it has found again."""
+
+    name: str
+    position: StreamPosition
+    origin: Origin
 
 
 @system_message(15, role="worker")
@@ -536,7 +582,7 @@ class Overview:
     holds: dict[str, Hold]
     held_bytes: dict[str, int]
     sources: dict[str, Source]
-    """Each with only its last dead letter."""
+    """Those of `Streams.sources_to_show`, without their origins and earlier dead letters."""
     floor: Position
     dead_letters: dict[str, int] = attrs.field(factory=dict[str, int])
     """By source, how many wait for a retry."""
@@ -544,7 +590,7 @@ class Overview:
 
 @system_message(14)
 class ReadOverview(Command[Overview]):
-    """A query: all holds and sources, and the number of effects."""
+    """A query: the holds and the sources, and the number of effects."""
 
 
 # Clients

@@ -77,9 +77,9 @@ class BacklogReports:
             "effects": {count.name: self._effect_fields(count) for count in counts},
             "holds": {name: _hold_fields(state, hold) for name, hold in streams.holds.items()},
             "dead_letters": {
-                name: source.set_aside - tracking.retried
-                for name, source in streams.sources.items()
-                if (tracking := streams.tracking_of(name))
+                name: streams.pending_dead_letters(name)
+                for name in streams.sources_to_show()
+                if streams.tracking_of(name)
             },
         }
         if summary != self._reported:

@@ -30,7 +30,7 @@ from ...actors.system_messages.operator_requests import (
     ShowAnswerAs,
     ShowReply,
 )
-from ...actors.system_messages.system_requests import SYSTEM, ListEffects, ListParked
+from ...actors.system_messages.system_requests import SYSTEM, FindSources, ListEffects, ListParked
 from ...actors.system_messages.web_requests import TrackQuery
 from ...shm import monotonic_ns
 from ..builds.code_hash import OWN, SHIPPED
@@ -54,7 +54,7 @@ SCAN_MIN = 2000
 """The slow log names a query's lookups that examine this many actors, since no replay can."""
 CRASHED = "this query has crashed the replica's logic process, and is not run again"
 LARGE = (
-    *(TrackQuery, QueryAs, ListParked, ListEffects, ListEffectsOf, ListGivenUp),
+    *(TrackQuery, QueryAs, ListParked, ListEffects, ListEffectsOf, ListGivenUp, FindSources),
     *(PrepareCall, PrepareCorrection, PrepareRows, ShowReply, ShowAnswer, ShowAnswerAs),
 )
 NO_SESSION = bytes(16)

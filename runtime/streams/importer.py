@@ -4,7 +4,7 @@ The cluster stores the position of the last message that it consumed, and accept
 it (actors/machine/requests/imports.py). So importer, source and leader may die at any time, and several
 importers may run. Nothing is acknowledged to the source, and nothing is removed from it. While the
 cluster works on one batch, the importer reads the next. Messages that fail are stored by
-dead_letters.py.
+dead_letters.py. source_names.py finds out which of the cluster's sources this one is.
 
 If a source has lost its tail, the importer waits for it. If it then has a different message at the
 last position, or has lost unconsumed messages, the importer consumes everything before them and
@@ -12,9 +12,10 @@ exits with the reason.
 """
 
 import asyncio
+from collections.abc import Callable
 from zlib import crc32
 
-from attrs import define, field
+from attrs import Factory, define, field
 
 from ...actors.limits import DEAD_LETTERS_MAX
 from ...actors.machine_state.streams import RETRY_MARK
@@ -25,7 +26,9 @@ from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from . import dead_letters
 from .dead_letter_file import DeadLetterFile
+from .recognition import Intent
 from .records import MessageReader
+from .source_names import SourceNames
 from .stream import BATCH_MAX, Message, Notifies, Source, keep_open, numbers_of
 
 SEND_S = 0.0005
@@ -41,20 +44,33 @@ class Importer:
     cluster: ServiceClient
     source: Source
     read: MessageReader
-    name: str
-    """The name under which the cluster stores the position."""
+    name: str = ""
+    """The name under which the cluster stores the position. If none is given, it is looked up."""
     accept_gap: bool = False
     once: bool = False
     """Exit when all messages are imported."""
     dead_letter_file: DeadLetterFile | None = None
     """Without one, dead letters are only reported."""
+    intent: Intent = field(factory=Intent)
+    advance: Callable[[int], None] | None = None
+    """Is told how many messages of the source are consumed."""
     taken: int = field(default=0, init=False)
     set_aside: int = field(default=0, init=False)
+    _is_named: bool = field(
+        default=Factory(lambda self: bool(self.name), takes_self=True), init=False
+    )
+    _is_claimed: bool = field(default=False, init=False)
     _has_checked_app: bool = field(default=False, init=False)
     _state: SourceState = field(factory=lambda: SourceState(SourceProgress(), 0), init=False)
     _window: int = field(default=BATCH_MAX, init=False)
     _warning: str = field(default="", init=False)
     _lost_end: str = field(default="", init=False)
+
+    @property
+    def pending_dead_letters(self) -> int:
+        """How many of the source's dead letters wait for a retry, also from earlier runs."""
+        tracking = self._state.tracking
+        return self._state.source.set_aside - tracking.retried if tracking else 0
 
     async def run(self) -> None:
         """Import, until the task is cancelled. Raises OperatorError."""
@@ -66,6 +82,8 @@ class Importer:
         if warning and warning != self._warning:
             self.cluster.report("warning", warning)
         self._warning = warning
+        if not await self._claim(outage):
+            return
         self._state = await self.cluster.query(ReadSource(self.name))
         poll, position = Poll(), await self._resume()
         messages, requests = await self._read(position)
@@ -74,6 +92,7 @@ class Importer:
             if not messages:
                 self._check_end(position)
                 if self.once:
+                    self._report_if_done_before()
                     return
                 if isinstance(self.source, Notifies):
                     await self.source.wait(WAIT_S)
@@ -103,6 +122,28 @@ class Importer:
                 raise OperatorError(
                     f"{problem}, and were not imported. To continue without them, add --accept-gap."
                 )
+
+    async def _claim(self, outage: Outage) -> bool:
+        """Find the source's name, once it has a message. False if there is nothing to wait for."""
+        poll = Poll()
+        while not self._is_claimed:
+            name = await self._names().claim(self.name)
+            outage.end()
+            if name:
+                self.name, self._is_claimed = name, True
+            elif self.once:
+                return False
+            elif isinstance(self.source, Notifies):
+                await self.source.wait(WAIT_S)
+            await poll.wait(found_work=self._is_claimed)
+        return True
+
+    def _report_if_done_before(self) -> None:
+        if self._state.source.taken and not self.taken:
+            is_settled = self.intent.is_new or self._is_named
+            remedy = "give it a new --name" if is_settled else "pass --as-new"
+            done = f"All of it was imported before, as {self.name!r}."
+            self.cluster.report("info", f"{done} To apply it again, {remedy}.")
 
     async def _read(self, previous: str) -> tuple[list[Message], list[ImportMessage]]:
         messages = await self.source.read(to_end=self.once)
@@ -136,13 +177,11 @@ class Importer:
     async def _seek(self) -> None:
         source, tracking = self._state.source, self._state.tracking
         ordinal = source.taken + (tracking.skipped if tracking else 0)
-        last = await self.source.seek(source.position, ordinal)
-        if last is not None and crc32(last) != source.checksum:
-            raise OperatorError(
-                f"{self.source.location} is not the stream that was imported as {self.name!r}: it has "
-                f"another message at position {source.position}. To import all of it, give it "
-                "another --name."
-            )
+        await self._names().check(self.name, source)
+        await self.source.seek(source.position, ordinal)
+
+    def _names(self) -> SourceNames:
+        return SourceNames(self.cluster, self.source, self.intent, self.once)
 
     async def _fetch(self, positions: list[str]) -> dict[str, bytes | None]:
         """The messages at these positions, which are ascending and are close to each other."""
@@ -226,6 +265,8 @@ class Importer:
             else:
                 self._state = await dead_letters.store(self.cluster, file, self.name, data)
             failed = self._report(before.source, self._state.source)
+            if self.advance is not None:
+                self.advance(self._state.source.taken)
             self._window = dead_letters.next_window(taken, failed)
             if self._has_unstored():
                 return

@@ -33,10 +33,10 @@ from .stream import (
     TIMEOUT_S,
     Message,
     SinkMoved,
+    TooShort,
     Unacceptable,
     foreign_end,
     number_of,
-    too_short,
 )
 
 T = TypeVar("T")
@@ -284,7 +284,7 @@ class JetStream:
     async def seek(self, position: str, ordinal: int) -> bytes | None:
         sequence, length = number_of(position), (await self._state()).last_seq
         if length < sequence:
-            raise too_short(str(length), position)
+            raise TooShort(str(length), position)
         if self._reader is not None:
             await self._while_open(self._reader.close())
         self._reader, self._sequence = PullReader(self._client, self._stream), sequence

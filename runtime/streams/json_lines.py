@@ -1,8 +1,7 @@
-"""A file with one JSON object on each line, as a sink and as a source.
+"""A file with one JSON object on each line, as a sink. line_source.py reads one.
 
 One exporter writes at a time, under a lock, and syncs each batch. An unfinished last line is
-removed at the next start. A file that ends with anything else is never changed. For an importer, a
-message's position is its line number; empty lines are skipped.
+removed at the next start. A file that ends with anything else is never changed.
 
 An empty file continues where the rotated files next to it end (rotated_files.py). So logrotate may
 move the file, or copy and truncate it, whether or not the exporter is running. Once all of those are
@@ -12,7 +11,6 @@ In a new or emptied directory, the file is refilled. The marker .FILE.exported t
 what `olddir` leaves. It is hidden, so that neither logrotate nor a reader of FILE* touches it.
 """
 
-import codecs
 import fcntl
 import os
 from collections.abc import Sequence
@@ -27,9 +25,8 @@ from ..errors import OperatorError
 from ..replica.durable_files import sync_directory
 from .records import Record
 from .rotated_files import LINE_BYTES_MAX, LINE_START, Rotation, end_of, read_rotation
-from .stream import BATCH_MAX, EndUnknown, Message, Rotated, SinkMoved, Unacceptable, number_of
+from .stream import EndUnknown, Rotated, SinkMoved, Unacceptable
 
-NOT_UTF_8 = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE, b"\x1f\x8b")
 COPY_NS_MAX = 600_000_000_000
 """An event that came this long after the last rotated file was written was not lost by that rotation."""
 FIRST_LINE = "user.leftfold.first_line"
@@ -47,14 +44,13 @@ class JsonLines:
     """See stream.py for the methods."""
 
     errors: ClassVar[tuple[type[Exception], ...]] = ()
-    lost_end = ""
     _file: BinaryIO
 
     def __init__(self, address: str, _: str) -> None:
         self._path = Path(address.removeprefix("file://")).absolute()
         self.name, self.location = f"file {self._path.name}", str(self._path)
         self._marker = self._path.parent / f".{self._path.name}.exported"
-        self._is_open = self._is_within_line = False
+        self._is_open = False
         self._end: SinkEnd | None = None
         self._moved_end: SinkEnd | None = None
         """The end of a file that was moved while it was open, perhaps to another directory."""
@@ -62,24 +58,21 @@ class JsonLines:
         self._rotation: Rotation | None = None
         """The rotated files, if this one was empty and nothing else says where it ends."""
         self._was_moved_in_write = False
-        self._size = self._lines = 0
+        self._size = 0
 
     async def open(self, *, writing: bool) -> None:
         if self._path.exists() and not self._path.is_file():
             raise OperatorError(f"{self.location} is not a regular file, so it has no positions.")
         try:
-            self._file = self._path.open("a+b", 0) if writing else self._path.open("rb")
+            self._file = self._path.open("a+b", 0)
         except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
             raise OperatorError(f"Cannot open {self.location}: {error.strerror}.") from None
         self._is_open = True
-        if writing:
-            try:
-                fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            except BlockingIOError:
-                raise ConnectionError("another exporter writes to it") from None
-            self._recover()
-        elif self._file.read(2) in NOT_UTF_8:
-            raise OperatorError(f"{self.location} is UTF-16 or compressed: save it as plain UTF-8.")
+        try:
+            fcntl.flock(self._file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise ConnectionError("another exporter writes to it") from None
+        self._recover()
 
     async def close(self) -> None:
         if self._is_open:
@@ -91,8 +84,6 @@ class JsonLines:
         info = os.fstat(self._file.fileno())
         is_same = self._path.exists() and os.path.samestat(info, self._path.stat())
         return info.st_size if is_same else -1
-
-    # Sink
 
     def _recover(self) -> None:
         """Find the last whole line, and remove what follows it."""
@@ -211,51 +202,3 @@ class JsonLines:
             raise Rotated
         self._end = records[-1].as_end()
         return self._end
-
-    # Source
-
-    async def check_retention(self, *, accept_gap: bool) -> str:
-        return ""
-
-    async def seek(self, position: str, ordinal: int) -> bytes | None:
-        self._file.seek(0)
-        self._lines, self._is_within_line, line = 0, False, None
-        while self._lines < number_of(position):
-            line = self._next_line(to_end=True)
-            if line is None:
-                raise OperatorError(
-                    f"{self.location} has {self._lines} lines, and {position} were imported under its "
-                    "name. If it is another file, give it another --name."
-                )
-        return line
-
-    async def read(self, *, to_end: bool) -> list[Message]:
-        messages: list[Message] = []
-        start = self._file.tell()
-        while len(messages) < BATCH_MAX and (line := self._next_line(to_end=to_end)) is not None:
-            if line:
-                messages.append(Message(str(self._lines), line))
-                if self._file.tell() - start > LINE_BYTES_MAX:
-                    break
-        if not messages and self._size_now() < self._file.tell():
-            raise ConnectionError("the file was replaced or shortened")
-        return messages
-
-    def _next_line(self, *, to_end: bool) -> bytes | None:
-        """The next line, or the start of one that is too long; None if no whole one follows."""
-        while self._is_within_line:
-            rest = self._file.readline(LINE_BYTES_MAX)
-            if not rest:
-                return None
-            self._is_within_line = not rest.endswith(b"\n")
-        line = self._file.readline(LINE_BYTES_MAX)
-        is_whole = line.endswith(b"\n")
-        if not is_whole and len(line) < LINE_BYTES_MAX:
-            # An exporter ends each line, so one of its own without an end is still being written.
-            is_torn = LINE_START.startswith(line[: len(LINE_START)])
-            if is_torn or not to_end:
-                self._file.seek(-len(line), os.SEEK_CUR)
-                return None
-        self._is_within_line = not is_whole
-        self._lines += 1
-        return line.strip()

@@ -11,6 +11,7 @@ out none. A post carries its command as msgpack, which keeps every value as it i
 
 import codecs
 import re
+import sys
 from collections.abc import Callable, Container
 from contextlib import suppress
 from functools import cache
@@ -46,6 +47,7 @@ from ..client.default_marks import with_omissions_marked
 from ..client.log_ids import LogIds
 from ..client.positions import position_in
 from ..errors import OperatorError
+from .plain_commands import ReadPlain, plain_reader
 
 Format = Callable[[Event[Any]], object]
 """A user's own format: bytes, a string, or any JSON value. None skips the event."""
@@ -257,12 +259,13 @@ POST_START = re.compile(rb'{"position":"[0-9.]+","time_ns":[0-9]+,"sender":"[^"]
 _decode_incoming = msgspec.json.Decoder(_Incoming).decode
 _decode_fields = msgspec.json.Decoder(dict[str, Any]).decode
 
-Parse = Callable[[bytes], tuple[Key | None, object]]
-"""A user's own format: the key and the command that a message stands for. A function's key is None."""
+Parse = Callable[[bytes], tuple[Key | None, object] | None]
+"""A user's own format: the key and the command that a message stands for. A function's key is None.
+None skips the message."""
 
 
 class Content(NamedTuple):
-    """What a message holds: the last fields of `ImportMessage`."""
+    """What a message holds: the last fields of `ImportMessage`. A skipped one holds nothing."""
 
     command: EncodedCommand | None = None
     post: Post | None = None
@@ -279,41 +282,64 @@ class MessageReader:
     _routes: dict[str, list[Route]] = field(factory=dict[str, list[Route]], init=False)
     _renamed: dict[str, list[Route]] = field(factory=dict[str, list[Route]], init=False)
     """By former name, which the messages in a stream may still have."""
+    _read_plain: ReadPlain = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         for route in self.app.commands.values():
             self._routes.setdefault(route.message.__name__, []).append(route)
             for name in message_names(route.message)[1:]:
                 self._renamed.setdefault(name, []).append(route)
+        unique = [routes[0] for routes in self._routes.values() if len(routes) == 1]
+        self._read_plain = plain_reader([] if self.parse else unique)
+
+    @property
+    def names(self) -> list[str]:
+        """Those of the app's commands."""
+        return [*self._routes]
+
+    def route_named(self, name: str) -> Route:
+        """The command with this name, or former name. Raises ValueError."""
+        routes = self._routes.get(name) or self._renamed.get(name, [])
+        if len(routes) != 1:
+            raise ValueError(
+                f'"message" is {name!r}, and has to name one of {", ".join(self.names)}'
+            )
+        return routes[0]
 
     def __call__(self, data: bytes, bytes_max: int = MESSAGE_BYTES_MAX) -> Content:
+        # No scalar takes four times as many bytes in a command as in JSON.
+        if len(data) < bytes_max // 4 and (command := self._read_plain(data)):
+            return Content(command)
+        data = data.removeprefix(codecs.BOM_UTF8)
         try:
             if self.parse is None or POST_START.match(data):
                 content = self._json(data)
+            elif (parsed := self.parse(data)) is None:
+                return Content()
             else:
-                content = self._command(*self.parse(data))
+                content = self._command(*parsed)
             command = content.command
             is_small = command and len(command.key) + len(command.body) < bytes_max
             if not is_small and len(encode_body(content)) > bytes_max + POST_ENVELOPE_BYTES:
                 raise ValueError(f"a command has at most {bytes_max} bytes: split it")
+        except RecursionError:
+            return Content(
+                unreadable=f"it has more than {sys.getrecursionlimit()} levels of nesting"
+            )
         except Exception as error:  # noqa: BLE001 (a validator or a user's format may raise anything)
             return Content(unreadable=shortened(describe_error(error)))
         return content
 
     def _json(self, data: bytes) -> Content:
-        incoming = _decode_incoming(data.removeprefix(codecs.BOM_UTF8))
+        incoming = _decode_incoming(data)
         if incoming.post is not None:
             return Content(post=incoming.post, sender=incoming.sender)
-        routes = self._routes.get(incoming.message) or self._renamed.get(incoming.message, [])
-        if len(routes) != 1:
-            raise ValueError(
-                f'"message" is {incoming.message!r}, and has to name one of {", ".join(self._routes)}'
-            )
-        cls: Any = routes[0].message
-        key_type: Any = None if routes[0].actor.is_keyless else routes[0].actor.key
+        route = self.route_named(incoming.message)
+        cls: Any = route.message
+        key_type: Any = None if route.actor.is_keyless else route.actor.key
         text, fields = incoming.fields, _decode_fields(incoming.fields)
-        if incoming.version not in (None, routes[0].versions.current):
-            text = encode_json(routes[0].versions.lift(incoming.version or 0, fields))
+        if incoming.version not in (None, route.versions.current):
+            text = encode_json(route.versions.lift(incoming.version or 0, fields))
             fields = _decode_fields(text)
         is_flat = NESTING.isdisjoint(map(type, fields.values()))
         is_known = is_flat and fields.keys() <= _field_names(cls)  # This spares most the search.

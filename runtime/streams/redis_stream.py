@@ -25,10 +25,11 @@ from .stream import (
     BATCH_MAX,
     TIMEOUT_S,
     Message,
+    OtherContent,
     SinkMoved,
+    TooShort,
     foreign_end,
     numbers_of,
-    too_short,
 )
 
 APPEND = """
@@ -140,9 +141,16 @@ class RedisStream:
         if not position:
             return None
         if numbers_of(last) < numbers_of(position):
-            raise too_short(last, position)
+            raise TooShort(last, position)
         entries = await self._redis.xrange(self._key, position, position)
-        return entries[0][1].get(b"data", b"") if entries else None
+        if entries:
+            return entries[0][1].get(b"data", b"")
+        # Trimming would have removed the earlier entries too, and XDEL would have been noted.
+        deleted = (await self._redis.xinfo_stream(self._key)).get("max-deleted-entry-id")
+        has_earlier = await self._redis.xrange(self._key, "-", position, 1)
+        if has_earlier and deleted and numbers_of(deleted.decode()) < numbers_of(position):
+            raise OtherContent
+        return None
 
     async def wait(self, seconds: float) -> None:
         # A user who may not run XREAD is left to poll. `read` meets any other error again.

@@ -1,34 +1,25 @@
 """Finds the last event in the files that logrotate has left next to an exported one: FILE.1,
 FILE-20261225, FILE.2.gz.
 
-A file that cannot be read to its end is reported, and never taken for empty or for complete. Its
-first bytes say how it is compressed, since logrotate may give any format the suffix `.gz`.
+A file that cannot be read to its end is reported, and never taken for empty or for complete.
 """
 
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
 from contextlib import suppress
-from importlib import import_module
 from pathlib import Path
 
 import msgspec
 from attrs import frozen
 
 from ...actors.machine_state.streams import SinkEnd
+from .compressed_files import decompressed
 from .records import parse_position
 
 LINE_BYTES_MAX = 4 << 20
 LINE_START = b'{"position":"'
 COMPRESSED = (".gz", ".bz2", ".lz4", ".xz", ".zst", ".zstd")
-MODULES = {
-    b"\x1f\x8b": "gzip",
-    b"BZh": "bz2",
-    b"\xfd7zXZ": "lzma",
-    b"\x28\xb5\x2f\xfd": "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd",
-}
-"""By a file's first bytes. They are imported when needed, since a Python may be built without some."""
 LZ4 = b"\x04\x22\x4d\x18"
 LISTINGS_MAX = 10
 
@@ -126,11 +117,12 @@ def _lines(path: Path) -> Iterator[bytes]:
     if start.startswith(LZ4):
         yield from _lz4_lines(path)
         return
-    module = next((name for magic, name in MODULES.items() if start.startswith(magic)), None)
-    if module is None:
-        raise ValueError("its format is unknown")
-    with import_module(module).open(path, "rb") as file:
-        yield from file
+    with path.open("rb") as file:
+        content = decompressed(file)
+        if not LINE_START.startswith(first := content.read(len(LINE_START))):
+            raise ValueError("its format is unknown")
+        yield first + content.readline()
+        yield from content
 
 
 def _lz4_lines(path: Path) -> Iterator[bytes]:

@@ -34,6 +34,8 @@ class Kind(NamedTuple):
 JETSTREAM = Kind("jetstream", "JetStream", "nats")
 REDIS = Kind("redis_stream", "RedisStream", "redis")
 POSTGRESQL = Kind("postgresql", "Table", "postgresql")
+JSON_LINES = Kind("json_lines", "JsonLines", "")
+LINE_SOURCE = Kind("line_source", "LineSource", "")
 KINDS = {
     "nats": JETSTREAM,
     "tls": JETSTREAM,
@@ -41,7 +43,7 @@ KINDS = {
     "rediss": REDIS,
     "postgresql": POSTGRESQL,
     "postgres": POSTGRESQL,
-    "file": Kind("json_lines", "JsonLines", ""),
+    "file": JSON_LINES,
 }
 
 
@@ -57,7 +59,7 @@ class EndUnknown(Exception):
 
 
 class Rotated(Exception):
-    """The sink has been rotated, which is routine. It must be opened again."""
+    """A file has been rotated or completed, which is routine. It must be opened again."""
 
 
 class Unacceptable(Exception):
@@ -66,6 +68,22 @@ class Unacceptable(Exception):
 
 class SinkWarning(Exception):
     """Something that the operator should know. Nothing was written, and the next attempt goes on."""
+
+
+class OtherContent(ConnectionError):
+    """A source has never had a message at the position that was sought."""
+
+    def __str__(self) -> str:
+        return "it has been replaced"
+
+
+class TooShort(ConnectionError):
+    """A source has lost its end, which its exporter may fill again."""
+
+    def __init__(self, end: str, position: str) -> None:
+        super().__init__(
+            f"it ends at {end}, and was imported up to {position}; a new stream needs another --name"
+        )
 
 
 class Message(NamedTuple):
@@ -147,8 +165,7 @@ class Source(Stream, Protocol):
     async def seek(self, position: str, ordinal: int) -> bytes | None:
         """Seek past the message with this position and ordinal, or to the start for "".
 
-        Returns that message, or None if it has expired. Raises ConnectionError if the stream is
-        shorter.
+        Returns that message, or None if it has expired. Raises TooShort and OtherContent.
         """
 
     async def read(self, *, to_end: bool) -> list[Message]:
@@ -174,6 +191,8 @@ def stream_at(address: str, name: str, *, readable: bool = False) -> Any:
         )
     if readable and kind is POSTGRESQL:
         raise OperatorError("Nothing is imported from PostgreSQL: use NATS, Redis or a file.")
+    if readable and kind is JSON_LINES:
+        kind = LINE_SOURCE
     if scheme != "file" and not STREAM_NAME.fullmatch(name):
         raise OperatorError("Name the stream with --stream: up to 100 letters, digits and `_.:-`.")
     try:
@@ -237,11 +256,4 @@ def foreign_end(sink: Stream) -> OperatorError:
     """The error of a sink to which others write too."""
     return OperatorError(
         f"{sink.location} ends with a message that no exporter has written: name another --stream."
-    )
-
-
-def too_short(end: str, position: str) -> ConnectionError:
-    """The error of a source that has lost its end, which its exporter may fill again."""
-    return ConnectionError(
-        f"it ends at {end}, and was imported up to {position}; a new stream needs another --name"
     )

@@ -221,8 +221,8 @@ def test_the_caches_full_batches_are_no_reason_for_a_warning():
 
 
 def test_the_warning_about_sources(fold):
-    fold.machine.state.streams.sources |= {f"source {n}": Source() for n in range(33)}
-    with pytest.warns(AppWarning, match=r"33 sources of imports.*streams --forget"):
+    fold.machine.state.streams.sources |= {f"source {n}": Source() for n in range(8_193)}
+    with pytest.warns(AppWarning, match=r"8,?193 sources of imports.*streams --forget"):
         fold.at(Customer, 1).say(0)
 
 

@@ -116,7 +116,9 @@ def export(cluster, path, records, hold):
 def import_into(cluster, path):
     """Returns the reasons of the dead letters."""
     reader = MessageReader(app)
-    asyncio.run(Importer(cluster, stream_at(str(path), "s"), reader, "in", once=True).run())
+    asyncio.run(
+        Importer(cluster, stream_at(str(path), "s", readable=True), reader, "in", once=True).run()
+    )
     return [each.reason for each in cluster.fold.machine.state.streams.sources["in"].dead_letters]
 
 

@@ -16,7 +16,6 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from urllib.request import urlopen
 
-import psycopg
 import pytest
 import sharded_shop
 from browsers.chromium import browser
@@ -29,7 +28,7 @@ from processes.turns import CLUSTER_TURNS
 from services.external_services import Nats, Postgresql, Redis
 from services.s3 import mock_bucket
 
-from leftfold import Actor, ActorFailed, App, BlockingClient, Folded, Rejected, command, timer
+from leftfold import Actor, ActorFailed, App, BlockingClient, Folded, command, timer
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.token_file import read_token_file
 from leftfold.testing import AppWarning, Scenario
@@ -489,29 +488,10 @@ def test_clients(reader: Reader):
 
 @pytest.mark.campaign
 @follows("bulk-load")
-def test_a_bulk_load_resumes_after_a_bad_row(reader: Reader, monkeypatch):
-    reader.follow(until="import csv")
-    rows = "id,email\n" + "".join(f"{id},{id}@example.com\n" for id in range(1_000))
-    Path("customers.csv").write_text(rows.replace("700@", "700 at "))
-    from_csv = reader.steps[0]
-    with pytest.raises(Rejected, match="customer 700"):
-        reader.take_step()
-    assert state(reader, "Load", "customers.csv") == {"rows_done": 600}
+def test_a_bulk_load(reader: Reader):
+    reader.follow()
 
-    Path("customers.csv").write_text(rows)
-    reader.steps.appendleft(from_csv)
-    with Postgresql(reader.directory) as database:
-        monkeypatch.setenv("DATABASE_URL", database.url)
-        with psycopg.connect(database.url) as connection:
-            connection.execute(
-                "create table customers as "
-                "select id, id || '@example.com' as email from generate_series(1000, 1499) as id"
-            )
-        reader.follow()
-
-    assert state(reader, "Load", "customers.csv") == {"rows_done": 1_000}
-    assert state(reader, "Load", "postgresql") == {"rows_done": 500}
-    assert state(reader, "Customer", "700") == {"email": "700@example.com"}
+    assert state(reader, "Customer", "7") == {"email": "ann@example.com", "since": "2026-01-31"}
 
 
 @pytest.mark.campaign

@@ -42,7 +42,7 @@ def test_the_page_of_limits_has_the_values_of_the_source():
         "Jobs": f"{limits.JOBS_MAX:,}",
         "Events": f"{replicated.events_kept_max:,}, up to {replicated.events_kept_bytes_max >> 20}",
         "Exporters": limits.HOLDS_MAX,
-        "Sources": limits.SOURCES_MAX,
+        "Sources": f"{limits.KNOWN_SOURCES_MAX:,}",
         "Returned posts": f"{limits.RETURNS_KEPT_MAX:,}",
         "Connections": f"{TransportLimits().connections_max:,}",
         "Sessions": f"{replicated.sessions_max:,}",

@@ -15,6 +15,7 @@ from leftfold.runtime.client import throttled_pipeline
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.importer import Importer
 from leftfold.runtime.streams.json_lines import JsonLines
+from leftfold.runtime.streams.line_source import LineSource
 from leftfold.runtime.streams.records import EventRecords, MessageReader
 
 pytestmark = pytest.mark.campaign
@@ -164,7 +165,7 @@ def test_an_import_applies_each_message_once_and_in_order(tmp_path):
     path.write_text("".join(f"{entry(line)}\n" for line in range(LINES)))
 
     def work(client):
-        source, read = JsonLines(str(path), ""), MessageReader(APP.app)
+        source, read = LineSource(str(path)), MessageReader(APP.app)
         return Importer(client, source, read, "lines", once=True).run()
 
     assert lines_entered_by(work) == [*range(LINES)]

@@ -13,6 +13,7 @@ from leftfold.runtime.client.throttled_pipeline import ThrottledPipeline
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.importer import Importer
 from leftfold.runtime.streams.json_lines import JsonLines
+from leftfold.runtime.streams.line_source import LineSource
 from leftfold.runtime.streams.records import EventRecords, MessageReader
 from leftfold.runtime.worker.process import Worker
 
@@ -82,7 +83,7 @@ def test_services_outlast_a_peak_with_a_failover_and_a_rollback(tmp_path, early_
         return effect.number
 
     services = (
-        lambda client: Importer(client, JsonLines(str(source), ""), MessageReader(app), "in"),
+        lambda client: Importer(client, LineSource(str(source)), MessageReader(app), "in"),
         lambda client: Exporter(client, JsonLines(str(target), ""), EventRecords(app, None), "out"),
         lambda client: Worker(app, {app.id_of(BUILD.Mail): mail}, client, 100),
     )

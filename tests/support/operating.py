@@ -8,8 +8,10 @@ from leftfold.actors.protocol.slot_layout import REPLY, EntryKind, SlotType, pac
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import operator_requests as requests
 from leftfold.actors.testing import SESSION, slots_of
+from leftfold.runtime.streams.recognition import Intent
 from leftfold.tools.corrections.bulk import BulkCorrection
 from leftfold.tools.corrections.row_files import RowFile
+from leftfold.tools.tables.columns import TableOptions
 
 
 def send(fold, wrapper):
@@ -61,6 +63,9 @@ class FoldedOperator:
     def __init__(self, fold):
         self.prepare = fold.ask_system
 
+    def ask(self, _, command):
+        return self.prepare(command)
+
     def ask_many(self, pairs):
         return [self._reply(command) for _, command in pairs]
 
@@ -71,13 +76,20 @@ class FoldedOperator:
             return rejected
 
 
-def plan_rows(fold, actor, file: RowFile, *, overwrites=False):
+def row_file(path, content, **options):
+    """Write a file for `set --from`."""
+    path.write_bytes(content if isinstance(content, bytes) else content.encode())
+    return RowFile(path, TableOptions(**options))
+
+
+def plan_rows(fold, actor, file: RowFile, *, overwrites=False, resumes=False, is_new=False):
     """The first pass of `set --from`."""
     bulk = BulkCorrection(FoldedOperator(fold), actor, file)
-    bulk.plan(overwrites=overwrites)
+    bulk.plan(overwrites=overwrites, intent=Intent(resumes, is_new))
     return bulk
 
 
 def apply_rows(bulk):
     bulk.apply(requests.Attribution(f"set {bulk.actor}", "ann@desk", "ticket 4711"))
+    bulk.close()
     return bulk

@@ -191,7 +191,16 @@ def test_a_dropped_hold_and_a_bad_message_are_still_shown_after_a_restart(tmp_pa
     with replica(data, LEDGER) as running, BlockingClient(port=running.port) as client:
         connect = ("--connect", f"127.0.0.1:{running.port}", "--once")
         cli("export", LEDGER, *connect, "--to", tmp_path / "out.jsonl", "--hold-mib", 1)
-        cli("import", LEDGER, *connect, "--from", lines, "--dead-letters", tmp_path / "letters")
+        cli(
+            "import",
+            LEDGER,
+            *connect,
+            "--from",
+            lines,
+            "--dead-letters",
+            tmp_path / "letters",
+            code=1,
+        )
         client.ask_many([("k" * 1_000, PayIn(1))] * 1_100)
         wait_until(lambda: "is dropped, since more than" in running.output(), "the warning")
         assert '"message":"ImportMessage"' in cli("log", data, "--type", "ImportMessage")
@@ -399,7 +408,7 @@ def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, 
         connect = ("--connect", f"127.0.0.1:{running.port}")
         assert "No dead letters are pending" in cli("dead-letters", *connect)
         assert (
-            cli("import", LEDGER, *connect, "--from", "in.jsonl", "--once").count(
+            cli("import", LEDGER, *connect, "--from", "in.jsonl", "--once", code=1).count(
                 "is dead-lettered"
             )
             == 152

@@ -137,9 +137,9 @@ def test_workers_exporters_and_importers_work_across_an_upgrade_and_two_clusters
         services.append(stack.enter_context(leftfold(log, *arguments, cwd=tmp_path / build)))
         return log
 
-    def cli(*arguments):
-        code, output = call([*map(str, arguments)]), "".join(capsys.readouterr())
-        assert code == 0, output
+    def cli(*arguments, code=0):
+        exit_code, output = call([*map(str, arguments)]), "".join(capsys.readouterr())
+        assert exit_code == code, output
         return output
 
     def wait(condition, description):
@@ -185,7 +185,7 @@ def test_workers_exporters_and_importers_work_across_an_upgrade_and_two_clusters
         append(incoming, "Account.note", {"text": "former"}, key="eve")
         append(incoming, f"Account.{NEW_METHOD}", {"cents": -3}, key="cy")
         append(incoming, "greet", {"name": "eve"}, key="typo")
-        output = cli("import", name, *connect, "--from", incoming, "--once")
+        output = cli("import", name, *connect, "--from", incoming, "--once", code=1)
         assert "3 imported, 2 of them dead-lettered" in output
         assert "negative" in cli("dead-letters", *connect)
         letters = tmp_path / "new" / "dead-letters.jsonl"

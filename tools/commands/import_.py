@@ -1,18 +1,31 @@
-"""`leftfold import`: apply each message of a stream as a command (runtime/streams/)."""
+"""`leftfold import`: apply each row of a table, or each message of a stream, as a command."""
 
+import gc
+import json as json_module
 from pathlib import Path
 from typing import Annotated
 
 from cyclopts import Parameter
 
+from ...actors.protocol.plain_text import one_line
 from ...runtime.builds.load_app import load_app, load_function
+from ...runtime.errors import OperatorError
 from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
 from ...runtime.streams.importer import Importer
+from ...runtime.streams.recognition import Intent
 from ...runtime.streams.records import MessageReader
-from ...runtime.streams.stream import Source, short_name, stream_at
+from ...runtime.streams.stream import short_name, stream_at
 from ..replicas.find_cluster import find_cluster
+from ..tables.columns import LastRow, TableOptions
+from ..tables.notation import DateOrder, DecimalSign
+from ..tables.table_messages import TableMessages, TableSource
+from ..terminal.plurals import counted
+from ..terminal.progress_bar import progress
 from ..terminal.service import Service
 from ..terminal.spellings import Directory
+
+ALLOCATIONS_PER_COLLECTION = 100_000
+"""Messages hold no cycles, and each garbage collection would visit a whole batch of them."""
 
 
 def import_(
@@ -22,58 +35,166 @@ def import_(
     address: Annotated[str, Parameter(name="--from")],
     directory: Directory = None,
     connect: str | None = None,
+    command: str = "",
+    key: str = "",
+    ignore: tuple[str, ...] = (),
+    encoding: str = "utf-8",
+    decimal_sign: DecimalSign | None = None,
+    date_order: DateOrder | None = None,
+    last_row: LastRow | None = None,
+    allow_exponents: bool = False,
+    dry_run: bool = False,
     stream: str = "",
     format: str = "",
     name: str = "",
+    resume: bool = False,
+    as_new: bool = False,
     accept_gap: bool = False,
     dead_letters: Path = DEFAULT_PATH,
     once: bool = False,
     json: bool = False,
 ) -> int:
-    """Apply each message of a stream or a file as a command, exactly once, until Ctrl-C.
+    """Apply each row of a CSV file, or each message of a stream or a file, as a command, exactly once.
 
-    A message is a post from another cluster, or JSON: {"key": "ann", "message": "Move", "fields":
-    {"cents": 5}}. For a cluster with TLS or tokens, set LEFTFOLD_TLS_AUTHORITY and LEFTFOLD_TOKEN.
+    With --command, the file is a table, and is checked as a whole first. Otherwise a message is a post
+    from another cluster, or JSON: {"key": "ann", "message": "Account.deposit", "fields": {"cents": 5}}.
+    To resume an import, run it again. With --command or --once, the exit code is 1 if dead letters
+    are pending. For a cluster with TLS or tokens, set LEFTFOLD_TLS_AUTHORITY and LEFTFOLD_TOKEN.
 
     Parameters
     ----------
     app
         The app as module:attribute. Default: `app` under `[run]` in leftfold.toml.
     address
-        nats://HOST, redis://HOST, or the path of a file. $NAME is expanded from the environment,
-        which keeps passwords off the command line.
+        nats://HOST, redis://HOST, or the path of a file, which may be compressed. $NAME is expanded
+        from the environment, which keeps passwords off the command line.
     directory
         The data directory of a replica, or of `leftfold up`. Default: the project's.
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
+    command
+        Read the file as CSV, and send this command for each row, as in Account.deposit. The columns
+        are its arguments.
+    key
+        With --command: the column with the actors' keys. Default: `key`.
+    ignore
+        With --command: leave out this column. Repeat the option for several columns.
+    encoding
+        With --command: the file's encoding, such as cp1252 or utf-16.
+    decimal_sign
+        With --command: the sign before a number's decimals, if the file does not show it.
+    date_order
+        With --command: whether 02/03/2026 has the day or the month first, if the file does not show it.
+    last_row
+        With --command: whether the last row has data, or totals that are left out.
+    allow_exponents
+        With --command: accept values such as 1E+12, although a spreadsheet may have rounded them.
+    dry_run
+        With --command: only read the file, and show how it was understood.
     stream
         The name of the stream.
     format
-        The function that converts a message's bytes to (key, command), as module:function.
+        The function that converts a message's bytes to (key, command), as module:function. It
+        returns None to skip the message.
     name
-        The name under which the cluster tracks this import's progress; a new name starts from the
-        beginning. The default is derived from the source's type and name.
+        Track the progress under this name, wherever the source is. A new name starts from the
+        beginning. By default, a source is recognized by its location and its content.
+    resume
+        The source was imported before, from another path or server: go on where that has ended.
+    as_new
+        Apply the source from its beginning, although its content or its location is known.
     accept_gap
         Continue even if messages expired before they were imported.
     dead_letters
         Append failed messages to this file, which `leftfold dead-letters` reads.
     once
-        Exit when all messages have been imported.
+        Exit when all messages have been imported, instead of waiting for more.
     json
         Print each line of output as a JSON object.
     """
+    intent = Intent(resume, as_new)
+    options = TableOptions(encoding, decimal_sign, date_order, allow_exponents, last_row, ignore)
+    if name and (resume or as_new):
+        raise OperatorError("--name says which source this is: leave out --resume and --as-new.")
+    if command and (format or stream or "://" in address):
+        raise OperatorError("--command reads a CSV file, and takes neither --format nor --stream.")
+    if not command and (key or dry_run or options != TableOptions()):
+        raise OperatorError("These options are for a CSV file: name its command with --command.")
+    if not (command or format) and {".csv", ".tsv"} & {*Path(address.lower()).suffixes}:
+        raise OperatorError(f"Name the command for the rows of {address}, with --command.")
     reader = MessageReader(load_app(app), load_function(format, "--format") if format else None)
-    source: Source = stream_at(address, stream, readable=True)
+    gc.set_threshold(ALLOCATIONS_PER_COLLECTION)
+    if not command:
+        source, rows = stream_at(address, stream, readable=True), 0
+    else:
+        source, table = _read_table(Path(address), options, reader, command, key, as_json=json)
+        if dry_run:
+            _show_table(table, as_json=json)
+            return 0
+        rows, once = table.rows, True
     connect = find_cluster(directory, connect).awaited_address_list()
     with Service(connect, as_json=json, once=once) as service:
-        name = short_name(name or source.name)
+        letters = DeadLetterFile(dead_letters)
         importer = Importer(
-            service.cluster, source, reader, name, accept_gap, once, DeadLetterFile(dead_letters)
+            service.cluster, source, reader, short_name(name), accept_gap, once, letters, intent
         )
-        service.report("info", f"Importing from {source.location} to {connect}, as {name!r}.")
+        service.report("info", f"Importing from {source.location} to {connect}.")
+        _run(service, importer, rows)
+    if once and importer.pending_dead_letters:
+        raise OperatorError(
+            f"Not applied: {counted(importer.pending_dead_letters, 'dead letter')}, kept in "
+            f"{dead_letters}. `leftfold dead-letters` lists and retries them."
+        )
+    return 0
+
+
+def _read_table(
+    path: Path,
+    options: TableOptions,
+    reader: MessageReader,
+    command: str,
+    key: str,
+    *,
+    as_json: bool,
+) -> tuple[TableSource, TableMessages]:
+    try:
+        route = reader.route_named(command)
+    except ValueError:
+        raise OperatorError(
+            f"The app has no command {command}: name one of {', '.join(reader.names)}."
+        ) from None
+    if key and route.actor.is_keyless:
+        raise OperatorError(f"{command} is a function, and takes no --key.")
+    source, file = TableSource(path, route.message.__name__), options.open(path)
+    table = TableMessages(file, options, reader, route, key or "key")
+    with progress(f"checking {path}", file.size(), "bytes", as_json=as_json) as advance:
+        table.write(source.spool, advance)
+    return source, table
+
+
+def _show_table(table: TableMessages, *, as_json: bool) -> None:
+    roles = table.column_roles()
+    if as_json:
+        examples = {line: json_module.loads(text) for line, text in table.examples}
+        report = {"rows": table.rows, "notation": table.notation(), "columns": roles}
+        print(json_module.dumps(report | {"examples": examples}))
+        return
+    lines = [
+        f"{counted(table.rows, 'row')} in {table.file.path}: {table.notation()}",
+        *(f"  {name}: {role}" for name, role in roles.items()),
+        *(f"line {line}: {text}" for line, text in table.examples),
+        "Nothing was changed.",
+    ]
+    print(*map(one_line, lines), sep="\n")
+
+
+def _run(service: Service, importer: Importer, rows: int) -> None:
+    """`rows` is 0 unless the source is a table."""
+    with progress("importing", rows, "rows", as_json=service.as_json) as advance:
+        if rows:
+            importer.advance = advance
         service.run(
             importer.run,
             "{taken} imported, {set_aside} of them dead-lettered.",
             lambda: {"taken": importer.taken, "set_aside": importer.set_aside},
         )
-    return 0

@@ -3,7 +3,7 @@
 import json as json_module
 import sys
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -22,12 +22,13 @@ from ...actors.system_messages.operator_requests import (
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import ClientError
 from ...runtime.errors import OperatorError
+from ...runtime.streams.recognition import Intent
 from ..corrections.bulk import BulkCorrection
-from ..corrections.interruptions import Interruptions
-from ..corrections.leftovers import Leftovers
 from ..corrections.row_files import RowFile
 from ..replicas.find_cluster import find_cluster
 from ..replicas.operator_client import OperatorClient, attribution, operator_client
+from ..tables.columns import LastRow, TableOptions
+from ..tables.notation import DateOrder, DecimalSign
 from ..terminal.plurals import counted
 from ..terminal.spellings import Directory
 
@@ -48,6 +49,13 @@ def set(
     remove: tuple[str, ...] = (),
     from_: Annotated[Path | None, Parameter(name="--from")] = None,
     overwrite: bool = False,
+    resume: bool = False,
+    as_new: bool = False,
+    ignore: tuple[str, ...] = (),
+    encoding: str = "utf-8",
+    decimal_sign: DecimalSign | None = None,
+    date_order: DateOrder | None = None,
+    last_row: LastRow | None = None,
     allow_exponents: bool = False,
     dry_run: bool = False,
     yes: Annotated[bool, Parameter(name=["--yes", "-y"])] = False,
@@ -79,9 +87,24 @@ def set(
         Read the new values from this JSON or CSV file, such as `leftfold sql` output. The column
         `key` names the actor, and every other column names a PLACE. Normally, only fields that hold
         their default value are changed. For any other field, give its expected current value in
-        a column such as `if cents`. Each row is one transaction.
+        a column such as `if cents`. Each row is one transaction, and is applied at most once: to
+        resume, run the command again. If rows are skipped, the exit code is 1.
     overwrite
         With --from: where there is no `if` column, overwrite any current value.
+    resume
+        With --from: the file was applied before, from another path: go on where that has ended.
+    as_new
+        With --from: apply the file from its first row, although its content or its path is known.
+    ignore
+        With --from: leave out this column. Repeat the option for several columns.
+    encoding
+        With --from: the file's encoding, such as cp1252 or utf-16.
+    decimal_sign
+        With --from: the sign before a number's decimals, if a CSV file does not show it.
+    date_order
+        With --from: whether 02/03/2026 has the day or the month first, if a CSV file does not show it.
+    last_row
+        With --from: whether the last row of a CSV file has data, or totals that are left out.
     allow_exponents
         With --from: accept CSV values such as 1E+12, although a spreadsheet may have rounded them.
     dry_run
@@ -95,22 +118,26 @@ def set(
     json
         Print one JSON object.
     """
+    options = TableOptions(encoding, decimal_sign, date_order, allow_exponents, last_row, ignore)
+    intent = Intent(resume, as_new)
     if from_ is not None:
         if key is not None or remove:
             raise OperatorError(
                 "With --from, the file has the keys and values: give only the class."
             )
         why = attribution(f"set {actor}", reason)
-        file = RowFile.read(from_, allows_exponents=allow_exponents)
-        with operator_client(find_cluster(directory, connect).address_list(changes=True)) as client:
-            bulk = BulkCorrection(client, actor, file)
-            bulk.plan(overwrites=overwrite)
+        connect = find_cluster(directory, connect).address_list(changes=True)
+        with (
+            operator_client(connect) as client,
+            closing(BulkCorrection(client, actor, RowFile(from_, options))) as bulk,
+        ):
+            bulk.plan(overwrites=overwrite, intent=intent)
             _set_rows(bulk, why, yes=yes, dry_run=dry_run, json=json)
         return
     if overwrite or dry_run:
         raise OperatorError("--overwrite and --dry-run are options of --from.")
-    if allow_exponents:
-        raise OperatorError("--allow-exponents is an option of --from.")
+    if options != TableOptions() or intent != Intent():
+        raise OperatorError("These options are for a file: name one with --from.")
     if key is None:
         raise OperatorError("Give the actor's key and what to change, or a file with --from.")
     if not assignments and not remove:
@@ -142,51 +169,65 @@ def _set_rows(
             flush=True,
         )
     count = bulk.planned[CellOutcome.SET]
-    stop, leftovers = "", None
-    if count and not dry_run:
-        if not yes:
+    stop = ""
+    if not dry_run:
+        if count and not yes:
             _confirm(f"Set {counted(count, 'value')}?")
-        stop, leftovers = _apply(bulk, why)
+        stop = _apply(bulk, why)
     if json:
         report = {
             "actor": bulk.actor,
             "rows": bulk.rows,
+            "rows_done_before": bulk.rows_done_before,
             "planned": {outcome: bulk.planned[outcome] for outcome in CellOutcome},
             "examples": bulk.examples,
             "set": bulk.values_set,
             "failed": bulk.values_failed,
             "failures": bulk.problems,
-            "not_applied": leftovers and leftovers.rest.to_dict(),
-            "unknown": leftovers and leftovers.unknown.to_dict(),
+            "skipped_rows": bulk.skipped.count,
+            "skipped_file": bulk.skipped.path and str(bulk.skipped.path),
         }
         print(json_module.dumps(report))
     elif bulk.values_set:
         print(f"Set {counted(bulk.values_set, 'value')}.")
-    elif not (leftovers and leftovers.unknown.numbers):
+    elif not stop:
         print("Nothing was changed.")
-    if leftovers and (advice := [*leftovers.advice()]):
-        failed = bulk.values_failed and f"{counted(bulk.values_failed, 'value')} could not be set."
-        raise OperatorError(
-            "\n".join(each for each in (stop, failed, *bulk.problems, *advice) if each)
+    if not dry_run and (lines := [*_left_undone(bulk, stop)]):
+        raise OperatorError("\n".join(lines))
+
+
+def _apply(bulk: BulkCorrection, why: Attribution) -> str:
+    """Returns why it has stopped early, if it has."""
+    try:
+        bulk.apply(why)
+    except KeyboardInterrupt:
+        return "Interrupted."
+    except ClientError as error:
+        return f"{str(error).rstrip('.')}."
+    return ""
+
+
+def _left_undone(bulk: BulkCorrection, stop: str) -> Iterator[str]:
+    if bulk.values_failed:
+        yield f"{counted(bulk.values_failed, 'value')} could not be set."
+        yield from bulk.problems
+    if bulk.skipped.path:
+        yield f"Skipped: {counted(bulk.skipped.count, 'row')}, saved in {bulk.skipped.path}."
+    if bulk.rows_skipped_before:
+        yield (
+            f"Earlier runs have skipped {counted(bulk.rows_skipped_before, 'row')}: see their files "
+            f"{bulk.file.path.stem}.skipped*, and `leftfold streams`."
         )
-
-
-def _apply(bulk: BulkCorrection, why: Attribution) -> tuple[str, Leftovers]:
-    """Returns why it has stopped early, if it has, and what is left."""
-    interruptions, stop = Interruptions(), ""
-    with interruptions.caught():
-        try:
-            with interruptions.raised_if_repeated():
-                bulk.apply(why, lambda: interruptions.has_arrived)
-        except (KeyboardInterrupt, ClientError) as error:
-            stop = str(error) and f"{str(error).rstrip('.')}."
-        finally:
-            leftovers = Leftovers.save(bulk)
-    return "Interrupted." if interruptions.has_arrived else stop, leftovers
+    if stop:
+        yield f"{stop} To resume, run the same command again."
 
 
 def _plan_lines(bulk: BulkCorrection) -> Iterator[str]:
     yield f"{counted(bulk.rows, 'row')} for {bulk.actor} in {bulk.file.path}"
+    if bulk.rows and bulk.rows_done_before == bulk.rows:
+        yield "This file was applied already. To apply it again, pass --as-new."
+    elif bulk.rows_done_before:
+        yield f"{counted(bulk.rows_done_before, 'row')} done in earlier runs"
     for outcome, text in OUTCOMES.items():
         if count := bulk.planned[outcome]:
             yield f"{counted(count, 'value')} {text}"

@@ -1,40 +1,50 @@
-"""Corrects many actors from a file, in two passes.
+"""Corrects many actors from a file, and applies each row at most once.
 
-The first only asks, so a mistake anywhere in the file changes nothing. The second sends an ordinary
-correction for each row, which takes effect only if its places still hold what the first pass saw.
-
-The cluster remembers nothing between runs, and a value that was set may return to its default. So
-the fate of each row is tracked here: wherever a run stops, no row that may have been applied counts
-as left over (leftovers.py).
+The file is read first, and then the cluster says what each row would change. So a mistake anywhere
+changes nothing. Only then is a correction sent for each row, which takes effect only if its places
+still hold what the cluster saw. In the same step, the cluster notes that the file is consumed up to
+that row. So wherever a run stops, the next one goes on from there.
 """
 
 import re
 from collections import Counter
-from collections.abc import Callable, Sequence
-from enum import Enum, auto
-from typing import Any, NamedTuple
+from collections.abc import Sequence
+from collections.abc import Set as AbstractSet
+from contextlib import closing
+from itertools import islice
+from typing import Any
+from zlib import crc32
 
 import msgspec
-from attrs import Factory, asdict, define
+from attrs import Factory, asdict, define, field
 
 from ...actors.errors import Rejected
+from ...actors.machine_state.streams import next_digest
 from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.operator_requests import (
+    OUT_OF_TURN,
     Attribution,
+    Cell,
     CellOutcome,
-    Change,
+    Columns,
     Correct,
+    DescribeColumns,
+    PassRows,
     PreparedRow,
     PrepareRows,
+    RowProgress,
 )
 from ...actors.system_messages.system_requests import NO_KEY
-from ...runtime.client import ActorFailed, ClientError, NoSuchActor, Quarantined
-from ...runtime.client.outcomes import outcomes_of
+from ...runtime.client import ActorFailed, NoSuchActor, Quarantined
 from ...runtime.errors import OperatorError
+from ...runtime.streams.recognition import Intent
 from ..replicas.operator_client import OperatorClient
 from ..terminal.progress_bar import progress
+from .known_files import KnownFile
 from .pacing import paced
 from .row_files import Row, RowFile
+from .skipped_rows import SkippedRows
+from .spools import Places, Spool
 
 EXAMPLES_MAX = 3
 """For each outcome."""
@@ -42,28 +52,33 @@ PROBLEMS_MAX = 10
 """Of the mistakes in a file, or of the rows that have failed."""
 ROW_BYTES_MAX = 56 * 1024
 """With its attribution, it fits in one request."""
+ADVANCE_EVERY = 1_000
+SKIPPED = frozenset((CellOutcome.LEFT_ALONE, CellOutcome.NO_ACTOR))
 
 
-class Fate(Enum):
-    """What has become of a row with values to set."""
-
-    NOT_APPLIED = auto()
-    UNKNOWN = auto()
-    APPLIED = auto()
-
-
-class _Correction(NamedTuple):
-    """What is left to do for one row."""
+class _ReadRow(msgspec.Struct, array_like=True, gc=False):
+    """A `Row`, with the checksum of its key and its cells."""
 
     number: int
-    key: bytes
-    changes: list[Change]
-    values: int
-    skipped: list[int]
-    """The positions of the cells that are not to be set."""
+    checksum: int
+    values: msgspec.Raw
+    """The key and the cells, as `PrepareRows` has them."""
+    written: msgspec.Raw
+
+    def as_row(self) -> Row:
+        key, cells = _decode_values(self.values)
+        return Row(self.number, key, cells, msgspec.msgpack.decode(self.written))
 
 
-_decode_correction = msgspec.msgpack.Decoder(_Correction).decode
+class _PlannedRow(msgspec.Struct, array_like=True, gc=False):
+    row: _ReadRow
+    prepared: PreparedRow
+
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode_values = msgspec.msgpack.Decoder(tuple[str, list[Cell]]).decode
+_decode_read = msgspec.msgpack.Decoder(_ReadRow).decode
+_decode_planned = msgspec.msgpack.Decoder(_PlannedRow).decode
 
 
 @define
@@ -74,55 +89,29 @@ class BulkCorrection:
     actor: str
     file: RowFile
     rows: int = 0
+    rows_done_before: int = 0
+    rows_skipped_before: int = 0
+    """Of those that earlier runs have consumed."""
     planned: Counter[CellOutcome] = Factory(Counter[CellOutcome])
-    """The number of values with each outcome, according to the first pass."""
+    """The number of values with each outcome, in the other rows."""
     examples: dict[CellOutcome, list[dict[str, Any]]] = Factory(
         lambda: {outcome: list[dict[str, Any]]() for outcome in CellOutcome}
     )
     values_set: int = 0
     values_failed: int = 0
     problems: list[str] = Factory(list[str])
+    skipped: SkippedRows = Factory(lambda self: SkippedRows(self.file), takes_self=True)
+    _known: KnownFile | None = None
     _type_id: int = 0
-    _corrections: list[bytes] = Factory(list[bytes])
-    """Encoded, which takes a fraction of the memory."""
-    _fates: list[Fate] = Factory(list[Fate])
-    """Of the corrections that may have been sent."""
+    _read_rows: Spool = Factory(Spool)
+    _planned_rows: Spool = Factory(Spool)
+    _progress: RowProgress = field(init=False)
+    """That of the last request."""
 
-    def plan(self, *, overwrites: bool) -> None:
-        """Find out what the rows would change. Raises OperatorError if any has a mistake."""
-        first_rows: dict[str, dict[bytes, int]] = {}
-        mistakes: dict[str, list[int]] = {}
-        with progress("checking", self.file.text.count("\n"), "rows") as advance:
-            for batch in paced(self.file.rows(), self._row_bytes):
-                for row, prepared in zip(batch, self._prepare(batch, overwrites), strict=True):
-                    if mistake := prepared.error or _repetition(row, prepared.key, first_rows):
-                        mistakes.setdefault(mistake, []).append(row.number)
-                    else:
-                        self._add(row, prepared)
-                advance(self.rows)
-                if sum(map(len, mistakes.values())) >= PROBLEMS_MAX:
-                    break
-        for mistake, (first, *later) in mistakes.items():
-            self._note_problem(first, mistake, is_repeated=bool(later))
-        if self.problems:
-            raise OperatorError("\n".join(["Nothing was changed.", *self.problems]))
-
-    def apply(self, why: Attribution, should_stop: Callable[[], bool] = lambda: False) -> None:
-        """Make the planned changes, and ask `should_stop` before each batch. A row that fails does
-        not stop the others. Raises ClientError if the cluster cannot take them."""
-        with progress("setting", self.planned[CellOutcome.SET], "values") as advance:
-            for encoded in paced(self._corrections, len):
-                if should_stop():
-                    return
-                self._send([*map(_decode_correction, encoded)], why)
-                advance(self.values_set + self.values_failed)
-
-    def rows_that_are(self, fate: Fate) -> dict[int, list[int]]:
-        """The numbers of the rows with this fate, each with the positions of the cells that were
-        not to be set."""
-        fates = self._fates + [Fate.NOT_APPLIED] * (len(self._corrections) - len(self._fates))
-        found = (each for each, its in zip(self._corrections, fates, strict=True) if its is fate)
-        return {each.number: each.skipped for each in map(_decode_correction, found)}
+    def close(self) -> None:
+        """Close its files."""
+        for each in (self._read_rows, self._planned_rows, self.skipped):
+            each.close()
 
     @property
     def may_lack_zeros(self) -> bool:
@@ -130,83 +119,169 @@ class BulkCorrection:
         keys = (example["key"] for example in self.examples[CellOutcome.NO_ACTOR])
         return not self.file.is_json and any(re.fullmatch(r"[1-9]\d*", key) for key in keys)
 
-    def _send(self, batch: list[_Correction], why: Attribution) -> None:
-        first = len(self._fates)
-        commands = [(NO_KEY, Correct(why, each.changes, each.key, self._type_id)) for each in batch]
-        self._fates += [Fate.UNKNOWN] * len(batch)
-        try:
-            replies = self.client.ask_many(commands)
-        except BaseException as interruption:
-            self._settle(first, batch, outcomes_of(interruption))
-            raise
-        if error := self._settle(first, batch, replies):
-            raise error
+    # Planning
 
-    def _settle(
-        self, first: int, batch: list[_Correction], replies: Sequence[object]
-    ) -> Exception | None:
-        """Note the replies. Returns the first error that is not about its own row, if any."""
-        errors: list[Exception] = []
-        for at, (correction, reply) in enumerate(zip(batch, replies, strict=False), first):
-            is_applied = reply.applied if isinstance(reply, ClientError) else None
-            if isinstance(reply, Rejected | ActorFailed | NoSuchActor | Quarantined):
-                self._fates[at] = Fate.NOT_APPLIED
-                self.values_failed += correction.values
-                self._note_problem(correction.number, str(reply))
-            elif is_applied or not isinstance(reply, Exception):
-                self._fates[at] = Fate.APPLIED
-                self.values_set += correction.values
-            else:
-                self._fates[at] = Fate.UNKNOWN if is_applied is None else Fate.NOT_APPLIED
-                errors.append(reply)
-        return errors[0] if errors else None
+    def plan(self, *, overwrites: bool = False, intent: Intent = Intent()) -> None:  # noqa: B008
+        """Find out what the rows would change. Raises OperatorError if any has a mistake."""
+        self._read()
+        if not self.rows:
+            return
+        marks = ((str(row.number), row.checksum) for row in map(_decode_read, self._read_rows))
+        known = KnownFile.find(self.client, self.file.path, self.actor, marks, self.rows, intent)
+        self._known = known
+        self.rows_done_before = known.progress.taken
+        self.rows_skipped_before = known.progress.set_aside
+        with closing(Places()) as places:
+            self._check_rows(places, overwrites)
+            for place, first, last in places.repeated(PROBLEMS_MAX):
+                self._note_problem(
+                    last, f"{place} of this actor is given twice, here and at {first}"
+                )
+        if self.problems:
+            raise OperatorError("\n".join(["Nothing was changed.", *self.problems]))
 
-    def _prepare(self, batch: list[Row], overwrites: bool) -> list[PreparedRow]:
-        rows = [(row.key, row.cells) for row in batch]
+    def _read(self) -> None:
+        # The same rows are another file if they are for another class.
+        seed, text = crc32(self.actor.encode()), self.file.text
+        with progress("reading", text.size(), "bytes") as advance:
+            for number, key, cells, written in self.file.rows(self._describe):
+                values = _encode((key, cells))
+                if len(values) > ROW_BYTES_MAX:
+                    raise self._too_large(number)
+                row = number, crc32(values, seed), msgspec.Raw(values), written
+                self._read_rows.add(_encode(row))
+                self.rows += 1
+                if self.rows % ADVANCE_EVERY == 0:
+                    advance(text.position())
+
+    def _describe(self, places: list[str]) -> Columns:
+        return self.client.prepare(DescribeColumns(self.actor, places))
+
+    def _check_rows(self, places: Places, overwrites: bool) -> None:
+        mistakes: dict[str, list[int]] = {}
+        checked = self.rows_done_before
+        rows = map(_decode_read, islice(self._read_rows, checked, None))
+        with progress("checking", self.rows, "rows") as advance:
+            for batch in paced(rows, lambda row: len(row.values)):
+                values = [_decode_values(row.values) for row in batch]
+                outcomes: list[CellOutcome] = []
+                given: list[tuple[bytes, str, int]] = []
+                prepared_rows = self._prepare(values, overwrites)
+                for row, (key, cells), prepared in zip(batch, values, prepared_rows, strict=True):
+                    if prepared.error:
+                        mistakes.setdefault(prepared.error, []).append(row.number)
+                        continue
+                    outcomes += prepared.outcomes
+                    for cell in cells:
+                        given.append((prepared.key, cell.place, row.number))
+                    self._add(row, key, prepared)
+                self.planned.update(outcomes)
+                places.add(given)
+                advance(checked := checked + len(batch))
+                if sum(map(len, mistakes.values())) >= PROBLEMS_MAX:
+                    break
+        for mistake, (first, *later) in mistakes.items():
+            self._note_problem(first, mistake, is_repeated=bool(later))
+
+    def _prepare(self, rows: list[tuple[str, list[Cell]]], overwrites: bool) -> list[PreparedRow]:
         answer = self.client.prepare(PrepareRows(self.actor, rows, self.file.is_json, overwrites))
         self._type_id = answer.type_id
         for position, outcome, change in answer.examples:
-            self._note_example(outcome, {"key": batch[position].key} | asdict(change))
+            if len(self.examples[outcome]) < EXAMPLES_MAX:
+                self.examples[outcome].append({"key": rows[position][0]} | asdict(change))
         return answer.rows
 
-    def _add(self, row: Row, prepared: PreparedRow) -> None:
-        self.rows += 1
-        for outcome in prepared.outcomes:
-            self.planned[outcome] += 1
+    def _add(self, row: _ReadRow, key: str, prepared: PreparedRow) -> None:
+        encoded = _encode((row, prepared))
+        if len(encoded) > ROW_BYTES_MAX and len(_encode(prepared)) > ROW_BYTES_MAX:
+            raise self._too_large(row.number)
+        self._planned_rows.add(encoded)
         if CellOutcome.NO_ACTOR in prepared.outcomes:
-            self._note_example(CellOutcome.NO_ACTOR, {"key": row.key})
-        elif values := prepared.outcomes.count(CellOutcome.SET):
-            outcomes = enumerate(prepared.outcomes)
-            skipped = [at for at, outcome in outcomes if outcome is not CellOutcome.SET]
-            correction = _Correction(row.number, prepared.key, prepared.changes, values, skipped)
-            self._corrections.append(self._encoded(row.number, correction))
+            examples = self.examples[CellOutcome.NO_ACTOR]
+            if len(examples) < EXAMPLES_MAX:
+                examples.append({"key": key})
 
-    def _row_bytes(self, row: Row) -> int:
-        return len(self._encoded(row.number, row))
+    def _too_large(self, number: int) -> OperatorError:
+        return OperatorError(
+            f"{self.file.where(number)} has more than {ROW_BYTES_MAX // 1024} KiB, so nothing "
+            "was changed. Give each item of a dict a row, with a column such as `holds[item_key]`."
+        )
 
-    def _encoded(self, number: int, row: Row | _Correction) -> bytes:
-        encoded = msgspec.msgpack.encode(row)
-        if len(encoded) > ROW_BYTES_MAX:
-            raise OperatorError(
-                f"{self.file.where(number)} has more than {ROW_BYTES_MAX // 1024} KiB, so nothing "
-                "was changed. Give each item of a dict a row, with a column such as `holds[item_key]`."
-            )
-        return encoded
+    # Applying
 
-    def _note_example(self, outcome: CellOutcome, example: dict[str, Any]) -> None:
-        if len(self.examples[outcome]) < EXAMPLES_MAX:
-            self.examples[outcome].append(example)
+    def apply(self, why: Attribution) -> None:
+        """Make the planned changes. A row that fails does not stop the others. Raises ClientError if
+        the cluster cannot take them."""
+        if self._known is None:
+            return
+        if not self.planned[CellOutcome.SET] and any(self.planned[each] for each in SKIPPED):
+            # The cluster is not told, so the same file can be tried again with other options.
+            for planned in map(_decode_planned, self._planned_rows):
+                self._skip(planned, SKIPPED)
+            return
+        before = self._known.progress
+        digest = before.origin.digest if before.origin else 0
+        position = before.position
+        self._progress = RowProgress(
+            self._known.claim(self.client), position, position, 0, digest, 0, 0
+        )
+        with progress("setting", self.planned[CellOutcome.SET], "values") as advance:
+            for encoded in paced(self._planned_rows, len):
+                self._send([*map(_decode_planned, encoded)], why)
+                advance(self.values_set + self.values_failed)
+
+    def _send(self, batch: list[_PlannedRow], why: Attribution) -> None:
+        """Skipped rows are saved before the cluster passes them, so no crash can hide one."""
+        source, _, previous, _, digest, _, _ = self._progress
+        commands: list[tuple[bytes, Correct | PassRows]] = []
+        corrected: list[_PlannedRow] = []
+        rows = skipped = 0
+        for planned in batch:
+            row, prepared = planned.row, planned.prepared
+            digest = next_digest(digest, row.checksum)
+            rows += 1
+            if not SKIPPED.isdisjoint(prepared.outcomes):
+                self._skip(planned, SKIPPED)
+                skipped += 1
+            if not prepared.changes and planned is not batch[-1]:
+                continue
+            position = str(row.number)
+            passed = RowProgress(source, previous, position, row.checksum, digest, rows, skipped)
+            if prepared.changes:
+                request = Correct(why, prepared.changes, prepared.key, self._type_id, passed)
+            else:
+                request = PassRows(passed)
+            commands.append((NO_KEY, request))
+            corrected.append(planned)
+            self._progress, previous, rows, skipped = passed, position, 0, 0
+        self._settle(corrected, self.client.ask_many(commands))
+
+    def _settle(self, sent: list[_PlannedRow], replies: Sequence[object]) -> None:
+        """Note the replies, and raise the first error that is not about its own row."""
+        errors: list[Exception] = []
+        for planned, reply in zip(sent, replies, strict=True):
+            values = planned.prepared.outcomes.count(CellOutcome.SET)
+            if not isinstance(reply, Exception):
+                self.values_set += values
+            elif isinstance(reply, Rejected) and reply.reason == OUT_OF_TURN:
+                errors.append(OperatorError("Another run is applying this file."))
+            elif isinstance(reply, Rejected | ActorFailed | NoSuchActor | Quarantined):
+                self.values_failed += values
+                self._note_problem(planned.row.number, str(reply))
+                self._skip(planned, {CellOutcome.SET})
+            else:
+                errors.append(reply)
+        if errors:
+            raise errors[0]
+
+    def _skip(self, planned: _PlannedRow, undone: AbstractSet[CellOutcome]) -> None:
+        """Save the row's cells that have one of these outcomes, if there are any."""
+        outcomes = planned.prepared.outcomes
+        done = [at for at, outcome in enumerate(outcomes) if outcome not in undone]
+        if len(done) < len(outcomes):
+            self.skipped.add(planned.row.as_row(), done)
 
     def _note_problem(self, number: int, problem: str, *, is_repeated: bool = False) -> None:
         where = self.file.where(number) + (" and others" if is_repeated else "")
         if len(self.problems) < PROBLEMS_MAX:
             self.problems.append(one_line(f"{where}: {problem.rstrip('.')}."))
-
-
-def _repetition(row: Row, key: bytes, first_rows: dict[str, dict[bytes, int]]) -> str:
-    """Note the row of each place and key, and describe one that an earlier row has set."""
-    for cell in row.cells:
-        first = first_rows.setdefault(cell.place, {}).setdefault(key, row.number)
-        if first != row.number:
-            return f"{cell.place} of {row.key} is given twice, here and at {first}"
-    return ""

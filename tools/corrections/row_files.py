@@ -4,38 +4,35 @@ The column `key` names the actor, and each other column a place in it. A column 
 value that the place must have now, and a column `skip PLACE` says whether the row leaves it out. In a
 place, `[item_key]` stands for that column's value.
 
-A CSV file may have been through a spreadsheet, so other delimiters, UTF-16 and empty rows are read
-too. A value that the spreadsheet may have changed is refused. The values stay text here: only the
-cluster knows their types (actors/machine/requests/cell_values.py).
+tools/tables/ reads the file. The values stay text here: only the cluster knows their types
+(actors/machine/requests/cell_values.py).
 """
 
-import codecs
-import csv
-import io
 import json
 import re
-import sys
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from functools import lru_cache
+from collections.abc import Callable, Collection, Iterator, Sequence
+from itertools import chain, repeat
 from pathlib import Path
 from typing import NamedTuple
 
 import msgspec
-from attrs import frozen
+from attrs import define, field, frozen
 
-from ...actors.system_messages.operator_requests import Cell
-from ...runtime.errors import OperatorError
-from ..sql.formulas import unescape_formula
+from ...actors.system_messages.operator_requests import Cell, CellKind, Columns
+from ..tables.columns import ColumnReader, TableOptions
+from ..tables.csv_table import Cells, Table, csv_line, find_table, plain_name
+from ..tables.json_rows import JsonRows
+from ..tables.notation import label, quoted
+from ..tables.text_file import TableError, TextFile, is_json
 
 KEY, ITEM_KEY, IF, SKIP = "key", "item_key", "if ", "skip "
-DELIMITERS = ",;\t|"
-EMPTY_STRING = "\ud800"
-"""Stands for `""`, which the csv module of Python 3.11 does not tell from an empty field. No decoded
-file holds a lone surrogate."""
-ROUNDED = re.compile(r"-?\d([.,]\d+)?E\+(0?(1[1-9]|[2-9]\d)|[1-3]\d\d)")
-"""How a spreadsheet saves a number of twelve digits or more. LibreOffice pads the exponent."""
-GROUPED = re.compile(r"-?[1-9]\d{0,2}\.\d{3}")
-"""Where semicolons separate the fields, a point may separate thousands."""
+COLUMN = re.compile(r"((?:if|skip) +)?([^.\[]*)(.*)", re.IGNORECASE | re.DOTALL)
+"""A prefix, a field, and a place inside the field."""
+HEADERS_MAX = 1_000
+"""The objects of a JSON file may have different members."""
+
+Describe = Callable[[list[str]], Columns]
+"""Asks the cluster about these places."""
 
 
 class Row(NamedTuple):
@@ -45,157 +42,143 @@ class Row(NamedTuple):
     """Its line in a CSV file, or its position in a JSON file, from 1."""
     key: str
     cells: list[Cell]
-
-
-class _Record(NamedTuple):
-    """A row as the file spells it."""
-
-    number: int
-    header: "_Header"
-    fields: Sequence[str]
+    written: Cells | dict[str, str]
+    """As the file has it."""
 
 
 class _Mistake(ValueError):
     """Something is wrong with one row."""
 
 
-@frozen
+@define
 class RowFile:
-    """A file's content, whose rows are parsed as they are needed."""
+    """A file whose rows can be read once."""
 
     path: Path
-    text: str
-    is_json: bool
-    allows_exponents: bool = False
+    options: TableOptions = field(factory=TableOptions)
+    is_json: bool = field(default=False, init=False)
+    text: TextFile = field(init=False)
+    _table: Table = field(init=False)
+    _table_header: "_Header" = field(init=False)
 
-    @classmethod
-    def read(cls, path: Path, *, allows_exponents: bool = False) -> "RowFile":
-        """Raises OperatorError."""
-        try:
-            content = path.read_bytes()
-        except OSError as error:
-            raise OperatorError(f"Cannot read {path}: {error.strerror}.") from None
-        if content.startswith((b"PAR1", b"PK\3\4")):
-            raise OperatorError(f"{path} is Parquet or a workbook: save it as JSON or CSV.")
-        is_utf_16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-        try:
-            text = content.decode("utf-16" if is_utf_16 else "utf-8-sig")
-        except UnicodeDecodeError as error:
-            line = content.count(b"\n", 0, error.start) + 1
-            raise OperatorError(f"{path}, line {line}: save the file as UTF-8.") from None
-        return cls(path, text, re.match(r"\s*[\[{]", text) is not None, allows_exponents)
+    def __attrs_post_init__(self) -> None:
+        self.text = self.options.open(self.path)
 
-    def rows(self) -> Iterator[Row]:
+    def rows(self, describe: Describe) -> Iterator[Row]:
         """Raises OperatorError."""
-        delimiter = "" if self.is_json else self._delimiter()
-        for number, header, fields in self._records():
-            try:
-                if self.is_json:
-                    yield header.row(number, fields, _json_key)
-                else:
-                    values = [_csv_value(each, delimiter, self.allows_exponents) for each in fields]
-                    yield header.row(number, values, lambda key: key)
-            except (msgspec.DecodeError, _Mistake) as error:
-                raise OperatorError(f"{self.where(number)}: {error}.") from None
+        lines, blank_lines = self.text.lines(splits_json=True), 0
+        while (first := next(lines, "")).isspace():
+            blank_lines += 1
+        self.is_json = is_json(first)
+        lines = chain(repeat("\n", blank_lines), [first], lines)
+        return self._json_rows(lines, describe) if self.is_json else self._csv_rows(lines, describe)
 
     def where(self, number: int) -> str:
         """A row, as an operator finds it."""
         return f"{self.path}, {'row' if self.is_json else 'line'} {number}"
 
-    def excerpt(self, wanted: Mapping[int, Collection[int]]) -> str:
-        """A file in the same format, with some of the rows. `wanted` has their numbers, each with the
-        positions of the cells that the row should now skip."""
-        rows: list[dict[str, str]] = []
-        for number, header, fields in self._records():
-            if number in wanted:
-                row = {name: text for name, text in zip(header.names, fields, strict=True) if name}
-                places = [place for place, _, _ in header.places_in(fields)]
-                rows.append(row | {SKIP + places[at]: "true" for at in wanted[number]})
+    def excerpt_start(self) -> str:
+        """What precedes the rows in a file of excerpts."""
         if self.is_json:
-            members = ((f"{json.dumps(name)}: {row[name]}" for name in row) for row in rows)
-            return "[\n" + ",\n".join(f"{{{', '.join(each)}}}" for each in members) + "\n]\n"
-        names, delimiter = [*{name: None for row in rows for name in row}], self._delimiter()
-        lines = [names, *([row.get(name, "") for name in names] for row in rows)]
-        return "".join(_csv_line(fields, delimiter) for fields in lines)
+            return ""
+        return csv_line([*self._table.names, *self._added_skips()], self._table.separator)
 
-    def _records(self) -> Iterator[_Record]:
-        return self._json_records() if self.is_json else self._csv_records()
+    def excerpt(self, row: Row, done: Collection[int]) -> str:
+        """The row in the format of its file, which now skips the cells at the positions `done`."""
+        if isinstance(row.written, dict):
+            header = _header(tuple(row.written))
+            places = [place for place, _, _ in header.places_in([*row.written.values()])]
+            members = row.written | {SKIP + places[at]: "true" for at in done}
+            pairs = (f"{json.dumps(name)}: {value}" for name, value in members.items())
+            return f"{{{', '.join(pairs)}}}\n"
+        header, added = self._table_header, self._added_skips()
+        names, cells = [*header.names, *added], [*row.written, *[None] * len(added)]
+        places = [place for place, _, _ in header.places_in(row.written)]
+        for at in done:
+            cells[names.index(SKIP + places[at])] = "true"
+        return csv_line(cells, self._table.separator)
 
-    def _json_records(self) -> Iterator[_Record]:
-        try:
-            if re.match(r"\s*\[", self.text):
-                objects = msgspec.json.decode(self.text, type=list[msgspec.Raw])
-            else:
-                objects = msgspec.json.Decoder(msgspec.Raw).decode_lines(self.text)
-        except (msgspec.DecodeError, RecursionError) as error:
-            raise OperatorError(f"{self.path}: {error}.") from None
-        decode = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
-        for number, encoded in enumerate(objects, 1):
+    def _added_skips(self) -> list[str]:
+        header = self._table_header
+        places = [place for place, _, _ in header.places]
+        return [SKIP + place for place in places if len(places) > 1 and place not in header.skips]
+
+    def _json_rows(self, lines: Iterator[str], describe: Describe) -> Iterator[Row]:
+        fields = describe([]).fields
+        headers: dict[tuple[str, ...], _Header] = {}
+        for number, (_, members) in enumerate(JsonRows(lines, str(self.path)), 1):
+            names = tuple(members)
             try:
-                fields = decode(encoded)
-                values = [bytes(value).decode() for value in fields.values()]
-                yield _Record(number, _header(tuple(fields)), values)
+                if (header := headers.get(names)) is None:
+                    if len(headers) >= HEADERS_MAX:
+                        headers.clear()
+                    header = headers[names] = _header(self._spelled(names, fields))
+                key, cells = header.row([*members.values()], _json_key)
             except (msgspec.DecodeError, _Mistake) as error:
-                raise OperatorError(f"{self.where(number)}: {error}.") from None
+                raise TableError(f"{self.where(number)}: {error}.") from None
+            if header.names != names:
+                pairs = zip(header.names, members.values(), strict=True)
+                members = {name: value for name, value in pairs if name}
+            yield Row(number, key, cells, members)
 
-    def _delimiter(self) -> str:
-        first_line = re.search(r"[^\r\n]+", self.text)
-        if first_line is None:
-            raise OperatorError(f"{self.path} is empty.")
-        return max(DELIMITERS, key=first_line[0].count)
-
-    def _csv_records(self) -> Iterator[_Record]:
-        delimiter = self._delimiter()
-        quoted = re.compile(rf'(?<![^{delimiter}\r\n])"(?:[^"]+|"")*+"')
-        text = quoted.sub(lambda field: EMPTY_STRING if field[0] == '""' else field[0], self.text)
-        csv.field_size_limit(sys.maxsize)
-        reader = csv.reader(io.StringIO(text, newline=""), delimiter=delimiter, strict=True)
-        header: _Header | None = None
+    def _csv_rows(self, lines: Iterator[str], describe: Describe) -> Iterator[Row]:
+        table = find_table(lines, str(self.path), _count_wanted, 2)
+        if table is None:
+            raise TableError(f"{self.path} is empty.")
         try:
-            for fields in reader:
-                if not "".join(fields).replace(EMPTY_STRING, "").strip():
-                    continue
-                if header is not None:
-                    yield _Record(reader.line_num, header, fields)
-                elif fields[0] != "sep=":
-                    names = (_csv_value(each, delimiter, self.allows_exponents) for each in fields)
-                    header = _header(tuple(name or "" for name in names))
-        except (csv.Error, _Mistake) as error:
-            raise OperatorError(f"{self.where(reader.line_num)}: {error}.") from None
+            header = _header(self._spelled(table.names, describe([]).fields))
+        except _Mistake as error:
+            raise table.error(table.header_line, str(error)) from None
+        self._table, self._table_header = table, header
+        kinds = header.kinds(describe([place for place, _, _ in header.places]))
+        for batch in ColumnReader(table, kinds, self.options).batches():
+            nothing = [None] * len(batch.lines)
+            columns = (batch.columns.get(at, nothing) for at in range(len(header.names)))
+            rows = zip(batch.lines, zip(*columns, strict=True), batch.rows, strict=True)
+            for line, values, written in rows:
+                try:
+                    yield Row(line, *header.row(values, _csv_key), written)
+                except _Mistake as error:
+                    raise table.error(line, str(error)) from None
+
+    def _spelled(self, names: Sequence[str], fields: list[str]) -> tuple[str, ...]:
+        """The names of the columns as the class spells them. One that is ignored becomes empty."""
+        known = [*fields, KEY, f"_{KEY}", ITEM_KEY]
+        by_plain_name = {plain_name(name): name for name in reversed(known)}
+        if not any(plain_name(name) == KEY for name in names):
+            found = ", ".join(map(label, names[:20]))
+            raise _Mistake(f"it must name the columns, one of them `{KEY}`, but has {found}")
+        spelled: list[str] = []
+        for name in names:
+            match = COLUMN.fullmatch(name)
+            assert match is not None
+            prefix, head, inside = match.groups("")
+            field_name = head if head in known else by_plain_name.get(plain_name(head))
+            if not name or self.options.ignores(name):
+                spelled.append("")
+            elif field_name is None:
+                raise _Mistake(
+                    f"{quoted(head)} is no field; there are {', '.join(fields)}. Rename that "
+                    f"column, or leave it out with --ignore {quoted(name)}"
+                )
+            else:
+                spelled.append(f"{prefix.strip().lower()} {field_name}{inside}".lstrip())
+        return tuple(spelled)
+
+
+def _count_wanted(names: list[str]) -> int:
+    """A header has the key, and at least one more column."""
+    return min(2, len(names)) if KEY in map(plain_name, names) else 0
+
+
+def _csv_key(text: str | None) -> str | None:
+    return text
 
 
 def _json_key(text: str | None) -> str | None:
     if text is None or text == "null":
         return None
     return msgspec.json.decode(text) if text.startswith('"') else text
-
-
-def _csv_line(fields: Sequence[str], delimiter: str) -> str:
-    """The csv module would write an empty string as it writes an empty field."""
-
-    def quoted(field: str) -> str:
-        if field == EMPTY_STRING:
-            return '""'
-        needs_quotes = any(each in field for each in (delimiter, '"', "\r", "\n"))
-        return '"{}"'.format(field.replace('"', '""')) if needs_quotes else field
-
-    return delimiter.join(map(quoted, fields)) + "\r\n"
-
-
-def _csv_value(field: str, delimiter: str, allows_exponents: bool) -> str | None:
-    if not allows_exponents and ROUNDED.fullmatch(field):
-        raise _Mistake(
-            f"a spreadsheet may have rounded {field}: write all digits, or use JSON. If the value "
-            "is right, pass --allow-exponents"
-        )
-    if delimiter == ";" and GROUPED.fullmatch(field):
-        raise _Mistake(
-            f"in a file with semicolons, the point in {field} may separate thousands: if it is a "
-            "decimal point, use commas between fields"
-        )
-    if field == EMPTY_STRING:
-        return ""
-    return unescape_formula(field) or None
 
 
 @frozen
@@ -209,25 +192,33 @@ class _Header:
     """Each with the columns of its value and of its expected value."""
     skips: dict[str, int]
     """The column `skip PLACE` of each place that has one."""
-    unnamed: list[int]
 
-    def places_in(self, fields: Sequence[str | None]) -> list[tuple[str, int, int | None]]:
+    def kinds(self, described: Columns) -> dict[int, CellKind]:
+        """The kind of each column that is read."""
+        kinds = {at: CellKind.TEXT for at, name in enumerate(self.names) if name}
+        kinds[self.key] = described.key
+        for (_, column, expected), kind in zip(self.places, described.places, strict=True):
+            kinds[column] = kind
+            if expected is not None:
+                kinds[expected] = kind
+        return kinds
+
+    def places_in(self, values: Sequence[str | None]) -> list[tuple[str, int, int | None]]:
         """The places that this row does not skip."""
-        return [each for each in self.places if not self._is_skipped(each[0], fields)]
+        if not self.skips:
+            return self.places
+        return [each for each in self.places if not self._is_skipped(each[0], values)]
 
-    def _is_skipped(self, place: str, fields: Sequence[str | None]) -> bool:
-        answer = (fields[self.skips[place]] or "").lower() if place in self.skips else ""
-        if answer not in ("true", "false", "null", "", EMPTY_STRING):
+    def _is_skipped(self, place: str, values: Sequence[str | None]) -> bool:
+        answer = (values[self.skips[place]] or "").lower() if place in self.skips else ""
+        if answer not in ("true", "false", "null", ""):
             raise _Mistake(f"`{SKIP}{place}` takes true or false")
         return answer == "true"
 
     def row(
-        self, number: int, values: Sequence[str | None], as_key: Callable[[str | None], str | None]
-    ) -> Row:
-        if len(values) != len(self.names):
-            raise _Mistake(f"it has {len(values)} fields, but the header has {len(self.names)}")
-        if any(values[column] for column in self.unnamed):
-            raise _Mistake("it has a value in a column without a name")
+        self, values: Sequence[str | None], as_key: Callable[[str | None], str | None]
+    ) -> tuple[str, list[Cell]]:
+        """The key and the cells."""
         key = as_key(values[self.key])
         item_key = "" if self.item_key is None else as_key(values[self.item_key])
         if key is None or item_key is None:
@@ -235,39 +226,32 @@ class _Header:
         cells: list[Cell] = []
         for place, column, expected in self.places_in(values):
             if self.item_key is not None:
-                label = item_key if _is_array(item_key) else json.dumps(item_key)
-                place = place.replace(f"[{ITEM_KEY}]", f"[{label}]")
+                item = item_key if _is_array(item_key) else json.dumps(item_key)
+                place = place.replace(f"[{ITEM_KEY}]", f"[{item}]")
             cells.append(
                 Cell(place, values[column], None if expected is None else (values[expected],))
             )
-        return Row(number, key, cells)
+        return key, cells
 
 
 def _is_array(text: str) -> bool:
     """A tuple is written as JSON in a place, and any other key may be in quotes."""
     try:
         msgspec.json.decode(text, type=list[msgspec.Raw])
-    except msgspec.DecodeError:
+    except (msgspec.DecodeError, RecursionError):
         return False
     return True
 
 
-@lru_cache(16)
 def _header(names: tuple[str, ...]) -> _Header:
     columns: dict[str, int] = {}
     for column, name in enumerate(names):
-        if (
-            name != name.strip()
-        ):  # Then the values have such spaces too, and would be set with them.
-            raise _Mistake(f"remove the spaces around {name.strip()!r}, and around its values")
         if name and columns.setdefault(name, column) != column:
             raise _Mistake(f"there are two columns {name}")
     # SQL's own column comes first, and has an underscore if the actor has a field called `key`.
     key = columns.pop(next((name for name in columns if name in (KEY, f"_{KEY}")), KEY), None)
     if key is None:
-        raise _Mistake(
-            f"it must name the columns, one of them `{KEY}`, but has {', '.join(columns)}"
-        )
+        raise _Mistake(f"there is no column `{KEY}`")
     item_key = None
     if any(f"[{ITEM_KEY}]" in name for name in columns):
         if ITEM_KEY not in columns:
@@ -281,6 +265,5 @@ def _header(names: tuple[str, ...]) -> _Header:
             raise _Mistake(f"there is a column `{name}`, but no column `{place}`")
     if not places:
         raise _Mistake("there is no column with values to set")
-    unnamed = [column for column, name in enumerate(names) if not name]
     skips = {place: columns[SKIP + place] for place, _, _ in places if SKIP + place in columns}
-    return _Header(names, key, item_key, places, skips, unnamed)
+    return _Header(names, key, item_key, places, skips)

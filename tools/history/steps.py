@@ -391,6 +391,8 @@ class Steps(Witness):
         refused: it is a step where it is delivered."""
         app, post, refusal = self.machine.app, request.post, self._refusals.get(ordinal)
         command = request.command if post is None else post.command
+        if command is None and refusal is None:  # The importer's format has skipped it.
+            return None
         step = Step(Via.IMPORT)
         if command is not None:
             step = _command(app, Via.IMPORT, by_id(command, self.machine.state.ids))

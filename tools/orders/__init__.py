@@ -2,10 +2,9 @@
 
 action.py          one action, and its spellings
 order_files.py     reads a file, in either format
-text_file.py       the lines of a file, however compressed and encoded
 pitch.py           PITCH messages
-order_table.py     CSV tables: finds the header and parses each row
-cell_values.py     numbers, prices, times and ids as people and programs write them
+order_table.py     CSV tables (tools/tables/): finds the columns and parses each row
+cell_values.py     prices, times and ids as people and programs write them
 order_flow.py      generates a flow, and turns actions into commands
 distributions.py   the distributions that a generated flow is drawn from
 order_source.py    the orders to send: a file or a generated flow, which can be repeated

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import attrs
 
+from ..tables.text_file import TableError, TextFile
 from .action import COLUMNS, Action, FlowError, Kind, Side, write_csv
 from .order_table import parse_csv
 from .pitch import FIRST_LINE, Counts, parse_pitch
-from .text_file import TextFile
 
 __all__ = [
     "COLUMNS",
@@ -42,6 +42,10 @@ class OrderFile:
 
     def actions(self, advance: Callable[[int], None] | None = None) -> Iterator[Action]:
         """The actions in file order. `advance` is called with the number of bytes read."""
+        if self.path.is_fifo():
+            raise TableError(
+                f"{self.path} is a pipe, and orders are read more than once: write them to a file."
+            )
         self.notes = []
         file = TextFile(self.path)
         lines = file.lines()

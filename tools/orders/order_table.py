@@ -1,16 +1,14 @@
 """Order flow from CSV tables, as programs and spreadsheets save them.
 
-The first row that names the columns is the header; anything above it is a title. Cells use the
-header's separator: commas, semicolons, tabs, bars or spaces. Columns may come in any order, under
-the names that other programs use, and extra columns are allowed. Rows without letters or digits, #
-comments and repeated headers are skipped.
+The table is read by tools/tables/, and its cells may also be separated by spaces. Columns may come in
+any order, under the names that other programs use, and extra columns are allowed. Rows without letters
+or digits, and # comments, are skipped.
 
 The notation of numbers, prices and dates is detected in the first rows and applies to the whole
-file. Anything ambiguous or unreadable raises FlowError, which names the line and the column. No
+file. Anything ambiguous or unreadable raises TableError, which names the line and the column. No
 order is silently dropped.
 """
 
-import csv
 import re
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -19,15 +17,24 @@ from typing import Final
 
 import attrs
 
+from ..tables.csv_table import SEPARATORS, Table, find_table, plain_name
+from ..tables.notation import (
+    CellError,
+    DateOrder,
+    DecimalSign,
+    clean,
+    date_order,
+    decimal_sign,
+    label,
+    quoted,
+)
+from ..tables.text_file import TableError
 from . import cell_values as cells
-from .action import ACTIONS, COLUMNS, ORDER_TYPES, SIDES, Action, FlowError, Kind
+from .action import ACTIONS, COLUMNS, ORDER_TYPES, SIDES, Action, Kind
 
-SAMPLE_LINES = 2_000
-"""How many lines are examined to find the header and the notation."""
-SEPARATORS = (",", ";", "\t", "|", " ")
+SAMPLE_ROWS = 2_000
+"""How many rows are examined to find the notation."""
 UNUSED_SHOWN = 12
-CELL_LINES_MAX = 50
-"""The most line breaks in one cell; more than this indicates a stray quote."""
 
 ALIASES: Final = {
     "time_ns": (
@@ -49,7 +56,7 @@ ALIASES: Final = {
     "quantity": "qty size shares volume vol orderqty orderquantity ordersize lots contracts",
 }
 """Names as `plain_name` returns them. The column's own name takes precedence over these."""
-DATE_ORDERS: dict[str, cells.DateOrder] = {"dmy": "day first", "mdy": "month first"}
+DATE_ORDERS: dict[str, DateOrder] = {"dmy": "dmy", "mdy": "mdy"}
 
 COLUMNS_TEXT = (
     ("time_ns", "nanoseconds since midnight; name it `time` to use 09:30:00.123 or dates"),
@@ -78,10 +85,9 @@ FORMAT_HELP = "\n".join(
 """What a table of orders looks like, for errors."""
 
 
-def plain_name(name: str) -> str:
-    """A column's name without case, spaces, punctuation or a unit in brackets."""
-    name = unicodedata.normalize("NFKC", name).casefold()
-    return re.sub(r"[\W_]+", "", re.sub(r"[(\[].*", "", name))
+def name_without_unit(name: str) -> str:
+    """A column's plain name, without a unit in brackets."""
+    return plain_name(re.sub(r"[(\[].*", "", name))
 
 
 def unit_in(name: str) -> str:
@@ -102,11 +108,9 @@ class Columns:
 
     @classmethod
     def from_header(cls, names: list[str]) -> "Columns":
-        """The columns of a header row. Empty cells after the last name are ignored."""
-        while names and not names[-1]:
-            names = names[:-1]
+        """The columns of a header row."""
         columns = cls(names)
-        plain = [plain_name(name) for name in names]
+        plain = [name_without_unit(name) for name in names]
         units = {*cells.TIME_UNITS_NS, *cells.PRICE_UNITS, *DATE_ORDERS}
         bare = [
             plain_column.removesuffix(unit) if (unit := unit_in(name)) in units else plain_column
@@ -123,7 +127,7 @@ class Columns:
             if exact or aliased:
                 columns.indices[column] = (exact or aliased)[0]
             if len(exact or aliased) > 1 and not columns.conflict:
-                both = " and ".join(cells.quoted(names[index]) for index in (exact or aliased)[:2])
+                both = " and ".join(quoted(names[index]) for index in (exact or aliased)[:2])
                 columns.conflict = (
                     f"{both} could both be {column}: rename the right one to {column}"
                 )
@@ -153,136 +157,69 @@ class Columns:
         return [name for index, name in enumerate(self.names) if name and index not in used]
 
 
-@attrs.define
-class Rows:
-    """The rows of a table, split into cells."""
-
-    name: str
-    separator: str = ","
-    width: int = 0
-
-    def split(self, line: str) -> list[str]:
-        """The cells of a line without quotes."""
-        if self.separator == " ":
-            return line.split()
-        return [cell.strip() for cell in line.split(self.separator)]
-
-    def numbered(self, lines: Iterator[tuple[int, str]]) -> Iterator[tuple[int, list[str]]]:
-        """Each row with the number of its line; a row with line breaks in a cell has several."""
-        for number, line in lines:
-            if '"' in line:
-                yield number, self.quoted(number, line, lines)
-            else:
-                yield number, self.split(line)
-
-    def quoted(self, number: int, line: str, lines: Iterator[tuple[int, str]]) -> list[str]:
-        """The cells of a row with quotes.
-
-        A cell may contain line breaks. But a line that is a complete row is treated as one: the
-        quote before it is a stray, and would swallow orders.
-        """
-        row_lines = [line]
-        while True:
-            try:
-                [row] = csv.reader(
-                    row_lines, delimiter=self.separator, strict=True, skipinitialspace=True
-                )
-                return [cell.strip() for cell in row]
-            except csv.Error as error:
-                _, more = next(lines, (0, ""))
-                is_exhausted = not more or len(row_lines) > CELL_LINES_MAX
-                if is_exhausted or "end of data" not in str(error) or self.is_row(more):
-                    raise self.error(
-                        number, "", "a quote is never closed: look for a stray one"
-                    ) from None
-                row_lines.append(more)
-
-    def is_row(self, line: str) -> bool:
-        """Whether a line is a whole row by itself."""
-        return len(self.split(line)) >= self.width
-
-    def error(self, number: int, column: str, reason: str) -> FlowError:
-        """An error that names the line and the column."""
-        at = f", column {column}" if column else ""
-        return FlowError(f"{self.name}, line {number}{at}: {reason}")
-
-
 def parse_csv(
     lines: Iterable[str], name: str = "input", note: Callable[[str], None] = lambda _: None
 ) -> Iterator[Action]:
     """The actions in the lines of a table. `note` is told what was deliberately skipped."""
-    numbered = iter(enumerate(lines, 1))
-    sample = list(islice(numbered, SAMPLE_LINES))
-    rows = Rows(name)
-    index, columns = find_header(rows, sample)
-    number, header = sample[index]
-    rows.width = len(columns.names)
-    if title := [line for _, line in sample[:index] if re.search(r"\w", line)]:
-        note(f"Skipped a title of {len(title)} lines above the header.")
+    table, columns = find_orders(lines, name)
+    if table.title_lines:
+        note(f"Skipped a title of {table.title_lines} lines above the header.")
     if columns.unused:
-        note(f"Unused columns: {', '.join(map(cells.label, columns.unused))}.")
-    following = (
-        (at, line)
-        for at, line in chain(sample[index + 1 :], numbered)
-        if line != header and not (line.startswith("#") and not rows.is_row(line))
+        note(f"Unused columns: {', '.join(map(label, columns.unused))}.")
+    rows = (
+        (number, [cell or "" for cell in row])
+        for number, row in table.rows()
+        if len(row) >= len(table.names) or not (row[0] or "").startswith("#")
     )
-    reader = RowReader(rows, columns)
-    table = rows.numbered(following)
-    first = list(islice(table, max(0, len(sample) - index - 1)))
+    reader = RowReader(table, columns)
+    first = list(islice(rows, SAMPLE_ROWS))
     reader.detect_notation(first)
     actions = [action for row in first if (action := reader.action(*row)) is not None]
-    check_order(rows, number, actions)
+    check_order(table, actions)
     yield from actions
     del first, actions
-    for row in table:
+    for row in rows:
         if (action := reader.action(*row)) is not None:
             yield action
 
 
-def find_header(rows: Rows, sample: list[tuple[int, str]]) -> tuple[int, Columns]:
-    """The header's index in the sample, and its columns. Also sets the separator."""
-    if not any(line.strip() for _, line in sample):
-        raise FlowError(f"{rows.name} is empty.\n{FORMAT_HELP}")
-    best, header, separator = 0, Columns([]), ","
-    for index, (number, line) in enumerate(sample):
-        for rows.separator in (sign for sign in SEPARATORS if sign in line):
-            try:
-                names = rows.quoted(number, line, iter(())) if '"' in line else rows.split(line)
-            except FlowError:
-                continue
-            columns = Columns.from_header(names)
-            if len(columns.indices) > len(header.indices):
-                best, header, separator = index, columns, rows.separator
-        if len(header.indices) == len(COLUMNS):
-            break
-    rows.separator = separator
-    number = sample[best][0]
+def find_orders(lines: Iterable[str], name: str) -> tuple[Table, Columns]:
+    """The table, and its columns."""
+
+    def count_wanted(names: list[str]) -> int:
+        return len(Columns.from_header(names).indices)
+
+    table = find_table(lines, name, count_wanted, len(COLUMNS), (*SEPARATORS, " "))
+    if table is None:
+        raise TableError(f"{name} is empty.\n{FORMAT_HELP}")
+    header = Columns.from_header(table.names)
     if missing := [column for column in COLUMNS if column not in header.indices]:
-        also = ", ".join(map(cells.label, header.unused[:UNUSED_SHOWN])) if header.indices else ""
+        also = ", ".join(map(label, header.unused[:UNUSED_SHOWN])) if header.indices else ""
         remedy = f": rename one of these: {also}" if also else ""
-        raise rows.error(
-            number, "", f"there is no column {', '.join(missing)}{remedy}.\n{FORMAT_HELP}"
-        )
+        reason = f"there is no column {', '.join(missing)}{remedy}.\n{FORMAT_HELP}"
+        raise table.error(table.header_line, reason)
     if header.conflict:
-        raise rows.error(number, "", header.conflict)
-    return best, header
+        raise table.error(table.header_line, header.conflict)
+    return table, header
 
 
-def check_order(rows: Rows, number: int, actions: Sequence[Action]) -> None:
+def check_order(table: Table, actions: Sequence[Action]) -> None:
     """Refuse a file that lists the newest order first: its cancels would precede their orders."""
     steps = [later.time_ns - earlier.time_ns for earlier, later in pairwise(actions)]
     if sum(step < 0 for step in steps) > 1 and not any(step > 0 for step in steps):
-        raise rows.error(number + 1, "", "the newest order comes first: sort the rows by time")
+        raise table.error(
+            table.header_line + 1, "the newest order comes first: sort the rows by time"
+        )
 
 
 @attrs.define
 class RowReader:
     """Converts each row to an action."""
 
-    rows: Rows
+    table: Table
     columns: Columns
-    sign: cells.DecimalSign | None = None
-    date_order: cells.DateOrder | None = None
+    sign: DecimalSign | None = None
+    date_order: DateOrder | None = None
     time_unit_ns: int | None = None
     price_unit: int | None = None
     first_price: str = ""
@@ -301,13 +238,13 @@ class RowReader:
             if column in ("time_ns", "price", "quantity")
         }
         for text in chain(*values.values()):
-            self.sign = self.sign or cells.decimal_sign(text)
-        if self.sign is None and self.rows.separator == ",":
+            self.sign = self.sign or decimal_sign(text.strip(cells.CURRENCIES))
+        if self.sign is None and self.table.separator == ",":
             self.sign = "."
         at = indices["time_ns"] if self.columns.date is None else self.columns.date
         self.date_order = DATE_ORDERS.get(unit_in(self.columns.names[at]))
         for text in (row[at] for _, row in rows if len(row) > at):
-            self.date_order = self.date_order or cells.date_order(text)
+            self.date_order = self.date_order or date_order(text)
         self.time_unit_ns = cells.TIME_UNITS_NS.get(self.columns.unit("time_ns"))
         self.price_unit = cells.PRICE_UNITS.get(self.columns.unit("price"))
         if self.price_unit is None:
@@ -331,7 +268,7 @@ class RowReader:
         """Whether a price has no decimals, some, or only zeros."""
         try:
             value = cells.number(text, self.sign)
-        except cells.CellError:
+        except CellError:
             return "none"
         if value != value.to_integral_value():
             return "some"
@@ -344,10 +281,8 @@ class RowReader:
         try:
             if len(row) < len(self.columns.names):
                 row = row + [""] * (len(self.columns.names) - len(row))
-            elif any(row[len(self.columns.names) :]):
-                raise self.rows.error(
-                    number, "", f"{len(row)} cells, but there are {len(self.columns.names)} columns"
-                )
+            elif len(row) > len(self.columns.names):
+                self.table.fitted(number, [*row])
             time_ns = self.time_ns(row[indices["time_ns"]], row)
             column = "symbol"
             text = row[indices["symbol"]]
@@ -373,11 +308,11 @@ class RowReader:
                 quantity = 0
             else:
                 quantity = cells.whole_number(cells.number(text, self.sign), text, 1)
-        except cells.CellError as error:
+        except CellError as error:
             if not re.search(r"\w", "".join(row)):
                 return None
-            label = cells.label(self.columns.name(column)) if column in indices else column
-            raise self.rows.error(number, label, str(error)) from None
+            name = label(self.columns.name(column)) if column in indices else column
+            raise self.table.error(number, str(error), name) from None
         return Action(time_ns, symbol, order_id, kind, side, price, quantity)
 
     def time_ns(self, text: str, row: list[str]) -> int:
@@ -385,7 +320,7 @@ class RowReader:
         if self.time_unit_ns == 1 and text.isascii() and text.isdigit() and len(text) < 19:
             return int(text)
         if not text:
-            raise cells.CellError("the time is missing")
+            raise CellError("the time is missing")
         name = re.sub(r"\W+", "_", self.columns.name("time_ns")).strip("_").casefold()[:20]
         date = self.columns.date
         value = cells.time_ns(text, self.sign, self.time_unit_ns, self.date_order, name)
@@ -395,24 +330,22 @@ class RowReader:
 
     def symbol(self, text: str) -> str:
         """The symbol in a cell, normalized."""
-        symbol = cells.clean(text)
-        # Undecodable bytes were read as unprintable characters.
-        if not symbol or not symbol.isprintable() or "\ufffd" in symbol:
-            raise cells.CellError(f"printable characters, not {cells.quoted(text)}")
+        symbol = clean(text)
+        if not symbol or not symbol.isprintable():
+            raise CellError(f"printable characters, not {quoted(text)}")
         known = self.by_casefold.setdefault(symbol.casefold(), symbol)
         if known != symbol:
-            raise cells.CellError(
-                f"{cells.quoted(symbol)} was spelled {cells.quoted(known)} earlier: use one "
-                "spelling"
+            raise CellError(
+                f"{quoted(symbol)} was spelled {quoted(known)} earlier: use one spelling"
             )
         self.symbols[text] = symbol
         return symbol
 
     def order_type(self, text: str) -> Kind:
         """A new order is a limit order or a market order."""
-        kind = ORDER_TYPES.get(cells.clean(text).casefold())
+        kind = ORDER_TYPES.get(clean(text).casefold())
         if kind is None:
-            raise cells.CellError(f"limit or market, not {cells.quoted(text)}")
+            raise CellError(f"limit or market, not {quoted(text)}")
         return kind
 
     def price(self, text: str) -> int:
@@ -421,15 +354,15 @@ class RowReader:
             if text.isascii() and text.isdigit() and 0 < len(text) < 19 and text != "0":
                 return int(text)
             if self._fraction(text) == "some":
-                raise cells.CellError(
-                    f"{cells.quoted(text)} has decimals, but {cells.quoted(self.first_price)} and "
+                raise CellError(
+                    f"{quoted(text)} has decimals, but {quoted(self.first_price)} and "
                     "others before it are whole: name the column price_usd, or price_e4 if the "
                     "prices are in ten-thousandths"
                 )
         if self.price_unit is None:
             value = cells.number(text, self.sign)
-            raise cells.CellError(
-                f"{cells.quoted(text)} could mean {value:.2f}, or {value / 10_000:.4f} if it is "
+            raise CellError(
+                f"{quoted(text)} could mean {value:.2f}, or {value / 10_000:.4f} if it is "
                 "in ten-thousandths: name the column price_usd or price_e4"
             )
         return cells.price(text, self.sign, self.price_unit)

@@ -16,7 +16,6 @@ stored_places.py keeps the places of the Decimals that a statement only lists
 stored_copies.py the same for those that it also joins, filters or sorts by
 text_table.py    a result as a table for people
 formats.py       a result as JSON or CSV
-formulas.py      the strings that a spreadsheet would run
 parquet.py       a result as Parquet
 nested_types.py  converts the values inside a result's lists, maps and structs
 

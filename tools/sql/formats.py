@@ -18,8 +18,8 @@ from duckdb.sqltypes import DuckDBPyType
 
 from ...actors.codec.json_values import INTEGER_CHARACTERS_MAX
 from ...actors.protocol.plain_text import json_for_terminals
+from ..tables.formulas import escape_formula
 from ..terminal.plurals import counted
-from .formulas import escape_formula
 from .nested_types import mapped
 from .runner import Column
 from .stored_places import MARK, MARKED_TYPE, unmarked
@@ -29,7 +29,7 @@ NUMBER = re.compile(
     r"U?(TINY|SMALL|BIG|HUGE)INT|U?INTEGER|BIGNUM|FLOAT|DOUBLE|DECIMAL(\([\d, ]*\))?"
 )
 NESTED = re.compile(r"(STRUCT|MAP|UNION|TUPLE)\b.*|.*\]|JSON|VARIANT", re.DOTALL)
-NEEDS_QUOTES = re.compile(r'[",\r\n]|\A(\\\.)?\Z')
+NEEDS_QUOTES = re.compile(r'[",\r\n]|\A(\\\.)?\Z|\A\s|\s\Z')
 """Also the empty string, which is not NULL, and the line with which PostgreSQL's COPY ends."""
 STRING_OR_NON_FINITE = re.compile(r'"(?:[^"\\]|\\.)*"|(NaN|-?Infinity)')
 ENCODER = msgspec.json.Encoder(decimal_format="number")

@@ -33,7 +33,7 @@ class Service:
     def __init__(self, addresses: str, *, as_json: bool, once: bool = False) -> None:
         """With `once`, the work is finite, and not finishing it is a failure."""
         self._once = once
-        self._as_json = as_json
+        self.as_json = as_json
         self._is_stopping = False
         self._lines = LogLines.to(sys.stdout)
         self.cluster = ServiceClient(addresses, self.report, ONCE_TIMEOUT_S if once else inf)
@@ -98,7 +98,7 @@ class Service:
                 "warning",
                 {"text": f"{fields['events']} lines were dropped: the output could not keep up."},
             )
-        if self._as_json:
+        if self.as_json:
             line = json.dumps({"time": time_text(at_s), "level": level, **fields})
             self._lines.write_plain(line + "\n")
         else:

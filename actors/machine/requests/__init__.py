@@ -8,6 +8,7 @@ effect_rows.py    effects as operators see them, one by one or counted by class
 given_up_effects.py  lists, retries and discards the effects that were given up
 event_classes.py  describes the classes that an exporter's code lacks
 imports.py        stream positions and dead letters, for importers
+origins.py        where each source was read, and what it held
 web_requests.py   idempotency keys, presence and recent changes, for web servers
 tracked_queries.py  runs a live query, and reports what it has read
 pages.py          pages of an operator's lists

@@ -1,12 +1,12 @@
-"""Reads a cell of a file as the type of its place, for `leftfold set --from`.
+"""Reads a cell of a file as the type of its place, for `set --from` and `import`.
 
 A cell is what `leftfold sql` writes, which differs from the JSON of `leftfold state` in its
 timestamps, intervals and named tuples. Unlike on a command line, the text for a string is that
-string, whatever it looks like. Only queries use this, so nothing here is replicated.
+string, whatever it looks like. Only queries and tools use this, so nothing here is replicated.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from datetime import timedelta
 from decimal import Decimal
@@ -18,6 +18,7 @@ from msgspec import inspect
 from ...codec.containers import NamedTupleType
 from ...codec.json_input import alternatives, decode_exactly, item_types
 from ...codec.json_values import INTEGER_CHARACTERS_MAX
+from ...system_messages.operator_requests import CellKind
 from .places import field_types
 
 INTERVAL = re.compile(r"(?:(-?\d+) days? ?)?(?:(-?)(\d+):(\d\d):(\d\d(?:\.\d+)?))?")
@@ -25,6 +26,31 @@ SHORT_OFFSET = re.compile(r".*:.*[-+]\d\d")
 HUGE_INTEGER = re.compile(rf"[-\d]\d{{{INTEGER_CHARACTERS_MAX},}}")
 NON_FINITE = {"NaN": "nan", "-nan": "nan", "Infinity": "inf", "-Infinity": "-inf"}
 ALWAYS_TEXT = (inspect.StrType, inspect.BytesType, inspect.DecimalType)
+KINDS: dict[type, CellKind] = {
+    inspect.IntType: CellKind.INTEGER,
+    inspect.FloatType: CellKind.NUMBER,
+    inspect.DecimalType: CellKind.NUMBER,
+    inspect.DateType: CellKind.DATE,
+    inspect.DateTimeType: CellKind.MOMENT,
+    inspect.BoolType: CellKind.TRUTH,
+}
+
+
+def kind_of(info: inspect.Type, labels: Sequence[str] = ()) -> CellKind:
+    """What a value of this type holds, or the place inside it that the labels lead to."""
+    if not labels:
+        kinds = {KINDS.get(type(each), CellKind.TEXT) for each in _members(info)}
+        if kinds == {CellKind.INTEGER, CellKind.NUMBER}:
+            return CellKind.NUMBER
+        return kinds.pop() if len(kinds) == 1 else CellKind.TEXT
+    member = _sole_member(info)
+    if isinstance(member, inspect.DictType):
+        inner = member.value_type
+    elif isinstance(member, inspect.CollectionType):
+        inner = member.item_type
+    else:
+        inner = (field_types(member) or {}).get(labels[0]) if member else None
+    return CellKind.TEXT if inner is None else kind_of(inner, labels[1:])
 
 
 def cell_readings(
@@ -52,8 +78,12 @@ def _parsed(text: str | None, info: inspect.Type, is_json: bool) -> Iterator[obj
 
 def _sole_member(info: inspect.Type) -> inspect.Type | None:
     """The type without `| None`. SQL holds any other union as the JSON of `leftfold state`."""
-    members = [each for each in alternatives(info) if not isinstance(each, inspect.NoneType)]
+    members = _members(info)
     return members[0] if len(members) == 1 else None
+
+
+def _members(info: inspect.Type) -> list[inspect.Type]:
+    return [each for each in alternatives(info) if not isinstance(each, inspect.NoneType)]
 
 
 def _from_sql(plain: object, info: inspect.Type) -> object:

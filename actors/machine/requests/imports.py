@@ -24,12 +24,11 @@ from ...limits import (
     DEAD_LETTERS_MAX,
     POST_ENVELOPE_BYTES,
     SENDERS_MAX,
-    SOURCES_MAX,
     STREAM_NAME_BYTES_MAX,
 )
 from ...machine_state.pending_effects import EFFECT, NEVER_NS, Outcome, PendingEffect, Phase
 from ...machine_state.state import State
-from ...machine_state.streams import RETRY_MARK, DeadLetter, Source, Tracking
+from ...machine_state.streams import RETRY_MARK, Source, Tracking, next_digest, sources_max
 from ...machine_state.timers import Timer
 from ...post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
 from ...protocol import wordings
@@ -75,7 +74,9 @@ class Imports:
         rules = self.executor.context._rules  # pyright: ignore[reportPrivateUsage]
         tracking = self.state.streams.tracking_of(request.name)
         checksum = crc32(self.app.written.schema_json())  # An importer does not know the log's ids.
-        return SourceState(source, checksum, rules.dead_letters_kept, tracking)
+        return SourceState(
+            source, checksum, rules.dead_letters_kept, tracking, rules.sources_recognized
+        )
 
     def forget(self, request: ForgetSource) -> Done:
         """The next import of this name begins with the first message."""
@@ -105,11 +106,12 @@ class Imports:
         source = sources.get(request.source)
         if source is None:
             check_name(request.source)
-            if len(sources) >= SOURCES_MAX:
-                raise Rejected(f"there are {SOURCES_MAX} sources: forget one that has ended")
-            if request.post is not None and (reason := self._misdirected(request.post)):
-                raise Rejected(reason + RENAME)  # The whole stream is at fault, not one message.
+            if len(sources) >= sources_max(self.executor.rules):
+                limit = sources_max(self.executor.rules)
+                raise Rejected(f"there are {limit} sources: forget one that has ended")
             source = Source()
+        if not source.taken and request.post and (reason := self._misdirected(request.post)):
+            raise Rejected(reason + RENAME)  # The whole stream is at fault, not one message.
         if request.previous != source.position or request.position == source.position:
             return Done(False)
         streams = self.state.streams
@@ -124,6 +126,8 @@ class Imports:
         sources[request.source] = source
         source.position, source.checksum = request.position, request.checksum
         source.taken += 1
+        if source.origin:
+            source.origin.digest = next_digest(source.origin.digest, request.checksum)
         failure = self._execute(request, source)
         if failure is not None:
             self._dead_letter(source, request.position, failure)
@@ -157,9 +161,7 @@ class Imports:
 
     def _dead_letter(self, source: Source, position: str, reason: str) -> None:
         self.executor.note_failure(Status.BAD_REQUEST, reason)
-        source.set_aside += 1
-        source.dead_letters.append(DeadLetter(position, shortened(reason)))
-        del source.dead_letters[:-DEAD_LETTERS_MAX]
+        source.add_dead_letter(position, reason)
 
     def _tracked(self, name: str, series: int) -> tuple[Source, Tracking]:
         tracking = self.state.streams.tracking_of(name)
@@ -180,7 +182,8 @@ class Imports:
         post = request.post
         if post is None:
             if request.command is None:
-                return request.unreadable
+                is_skipped = not request.unreadable and self.executor.rules.sources_recognized
+                return None if is_skipped else request.unreadable
             return self._run(request.command, self._cause_of(request))
         if not CLUSTER_NAME.fullmatch(request.sender):
             return CLUSTER_NAME_RULE

@@ -12,10 +12,12 @@ from attrs import define
 from ...app import App
 from ...errors import Rejected
 from ...machine_state.state import State
+from ...machine_state.streams import Source
 from ...machine_state.wills import OnBehalf
 from ...post import EncodedCommand, by_id
 from ...protocol import wordings
 from ...protocol.entry_rules import RUNNING_ENTRY
+from ...protocol.rejection import reason_in
 from ...protocol.slot_layout import Status
 from ...schema.routes import Route, encode_body
 from ...system_messages import operator_requests as requests
@@ -27,6 +29,7 @@ from . import places
 from .places import MISSING, Place
 
 FORBIDDEN_BY_THE_APP = "this app forbids corrections and calls of internal commands"
+CORRECTED: Answer = OK, SYSTEM, encode_body(Done(True))
 
 
 def check_action(attribution: requests.Attribution, action: str) -> None:
@@ -74,9 +77,38 @@ class OperatorCommands:
         return self.executor.run_imported(command, cause, is_trusted=False, is_operator=True)
 
     def correct(self, request: requests.Correct) -> Answer:
-        """All places are compared and all values decoded before the first is written."""
+        """The row of a file is consumed in the same step, so it is tried at most once."""
         if not self.app.corrections:
             return Status.FORBIDDEN, 0, FORBIDDEN_BY_THE_APP.encode()
+        if request.progress is None:
+            return self._correct(request)
+        source = self._consume(request.progress)
+        try:
+            status, _, text = answer = self._correct(request)
+        except Rejected as rejected:
+            source.add_dead_letter(source.position, rejected.reason)
+            raise
+        if status != OK:
+            source.add_dead_letter(source.position, reason_in(text))
+        return answer
+
+    def pass_rows(self, request: requests.PassRows) -> Done:
+        """Rows that need no correction count as done too, whatever happens to their actors later."""
+        self._consume(request.progress)
+        return Done(True)
+
+    def _consume(self, progress: requests.RowProgress) -> Source:
+        source = self.state.streams.sources.get(progress.source)
+        if not source or not source.origin or source.position != progress.previous:
+            raise Rejected(requests.OUT_OF_TURN)
+        source.position, source.checksum = progress.position, progress.checksum
+        source.origin.digest = progress.digest
+        source.taken += progress.rows
+        source.set_aside += progress.skipped
+        return source
+
+    def _correct(self, request: requests.Correct) -> Answer:
+        """All places are compared and all values decoded before the first is written."""
         actor = self.app.actor_types.get(request.type_id)
         if actor is None or actor.is_keyless or request.key not in self.state.actors[actor.id]:
             return Status.NO_SUCH_ACTOR, 0, b"this actor does not exist"
@@ -95,7 +127,7 @@ class OperatorCommands:
                 places.write(inner, path[-1].label, value)
 
         answer = executor.correct(actor, request.key, write_all)
-        return (OK, SYSTEM, encode_body(Done(True))) if answer[0] == OK else answer
+        return CORRECTED if answer[0] == OK else answer
 
     def _cause(self, caller: str) -> OnBehalf:
         context = self.executor.context
@@ -114,10 +146,17 @@ def _refusal(route: Route | None, command: EncodedCommand) -> Answer | None:
 def _checked(instance: object, change: requests.Change) -> tuple[list[Place], Any]:
     """The places along a change's path, and its value. Raises Rejected."""
     try:
-        path = places.follow(instance, change.path)
+        name = change.path[0] if len(change.path) == 1 else None
+        scalar = places.scalar_fields(type(instance)).get(name) if type(name) is str else None
+        path = (
+            [Place(instance, name, scalar.type)] if scalar else places.follow(instance, change.path)
+        )
         if places.digest_of(path[-1].value) != change.expected:
             raise places.NoSuchPlace
-        return path, MISSING if change.value is None else path[-1].decode(change.value)
+        if change.value is None:
+            return path, MISSING
+        (value,) = scalar.decode(change.value) if scalar else [path[-1].decode(change.value)]
+        return path, value
     except MemoryError:
         raise
     except places.NoSuchPlace:

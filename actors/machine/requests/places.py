@@ -4,8 +4,9 @@ A path holds the name of each field and the encoding of each key or index (opera
 Following one runs no code of the application, except to decode a key.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Annotated, Any, Literal, NamedTuple, Union, cast, get_args, get_origin
 
@@ -59,6 +60,28 @@ class Place(NamedTuple):
         decode = decoder(list_hint_of(self.type))
         (value,) = decoding_from(DataOrigin.CLIENT, decode, encoded)
         return value
+
+
+class ScalarField(NamedTuple):
+    """What a correction in bulk would otherwise look up about a field for each row."""
+
+    type: inspect.Type
+    is_text: bool
+    """Whether a CSV file has its values without the quotes of JSON."""
+    read_json: Callable[[str], Any]
+    decode: Callable[[bytes], list[Any]]
+
+
+@lru_cache(HINTS_MAX)
+def scalar_fields(cls: type) -> dict[str, ScalarField]:
+    """The fields of an actor class that are a str, an int, a bool or a Decimal."""
+    fields: dict[str, ScalarField] = {}
+    for name, info in (field_types(alternatives(type_info(cls))[0]) or {}).items():
+        is_text = isinstance(info, inspect.StrType | inspect.DecimalType)
+        if is_text or isinstance(info, inspect.IntType | inspect.BoolType):
+            read_json = msgspec.json.Decoder(hint_of(info)).decode
+            fields[name] = ScalarField(info, is_text, read_json, decoder(list_hint_of(info)))
+    return fields
 
 
 def read(holder: Any, label: Any) -> Any:

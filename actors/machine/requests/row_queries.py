@@ -8,11 +8,15 @@ change. This is a query, so nothing here is replicated.
 import math
 from collections import Counter, deque
 from decimal import Decimal
+from functools import lru_cache
 from typing import Any
 
+import msgspec
 from attrs import Factory, define
 
 from ...app import App
+from ...codec.integers import encode
+from ...codec.json_input import type_info
 from ...codec.records import field_names, is_record
 from ...errors import Rejected
 from ...machine_state.state import State
@@ -20,8 +24,12 @@ from ...protocol.failure import shortened
 from ...schema.routes import ActorType
 from ...system_messages.operator_requests import (
     Cell,
+    CellKind,
     CellOutcome,
+    Change,
     ChangeRow,
+    Columns,
+    DescribeColumns,
     PreparedRow,
     PreparedRows,
     PrepareRows,
@@ -29,14 +37,16 @@ from ...system_messages.operator_requests import (
 from ...table import Table
 from ..execution import Executor
 from ..upgrade.converting.lost_fields import NO_DEFAULT, default_of
-from .cell_values import cell_readings
+from .cell_values import cell_readings, kind_of
 from .operator_commands import FORBIDDEN_BY_THE_APP
-from .places import MISSING, Place
+from .places import HINTS_MAX, MISSING, Place, ScalarField, digest_of, scalar_fields
 from .terminal_queries import Edits, TerminalQueries, change_row, first_fitting, key_of, split_place
 
 EXAMPLES_MAX = 3
 """For each outcome."""
 SEQUENCES = (list, tuple, deque)
+
+_default_of = lru_cache(HINTS_MAX)(default_of)
 
 
 @define(eq=False)
@@ -51,11 +61,17 @@ class RowQueries:
     )
     _outcomes: Counter[CellOutcome] = Factory(Counter[CellOutcome])
 
+    def describe(self, request: DescribeColumns) -> Columns:
+        """A place that does not exist counts as text, and is refused with its first row."""
+        actor = self._actor(request.actor)
+        info = type_info(actor.cls)
+        kinds = [kind_of(info, split_place(place)[0]) for place in request.places]
+        key = CellKind.INTEGER if actor.key is int else CellKind.TEXT
+        return Columns([*field_names(actor.cls)], key, kinds)
+
     def prepare(self, request: PrepareRows) -> PreparedRows:
         """A mistake in one row does not hide those in the others."""
-        if not self.app.corrections:
-            raise Rejected(FORBIDDEN_BY_THE_APP)
-        actor = TerminalQueries(self.app, self.state, self.executor).actor_named(request.actor, ())
+        actor = self._actor(request.actor)
         rows: list[PreparedRow] = []
         for position in range(len(request.rows)):
             try:
@@ -64,6 +80,11 @@ class RowQueries:
                 rows.append(PreparedRow(b"", [], [], shortened(mistake.reason)))
         return PreparedRows(actor.id, rows, self._examples)
 
+    def _actor(self, name: str) -> ActorType:
+        if not self.app.corrections:
+            raise Rejected(FORBIDDEN_BY_THE_APP)
+        return TerminalQueries(self.app, self.state, self.executor).actor_named(name, ())
+
     def _row(self, actor: ActorType, request: PrepareRows, position: int) -> PreparedRow:
         key_text, cells = request.rows[position]
         is_literal = actor.key is str and not actor.has_text_keys
@@ -71,6 +92,9 @@ class RowQueries:
         instance = self.state.actors[actor.id].get(key)
         if instance is None:
             return PreparedRow(key, [], [CellOutcome.NO_ACTOR] * len(cells))
+        has_examples = self._outcomes[CellOutcome.SET] >= EXAMPLES_MAX
+        if has_examples and (changes := _scalar_changes(instance, cells, request)):
+            return PreparedRow(key, changes, [CellOutcome.SET] * len(cells))
         edits = Edits(instance, actor.name, {}, [], [])
         outcomes: list[CellOutcome] = []
         for cell in cells:
@@ -89,6 +113,38 @@ class RowQueries:
             if self._outcomes[outcome] <= EXAMPLES_MAX:
                 self._examples.append((position, outcome, change_row(path, place, value)))
         return PreparedRow(key, edits.in_order(), outcomes)
+
+
+def _scalar_changes(instance: object, cells: list[Cell], request: PrepareRows) -> list[Change]:
+    """The changes of the usual row, whose cells all set scalar fields. Empty for any other row."""
+    cls, changes = type(instance), dict[str, Change]()
+    fields = scalar_fields(cls)
+    for name, text, expected in cells:
+        field = fields.get(name)
+        if field is None or name in changes:
+            return []
+        current, value = getattr(instance, name), _read_scalar(text, field, request)
+        if expected is not None:
+            is_expected = current == _read_scalar(*expected, field, request)
+        else:
+            is_expected = request.overwrites or current == _default_of(cls, name)
+        if value is None or value == current or not is_expected:
+            return []
+        changes[name] = Change([name], digest_of(current), encode([value]))
+    return [*changes.values()]
+
+
+def _read_scalar(text: str | None, field: ScalarField, request: PrepareRows) -> object:
+    """None if the cell is left to `_read`, which knows more spellings and explains mistakes."""
+    if text is None:
+        return None
+    try:
+        is_bare = field.is_text and not request.is_json
+        value = field.read_json(msgspec.json.encode(text).decode() if is_bare else text)
+    except ValueError:
+        return None
+    is_unusual = isinstance(value, Decimal) and not (value.is_finite() and value)
+    return None if is_unusual else value
 
 
 def _read(text: str | None, place: Place, name: str, request: PrepareRows) -> object:

@@ -42,6 +42,7 @@ from .given_up_effects import GivenUpEffects
 from .imports import Imports, check_name
 from .jobs import JobRequests
 from .operator_commands import OperatorCommands
+from .origins import Origins
 from .parked_timers import ParkedTimers
 from .quarantined_actors import QuarantinedActors
 from .row_queries import RowQueries
@@ -170,20 +171,20 @@ def _release_hold(state: State, request: requests.ReleaseHold) -> Done:
 
 
 def _overview(state: State, _: requests.ReadOverview) -> requests.Overview:
-    holds, sources = state.streams.holds, state.streams.sources
+    holds, sources = state.streams.holds, state.streams.sources_to_show()
     return requests.Overview(
         len(state.timers.effects.by_key),
         holds,
         {name: state.events.kept.bytes_after(hold.position) for name, hold in holds.items()},
         {
-            name: evolve(source, dead_letters=source.dead_letters[-1:])
+            name: evolve(source, dead_letters=source.dead_letters[-1:], origin=msgspec.UNSET)
             for name, source in sources.items()
         },
         state.events.floor,
         {
-            name: source.set_aside - tracking.retried
-            for name, source in sources.items()
-            if (tracking := state.streams.tracking_of(name))
+            name: state.streams.pending_dead_letters(name)
+            for name in sources
+            if state.streams.tracking_of(name)
         },
     )
 
@@ -259,6 +260,8 @@ COMMANDS: Methods = {
     requests.KeepHold: (None, _keep_hold),
     requests.ReleaseHold: (None, _release_hold),
     requests.ImportMessage: (Imports, Imports.take),
+    requests.BeginSource: (Origins, Origins.begin),
+    requests.ResumeSource: (Origins, Origins.resume),
     requests.NameCluster: (Imports, Imports.name_cluster),
     requests.ForgetSource: (Imports, Imports.forget),
     requests.StoredDeadLetters: (Imports, Imports.note_stored),
@@ -272,6 +275,7 @@ COMMANDS: Methods = {
     operator_requests.AskAs: (OperatorCommands, OperatorCommands.ask_as),
     operator_requests.CallAsOperator: (OperatorCommands, OperatorCommands.call),
     operator_requests.Correct: (OperatorCommands, OperatorCommands.correct),
+    operator_requests.PassRows: (OperatorCommands, OperatorCommands.pass_rows),
 }
 QUERIES: Methods = {
     web_requests.TrackQuery: (TrackedQueries, TrackedQueries.track),
@@ -291,6 +295,7 @@ QUERIES: Methods = {
     operator_requests.ListMethods: (TerminalQueries, TerminalQueries.methods),
     operator_requests.PrepareCorrection: (TerminalQueries, TerminalQueries.prepare_correction),
     operator_requests.PrepareRows: (RowQueries, RowQueries.prepare),
+    operator_requests.DescribeColumns: (RowQueries, RowQueries.describe),
     requests.ReadyEffects: (Effects, Effects.ready),
     requests.ListEffects: (Effects, Effects.rows),
     effect_requests.ListEffectsOf: (Effects, Effects.rows_of_class),
@@ -306,6 +311,7 @@ QUERIES: Methods = {
     requests.ReadEvents: (None, _read_events),
     requests.ReadFormerClasses: (EventClasses, EventClasses.read),
     requests.ReadSource: (Imports, Imports.read),
+    requests.FindSources: (Origins, Origins.find),
     requests.ReadOverview: (None, _overview),
     requests.ReadIds: (None, _read_ids),
     requests.CheckKey: (Keys, Keys.check),

@@ -259,6 +259,10 @@ def _forget_overrun(switch: Switch) -> None:
     switch.state.overrun_ns = 0
 
 
+def _forget_origins(switch: Switch) -> None:
+    switch.state.streams.forget_origins()
+
+
 def _raise_version_of_previous_build(switch: Switch) -> None:
     previous = BuildRecord.read(switch.state.previous_build)
     oldest = FIRST if switch.rules.rollbacks_never_lower_version else CODE_COMPATIBLE_SINCE
@@ -304,6 +308,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("leases_renewed", When.ENDS, _forget_end_of_outage),
         ("jobs_follow_runs", When.ENDS, _let_jobs_interleave),
         ("timers_ordered", When.ENDS, _forget_overrun),
+        ("sources_recognized", When.ENDS, _forget_origins),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

@@ -7,7 +7,7 @@ from collections import Counter
 from itertools import islice
 
 from ...app import App
-from ...limits import HOLDS_MAX, SOURCES_MAX, Limits
+from ...limits import HOLDS_MAX, KNOWN_SOURCES_MAX, Limits
 from ...machine_state.pending_effects import EFFECT, decode_effect
 from ...machine_state.state import State
 from ...machine_state.wills import OWNERS_MAX
@@ -46,9 +46,9 @@ class SharedCounts:
         if (holds := len(state.streams.holds)) > HOLDS_MAX // 2:
             what = "exporters and destinations of posts"
             near_limit(what, holds, HOLDS_MAX, remedies.HOLDS_REMEDY, at=UNKNOWN)
-        if (sources := len(state.streams.sources)) > SOURCES_MAX // 2:
+        if (sources := len(state.streams.sources)) > KNOWN_SOURCES_MAX // 2:
             what = "sources of imports"
-            near_limit(what, sources, SOURCES_MAX, remedies.SOURCES_REMEDY, at=UNKNOWN)
+            near_limit(what, sources, KNOWN_SOURCES_MAX, remedies.SOURCES_REMEDY, at=UNKNOWN)
 
 
 def _usual_timer(app: App, state: State) -> object:

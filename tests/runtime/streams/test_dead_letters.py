@@ -58,7 +58,7 @@ class Import:
         self.path.write_text("".join(f"{json.dumps(line)}\n" for line in lines))
 
     def importer(self, file=None):
-        source, read = stream_at(str(self.path), ""), MessageReader(ledger.app)
+        source, read = stream_at(str(self.path), "", readable=True), MessageReader(ledger.app)
         return Importer(self.cluster, source, read, "in", False, True, file or self.file)
 
     def retrier(self):
@@ -154,7 +154,11 @@ def test_the_keys_of_effects_do_not_depend_on_which_messages_were_retried(tmp_pa
         file = DeadLetterFile(tmp_path / f"letters-{invoice}")
         payer = cluster.fold.at(build.Payer, "a")
         payer.block(invoice)
-        run(Importer(cluster, stream_at(str(path), ""), read, "in", False, True, file))
+        run(
+            Importer(
+                cluster, stream_at(str(path), "", readable=True), read, "in", False, True, file
+            )
+        )
         run(Retrier(cluster, file, read, "in"))  # It fails again, and gets another number.
         payer.block(0)
         run(Retrier(cluster, file, read, "in"))

@@ -9,6 +9,7 @@ import json
 import os
 import shutil
 import subprocess
+import sys
 import time
 from datetime import timedelta
 from importlib import import_module
@@ -30,12 +31,12 @@ from leftfold.runtime.streams.dead_letter_file import DeadLetterFile
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.importer import Importer
 from leftfold.runtime.streams.records import EventRecords, MessageReader, PostRecords
-from leftfold.runtime.streams.rotated_files import MODULES
 from leftfold.runtime.streams.stream import short_name, stream_at
 from leftfold.tools.commands import streams as command
 from leftfold.tools.replicas.local_cluster import free_ports
 
 FEW = Limits(events_kept_max=5, events_kept_bytes_max=2_048, message_bytes_max=512)
+ZSTD = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
 BROKERS = ("nats", "redis")
 
 
@@ -51,8 +52,8 @@ class Link:
         self.path = Path(server.address(self.name))
         self.cluster = FoldedCluster(ledger.app, limits=FEW, strict=False)
 
-    def stream(self):
-        return stream_at(self.server.address(self.name), self.name)
+    def stream(self, readable=False):
+        return stream_at(self.server.address(self.name), self.name, readable=readable)
 
     def emit(self, count, key="ann"):
         for _ in range(count):
@@ -64,7 +65,7 @@ class Link:
 
     def importer(self, parse=None, once=True, **options):
         reader = MessageReader(ledger.app, parse)
-        return Importer(self.cluster, self.stream(), reader, "source", once=once, **options)
+        return Importer(self.cluster, self.stream(True), reader, "source", once=once, **options)
 
     def lines(self):
         return [json.loads(payload) for payload in self.server.payloads(self.name)]
@@ -749,7 +750,7 @@ def test_an_event_between_the_two_steps_of_copytruncate_is_written_again(link):
 
 
 @on("file")
-@pytest.mark.parametrize("module", [*MODULES.values()])
+@pytest.mark.parametrize("module", ["gzip", "bz2", "lzma", ZSTD])
 def test_events_that_a_compressed_copy_lacks_are_written_again(link, module):
     link.emit(3)
     run(link.exporter())

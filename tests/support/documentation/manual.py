@@ -64,7 +64,7 @@ CONNECTING = (
     "dead-letters",
 )
 """The commands that connect to port 7700 by default."""
-TOOLS = ("cat", "curl", "echo", "rm", "sed")
+TOOLS = ("cat", "curl", "echo", "printf", "rm", "sed")
 """The other programs that an example may run."""
 
 
@@ -255,7 +255,7 @@ class Reader:
         name, command = arguments[0], shlex.join(arguments)
         if name in CONNECTING and "--connect" not in arguments:
             arguments += ["--connect", "127.0.0.1:7700"]
-        is_printing = {"--alerts", "--dashboard", "--once"} & {*arguments}
+        is_printing = {"--alerts", "--dashboard", "--once", "--command"} & {*arguments}
         is_server = name in (*LISTENING, "work", "export", "import") or "--every" in arguments
         if is_server and not is_printing:
             return self.serve(command, arguments)

@@ -205,9 +205,9 @@ class Replicas(World):
     def far(self):
         return Replica(Path(self.modules[-1].FAR)).ready()
 
-    def ask_cluster(self, command, *arguments):
+    def ask_cluster(self, command, *arguments, codes=(0,)):
         """The output of a command that connects to the replica."""
-        return leftfold(command, *arguments, "--connect", self.address)
+        return leftfold(command, *arguments, "--connect", self.address, codes=codes)
 
     def carry(self, *, outward):
         """Deliver the posts of one direction, through a file."""

@@ -191,7 +191,8 @@ def _import(world, call):
         line["key"] = world.model.actors[call.actor].key.to_json(call.key)
     with open(IMPORTED, "a") as file:
         print(json.dumps(line), file=file)
-    world.ask_cluster("import", world.app_name, "--from", IMPORTED, "--once")
+    # The exit code is 1 once a message has become a dead letter.
+    world.ask_cluster("import", world.app_name, "--from", IMPORTED, "--once", codes=(0, 1))
 
 
 @source(

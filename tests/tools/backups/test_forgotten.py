@@ -326,7 +326,13 @@ class Shard:
     def take(self):
         name = self.other.stream
         asyncio.run(
-            Importer(self.cluster, stream_at(name, ""), MessageReader(app), name, once=True).run()
+            Importer(
+                self.cluster,
+                stream_at(name, "", readable=True),
+                MessageReader(app),
+                name,
+                once=True,
+            ).run()
         )
 
     def restore(self):

@@ -153,9 +153,9 @@ def test_the_values_go_back_by_the_manual_and_the_audit_log_counts_them(depot):
     assert "has the role client" in depot.run(*words, "--dry-run", role="client", code=1)
     assert "pass --yes" in depot.run(*words, code=1)
     assert '  1  tracking stays "since"' in depot.run(*words, "--dry-run")
-    assert depot.run(*words, "--yes").endswith("Set 2,998 values.\n")
-    again = json.loads(depot.run(*words, "--yes", "--json"))
-    assert again["planned"] == {"set": 0, "already_set": 2_998, "left_alone": 2, "no_actor": 0}
+    assert "Skipped: 2 rows" in depot.run(*words, "--yes", code=1)
+    again = json.loads(depot.run(*words, "--dry-run", "--json"))
+    assert again["rows_done_before"] == again["rows"]
 
     since = json.loads(depot.run("diff", "--before", "last", "--json", code=3))
     assert [each["key"] for each in since["state"]["differences"]] == [0, 1]

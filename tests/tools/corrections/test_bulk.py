@@ -9,16 +9,16 @@ import duckdb
 import pyarrow
 import pytest
 from msgspec import inspect
-from operating import apply_rows, plan_rows
+from operating import apply_rows, plan_rows, row_file
 from samples.edge_values import SAMPLES, nestings
 
 from leftfold import Actor, App, Folded, Rejected, command, index, state
-from leftfold.actors.machine.requests.cell_values import cell_readings
+from leftfold.actors.machine.requests.cell_values import cell_readings, kind_of
 from leftfold.actors.machine.requests.row_queries import _is_same
 from leftfold.actors.machine.requests.terminal_queries import first_fitting
+from leftfold.actors.system_messages.operator_requests import CellKind, Columns
 from leftfold.runtime.errors import OperatorError
 from leftfold.tools.corrections import pacing
-from leftfold.tools.corrections.row_files import RowFile
 from leftfold.tools.sql import formats
 from leftfold.tools.sql.columns import Converter
 
@@ -52,11 +52,13 @@ def fold():
 @pytest.fixture
 def plan(fold, tmp_path):
     def plan(content, **options):
-        path = tmp_path / "rows"
-        path.write_bytes(content if isinstance(content, bytes) else content.encode())
-        return plan_rows(fold, "Parcel", RowFile.read(path), **options)
+        return plan_rows(fold, "Parcel", row_file(tmp_path / "rows", content), **options)
 
     return plan
+
+
+def described(field, kind=CellKind.TEXT):
+    return lambda places: Columns([field], CellKind.TEXT, [kind] * len(places))
 
 
 def values(fold, name):
@@ -72,8 +74,8 @@ def test_later_writes_win_even_after_the_preview(fold, plan):
     apply_rows(bulk)
     assert values(fold, "tracking") == ["meanwhile", "since", "T3"]
     assert "line 2: the value has changed in the meantime" in bulk.problems[0]
-    assert plan(rows).planned == {"already_set": 1, "left_alone": 2, "no_actor": 1}
-    apply_rows(plan(rows, overwrites=True))
+    assert plan(rows, is_new=True).planned == {"already_set": 1, "left_alone": 2, "no_actor": 1}
+    apply_rows(plan(rows, overwrites=True, is_new=True))
     assert values(fold, "tracking") == ["T1", "T2", "T3"]
 
 
@@ -95,7 +97,7 @@ def test_a_dict_is_set_by_its_items_and_not_emptied_with_its_record(fold, plan):
     apply_rows(plan("key,item_key,route.scans[item_key]\na,x].y,1\na,7,2\na,[1],3\n"))
     assert fold.actor(Parcel, "a").route.scans == {"x].y": 1, "7": 2, "[1]": 3}
     with pytest.raises(OperatorError, match=r"would empty route\.scans"):
-        plan('[{"key": "a", "route": {"city": "Graz"}}]', overwrites=True)
+        plan('[{"key": "a", "route": {"city": "Graz"}}]', overwrites=True, is_new=True)
 
 
 @pytest.mark.parametrize(
@@ -114,21 +116,21 @@ def test_the_key_of_an_item_is_read_as_sql_writes_it(tmp_path, hint, written, ke
 
     fold = Folded(App(actors=[Diary]))
     fold.at(Diary, "a").open()
-    file = RowFile(tmp_path, f"key,item_key,pages[item_key]\na,{written},7\n", is_json=False)
+    file = row_file(tmp_path / "rows", f"key,item_key,pages[item_key]\na,{written},7\n")
     apply_rows(plan_rows(fold, Diary.__qualname__, file))
     assert fold.actor(Diary, "a").pages == {key: 7}
 
 
 @pytest.mark.parametrize(("key", "field"), [("key", "_key"), ("_key", "key")])
 def test_a_field_may_have_the_name_of_the_key(tmp_path, key, field):
-    (row,) = RowFile(tmp_path, f"{key},{field}\na,b\n", is_json=False).rows()
+    (row,) = row_file(tmp_path / "rows", f"{key},{field}\na,b\n").rows(described(field))
     assert (row.key, row.cells) == ("a", [(field, "b", None)])
 
 
 def test_an_app_can_forbid_it(tmp_path):
     fold = Folded(App(actors=[Parcel], corrections=False))
     with pytest.raises(Rejected, match="forbids corrections"):
-        plan_rows(fold, "Parcel", RowFile(tmp_path, "key,note\na,b\n", is_json=False))
+        plan_rows(fold, "Parcel", row_file(tmp_path / "rows", "key,note\na,b\n"))
 
 
 @pytest.mark.parametrize(
@@ -136,7 +138,7 @@ def test_an_app_can_forbid_it(tmp_path):
     [
         'key,tracking,note\r\na,null,"""ü"""\r\nb,"",\'=1\r\nc,,\r\n',
         '\ufeffsep=;\nkey;tracking;note;\na;null;"""ü""";\n;;;\nb;"";\'=1;\n  \nc;;;',
-        'note\tkey\ttracking\r"""ü"""\ta\tnull\r=1\tb\t""\r'.encode("utf-16"),
+        'note\tkey\ttracking\r"""ü"""\ta\tnull\r=1\tb\t""\r',
         '{"key":"a","tracking":"null","note":"\\"ü\\""}\n{"key":"b","tracking":"","note":"=1"}\n',
     ],
 )
@@ -151,18 +153,18 @@ def test_strings_arrive_as_they_are_in_each_form_of_a_file(fold, plan, content):
     [
         ("key,grams\na,1\nb,heavy\n", "line 3: grams takes int"),
         ("key,grams\na,\n", "line 2: grams takes int"),
-        ("key,gram\na,1\n", "has no such field; it has tracking"),
-        ("key,note\na,x\na,y\n", "line 3: note of a is given twice"),
-        ("key,note\na,x,y\n", "line 2: it has 3 fields"),
-        ('key,note\na,"x\nb,y\n', "unexpected end of data"),
+        ("key,gram\na,1\n", "'gram' is no field; there are tracking"),
+        ("key,note\na,x\na,y\n", "line 3: note of this actor is given twice"),
+        ("key,note\na,x,y\n", "line 2: it has 3 cells"),
+        ('key,note\na,"x\nb,y\n', "line 2: a quote is never closed"),
         ("key,tracking\na,1.23457E+11\n", "a spreadsheet may have rounded"),
         ("key,tracking\na,9.40011189956254E+021\n", "pass --allow-exponents"),
         ("key;tracking\na;-1,2E+100\n", "a spreadsheet may have rounded"),
         ("key,note,skip note\na,x,perhaps\n", "`skip note` takes true or false"),
-        ("key;grams\na;2.000\n", "may separate thousands"),
+        ("key;grams\na;2.000\n", "is 2000 or 2.0000: pass --decimal-sign"),
         ("id,note\na,x\n", "one of them `key`"),
-        ("key,note,if notes\na,x,y\n", "but no column `notes`"),
-        ("key,note\na,ü\n".encode("latin-1"), "line 2: save the file as UTF-8"),
+        ("key,note,if grams\na,x,y\n", "but no column `grams`"),
+        ("key,note\na,ü\n".encode("latin-1"), "line 2: this is not text in utf-8"),
         ('[{"key": "a", "note": "x"}, {"key": null, "note": "x"}]', "row 2: its key is missing"),
         ('[{"key": "a", "note": "x"},', "truncated"),
         pytest.param(f"key,note\na,{'x' * 70_000}\n", "more than 56 KiB", id="large"),
@@ -174,14 +176,14 @@ def test_a_mistake_is_named_before_anything_is_set(plan, content, message):
 
 
 def test_an_honest_exponent_can_be_allowed(fold, tmp_path):
-    file = RowFile(tmp_path, "key,note\na,1E+12\n", is_json=False, allows_exponents=True)
+    file = row_file(tmp_path / "rows", "key,note\na,1E+12\n", allows_exponents=True)
     apply_rows(plan_rows(fold, "Parcel", file))
     assert fold.actor(Parcel, "a").note == "1E+12"
 
 
 def test_a_mistake_in_a_whole_column_is_named_once(plan):
     with pytest.raises(OperatorError) as refused:
-        plan("key,gram\na,1\nb,2\nc,3\n")
+        plan("key,route.town\na,1\nb,2\nc,3\n")
     _, mistake = str(refused.value).splitlines()
     assert "line 2 and others: " in mistake
 
@@ -208,8 +210,8 @@ def test_what_sql_writes_is_read_back(sample, tmp_path):
             table = pyarrow.table(formats.as_strings(relation, columns))
             for name in ("json", "csv"):
                 formats.WRITERS[name](table, columns, output := io.BytesIO())
-                file = RowFile(tmp_path, output.getvalue().decode(), is_json=name == "json")
-                ((_, _, (cell,)),) = file.rows()
+                file = row_file(tmp_path / "rows", output.getvalue())
+                ((_, _, (cell,), _),) = file.rows(described("held", kind_of(info)))
                 if name == "csv" and re.match(r"[\[{].*?[-\d]{4301}", cell.value or ""):
                     continue  # No parser takes a number of this length in JSON.
                 readings = cell_readings(cell.value, info, is_json=file.is_json)

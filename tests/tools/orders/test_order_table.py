@@ -4,19 +4,20 @@ fix.
 
 import bz2
 import gzip
-import io
 import lzma
-import zipfile
+import sys
+from importlib import import_module
 from pathlib import Path
 
 import pytest
 from paths import ROOT
 
 from leftfold.tools.orders.order_files import OrderFile, read_csv
-from leftfold.tools.orders.order_flow import Action, FlowError, generate, write_csv
+from leftfold.tools.orders.order_flow import Action, generate, write_csv
 from leftfold.tools.orders.order_table import COLUMNS_TEXT, EXAMPLE, parse_csv
-from leftfold.tools.orders.text_file import zstd
+from leftfold.tools.tables.text_file import TableError
 
+zstd = import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
 HEADER = "time_ns,symbol,order_id,action,side,price,quantity"
 SAVED = f"""\
 {HEADER}
@@ -35,13 +36,6 @@ ACTIONS = [
 ]
 
 
-def zipped(name: str, content: str) -> bytes:
-    file = io.BytesIO()
-    with zipfile.ZipFile(file, "w") as archive:
-        archive.writestr(name, content)
-    return file.getvalue()
-
-
 def aligned(text: str, separator: str) -> str:
     """The table with fixed-width cells."""
     return "\n".join(
@@ -53,10 +47,6 @@ def aligned(text: str, separator: str) -> str:
     "content",
     [
         pytest.param(b"\xef\xbb\xbf" + SAVED.encode(), id="a byte-order mark"),
-        pytest.param(SAVED.encode("utf-16"), id="UTF-16"),
-        pytest.param(SAVED.encode("utf-16-le"), id="UTF-16 without a mark"),
-        pytest.param(SAVED.encode("utf-16-be"), id="big-endian UTF-16"),
-        pytest.param(SAVED.encode("utf-32"), id="UTF-32"),
         pytest.param(SAVED.replace("\n", "\r\n").encode(), id="CRLF line endings"),
         pytest.param(SAVED.replace("\n", "\r").encode(), id="CR line endings"),
         pytest.param(SAVED.replace(",", ";").encode(), id="semicolons"),
@@ -83,11 +73,9 @@ def aligned(text: str, separator: str) -> str:
         pytest.param(SAVED.replace("3,AAPL", f"{HEADER}\n3,AAPL").encode(), id="two files in one"),
         pytest.param(SAVED.replace("1500000", "1.500000E+06").encode(), id="all digits of 1E+06"),
         pytest.param(gzip.compress(SAVED.encode()), id="gzip"),
-        pytest.param(gzip.compress(SAVED.encode("utf-16")), id="UTF-16 in gzip"),
         pytest.param(bz2.compress(SAVED.encode()), id="bzip2"),
         pytest.param(lzma.compress(SAVED.encode()), id="xz"),
         pytest.param(zstd.compress(SAVED.encode()), id="zstd"),
-        pytest.param(zipped("orders.csv", SAVED), id="zip"),
     ],
 )
 def test_a_table_is_read_however_it_was_saved(tmp_path: Path, content: bytes) -> None:
@@ -175,7 +163,7 @@ def test_spreadsheet_serial_dates_need_the_column_name_time_excel(days: str, tim
     def read(name: str, cell: str) -> list[Action]:
         return list(parse_csv([HEADER.replace("time_ns", name), f"{cell},X,1,add,buy,1.50,1"]))
 
-    with pytest.raises(FlowError, match="time_excel"):
+    with pytest.raises(TableError, match="time_excel"):
         read("time", days)
     assert read("time_excel", days) == read("time", time)
 
@@ -195,7 +183,7 @@ def test_a_new_order_can_be_a_market_order() -> None:
         ("cancel", 0, 0),
     ]
     assert actions[0].order_id == actions[2].order_id != actions[1].order_id
-    with pytest.raises(FlowError, match="line 2, column order type: limit or market, not 'Stop'"):
+    with pytest.raises(TableError, match="line 2, column order type: limit or market, not 'Stop'"):
         list(parse_csv([lines[0], lines[1].replace("Limit", "Stop")]))
 
 
@@ -272,11 +260,14 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
         ),
         ([HEADER, '1,X,1,add,buy,1,"1'], "line 2: a quote is never closed"),
         (
-            [HEADER, '1,"X,1,add,buy,1,1', '2,X",2,add,buy,1,1'],
-            "line 2: a quote is never closed: look for a stray one",
+            [HEADER, '1,"X,1,add,buy,1,1\n', '2,X",2,add,buy,1,1'],
+            "line 2, column symbol: printable characters",
         ),
-        ([HEADER, "1,X,1,add,buy,1,000,1"], "line 2: 8 cells, but there are 7 columns"),
-        ([HEADER + ",", "1,X,1,add,buy,150,33,200"], "line 2: 8 cells, but there are 7 columns"),
+        ([HEADER, "1,X,1,add,buy,1,000,1"], "line 2: it has 8 cells, but the header has 7"),
+        (
+            [HEADER + ",", "1,X,1,add,buy,150,33,200"],
+            "line 2: it has 8 cells, but the header has 7",
+        ),
         (
             [HEADER, "2.88E+13,X,1,add,buy,1,1"],
             "line 2, column time_ns: a spreadsheet has rounded it to '2.88E+13': format the column",
@@ -315,11 +306,11 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
         ),
         (
             [FOREIGN, "31-Foo-24 09:30,X,1,add,buy,1.5,1"],
-            "line 2, column time: a time such as 09:30:00.123, not '31-Foo-24'",
+            "line 2, column time: '31-Foo-24' is not a valid date",
         ),
         (
             [FOREIGN, "31-Feb-24 09:30,X,1,add,buy,1.5,1"],
-            "line 2, column time: '2024-2-31' is not a valid date",
+            "line 2, column time: '31-Feb-24' is not a valid date",
         ),
         (
             [FOREIGN, "34200000,X,1,add,buy,1.5,1"],
@@ -336,40 +327,22 @@ FIRST = "09:30:00,X,1,add,buy,1.5,1"
     ],
 )
 def test_an_error_names_the_line_and_the_column(lines: list[str], text: str) -> None:
-    with pytest.raises(FlowError) as caught:
+    with pytest.raises(TableError) as caught:
         list(parse_csv(lines, "flow"))
 
     assert str(caught.value).startswith(f"flow, {text}")
 
 
 def test_the_error_for_an_empty_file_lists_the_columns() -> None:
-    with pytest.raises(FlowError, match=r"^flow is empty\.\nA file of orders names these columns"):
+    with pytest.raises(TableError, match=r"^flow is empty\.\nA file of orders names these columns"):
         list(parse_csv(["\n", " \n"], "flow"))
 
 
 def test_the_error_for_a_missing_column_lists_all_columns_and_an_example() -> None:
-    with pytest.raises(FlowError) as caught:
+    with pytest.raises(TableError) as caught:
         list(parse_csv(["time,side,price,size"], "mine.csv"))
 
     message = str(caught.value)
     assert all(name in message and text in message for name, text in COLUMNS_TEXT)
     assert len(EXAMPLE) == 5
     assert message.endswith("\n  ".join(EXAMPLE))
-
-
-@pytest.mark.parametrize(
-    ("content", "text"),
-    [
-        (f"{HEADER}\n1,\xff,1,add,buy,1,1".encode("latin-1"), "line 2, column symbol: printable"),
-        (gzip.compress(SAVED.encode())[:-9], "is damaged or incomplete after line"),
-        (zipped("xl/workbook.xml", ""), "is a spreadsheet workbook: save its sheet as CSV"),
-        (b"\xd0\xcf\x11\xe0" * 9, "is an Excel workbook: save its sheet as CSV"),
-        (b"PK\x03\x04", "is a damaged or incomplete zip"),
-    ],
-)
-def test_a_file_that_is_not_text_is_named(tmp_path: Path, content: bytes, text: str) -> None:
-    path = tmp_path / "orders.csv"
-    path.write_bytes(content)
-
-    with pytest.raises(FlowError, match=text):
-        list(read_csv(path))

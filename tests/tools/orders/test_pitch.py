@@ -8,6 +8,7 @@ import pytest
 from leftfold.tools.orders.order_files import OrderFile
 from leftfold.tools.orders.order_flow import Action, Counts, FlowError, read_pitch
 from leftfold.tools.orders.pitch import parse_pitch
+from leftfold.tools.tables.text_file import TableError
 
 ADD = "S28800011AAK27GA0000DTS000100SH    0000619200Y"
 CANCEL = "S28800012XAK27GA0000DT000040"
@@ -75,7 +76,6 @@ def test_a_day_with_all_types_of_messages(tmp_path: Path) -> None:
     [
         pytest.param(gzip.compress(DAY.encode()), id="gzip"),
         pytest.param(DAY.replace("\n", "\r\n").encode(), id="CRLF line endings"),
-        pytest.param(DAY.encode("utf-16"), id="UTF-16"),
         pytest.param(f"\n{DAY}\n\n".encode(), id="empty lines"),
         pytest.param("".join(f"{line[1:]}\n" for line in DAY.split("\n")).encode(), id="without S"),
     ],
@@ -122,5 +122,5 @@ def test_a_bad_pitch_line_is_named(lines: list[str], text: str) -> None:
 def test_a_non_text_byte_is_refused_with_its_line(tmp_path: Path) -> None:
     path = tmp_path / "flow"
     path.write_bytes(ADD.encode().replace(b"SH", b"S\xff"))
-    with pytest.raises(FlowError, match="line 1, column 30"):
+    with pytest.raises(TableError, match="line 1: this is not text"):
         list(read_pitch(path))

@@ -11,11 +11,10 @@ import pyarrow
 import pytest
 from harnesses.sql_in_process import answer_of
 from msgspec import inspect
-from operating import apply_rows, plan_rows
+from operating import apply_rows, plan_rows, row_file
 from processes.console_server import save_log
 
 from leftfold.testing import Folded
-from leftfold.tools.corrections.row_files import RowFile
 from leftfold.tools.sql import formats
 from leftfold.tools.sql.columns import Converter
 
@@ -45,7 +44,7 @@ def directory(tmp_path_factory):
 def test_a_repair_puts_back_the_same_places(directory, format):
     answer = answer_of(directory, "select key, balance from Fund order by key", format=format)
     erased = funds(dict.fromkeys(BALANCES, "0"))
-    file = RowFile(directory, answer.output.decode(), is_json=format == "json")
+    file = row_file(directory / "rows", answer.output)
     apply_rows(plan_rows(erased, "Fund", file, overwrites=True))
 
     assert {key: f"{erased.actor(awkward.Fund, key).balance:f}" for key in BALANCES} == BALANCES

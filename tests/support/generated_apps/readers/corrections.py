@@ -1,6 +1,7 @@
 """`leftfold set`, with a new value for every field, and for places inside it."""
 
 import json
+import tempfile
 from dataclasses import make_dataclass
 from pathlib import Path
 
@@ -9,7 +10,6 @@ import operating
 from leftfold.actors.codec.json_input import type_info
 from leftfold.actors.codec.state_json import to_state
 from leftfold.actors.fields.annotations import prepare_annotations
-from leftfold.tools.corrections.row_files import RowFile
 
 from ..findings import expect
 from ..routes import reply_of, reply_type
@@ -61,7 +61,9 @@ def _check_row(world, actor, key, field, value):
     plain = to_state(world.evaluate(source(value)), _declared(world, field.type))
     key_column = "_key" if field.name == "key" else "key"
     text = json.dumps([{key_column: key_text(key), field.name: plain}])
-    bulk = operating.plan_rows(world.scenario, actor.name, RowFile(Path("rows.json"), text, True))
+    with tempfile.TemporaryDirectory() as directory:
+        file = operating.row_file(Path(directory, "rows.json"), text)
+        bulk = operating.plan_rows(world.scenario, actor.name, file)
     expect("outcomes", dict(bulk.planned), {"already_set": 1})
 
 

@@ -1,0 +1,77 @@
+"""Reads the most common messages of a source several times faster than records.py. No I/O.
+
+These are JSON objects that give every argument of a command whose arguments are scalars. One decoder
+knows all such commands. Whatever it does not take is left to records.py, which also explains errors.
+"""
+
+from collections.abc import Callable, Iterable
+from decimal import Decimal
+from typing import Any, Union, cast
+
+import attrs
+import msgspec
+
+from ...actors.codec.field_types import has_only_scalars
+from ...actors.codec.former_names import renamer_for
+from ...actors.codec.integers import encode_64_bits
+from ...actors.fields.constructors import needs_constructors
+from ...actors.post import EncodedCommand, by_name
+from ...actors.schema.routes import Route, encode_key
+
+ReadPlain = Callable[[bytes], EncodedCommand | None]
+
+
+def plain_reader(routes: Iterable[Route]) -> ReadPlain:
+    """For commands with different names. The reader returns None for any other message."""
+    classes = {_line_class(route): route for route in routes if _is_plain(route)}
+    if not classes:
+        return lambda _: None
+    decode = msgspec.json.Decoder(cast(Any, Union)[tuple(classes)]).decode
+    encoders = {cls: _encoder(route) for cls, route in classes.items()}
+
+    def read(data: bytes) -> EncodedCommand | None:
+        try:
+            line = decode(data)
+            return encoders[line.__class__](line.key, line.fields)
+        except (ValueError, OverflowError, RecursionError):
+            return None
+
+    return read
+
+
+def _is_plain(route: Route) -> bool:
+    cls = route.message
+    if route.actor.is_keyless or not has_only_scalars(cls):
+        return False
+    return not needs_constructors(cls) and renamer_for(cls) is None
+
+
+def _line_class(route: Route) -> type:
+    """The fields are sorted, as those of any message are in the log."""
+    fields = sorted((field.name, field.type) for field in attrs.fields(route.message))
+    arguments = msgspec.defstruct("Arguments", fields, forbid_unknown_fields=True, gc=False)
+    return msgspec.defstruct(
+        "Line",
+        [("key", route.actor.key), ("fields", arguments)],
+        tag_field="message",
+        tag=route.message.__name__,
+        forbid_unknown_fields=True,
+        gc=False,
+    )
+
+
+def _encoder(route: Route) -> Callable[[Any, Any], EncodedCommand | None]:
+    kind, version = route.actor.key, route.versions.current
+    key_type = cast(Any, kind.__name__)
+    empty = by_name(EncodedCommand(key_type, b"", route.message_id, version, b""), route.message)
+    id, name = empty.message_id, empty.body
+    decimals = [field.name for field in attrs.fields(route.message) if field.type is Decimal]
+
+    def encode(key: Any, arguments: Any) -> EncodedCommand | None:
+        for each in decimals:
+            if not getattr(arguments, each).is_finite():
+                return None
+        encoded_key = key.encode() if kind is str else encode_key(kind, key)
+        return EncodedCommand(key_type, encoded_key, id, version, name + encode_64_bits(arguments))
+
+    return encode

@@ -1,0 +1,144 @@
+"""Decides whether a file or a stream continues a source that the cluster knows. No I/O.
+
+| What the cluster has consumed from a source | At its location | Elsewhere |
+|---------------------------------------------|-----------------|-----------|
+| is there, unchanged                         | resume          | ambiguous |
+| is not there                                | ambiguous       | new       |
+
+A second download and next month's unchanged payroll look the same, and so do an edited file and a
+new one in its place. So the operator settles these, with --resume or --as-new. Two files that merely
+share some messages are different sources.
+"""
+
+from enum import Enum, auto
+
+from attrs import define, field, frozen
+
+from ...actors.machine_state.streams import Origin, Source, next_digest
+from ...actors.system_messages.system_requests import FoundSources
+from ..errors import OperatorError
+
+
+class Likeness(Enum):
+    """How some content relates to a known source."""
+
+    OTHER = auto()
+    OVERLAPS = auto()
+    """It begins with what the source held at some time, but cannot continue it."""
+    CONTINUES = auto()
+
+
+@define
+class Comparison:
+    """Compares a file with known sources, by one pass over its messages."""
+
+    candidates: dict[str, Source]
+    likenesses: dict[str, Likeness] = field(init=False)
+    digests: dict[str, int] = field(factory=dict[str, int], init=False)
+    """For each source that the file continues, the running hash at its position."""
+    _names_by_count: dict[int, list[str]] = field(factory=dict[int, list[str]], init=False)
+    _count: int = field(default=0, init=False)
+    _digest: int = field(default=0, init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self.likenesses = dict.fromkeys(self.candidates, Likeness.OTHER)
+        for name, source in self.candidates.items():
+            early_taken = source.origin.early_taken if source.origin else 0
+            # A source that has consumed nothing yet is known by its first message.
+            for count in {max(1, source.taken), early_taken} - {0}:
+                self._names_by_count.setdefault(count, []).append(name)
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether further messages would change nothing."""
+        return not self._names_by_count
+
+    def add(self, position: str, checksum: int) -> None:
+        """The next message of the file."""
+        self._count += 1
+        self._digest = next_digest(self._digest, checksum)
+        for name in self._names_by_count.pop(self._count, ()):
+            likeness = self._likeness(self.candidates[name], position, checksum)
+            if likeness is not Likeness.OTHER:
+                self.likenesses[name] = likeness
+                self.digests[name] = self._digest if self.candidates[name].taken else 0
+
+    def _likeness(self, source: Source, position: str, checksum: int) -> Likeness:
+        origin = source.origin
+        if not origin:  # Of such a source, the cluster knows only the last message.
+            is_same = (position, checksum) == (source.position, source.checksum)
+            return Likeness.CONTINUES if is_same else Likeness.OTHER
+        if not source.taken:
+            return Likeness.CONTINUES if checksum == origin.first_checksum else Likeness.OTHER
+        if (self._count, self._digest) == (source.taken, origin.digest):
+            return Likeness.CONTINUES if position == source.position else Likeness.OVERLAPS
+        is_early = (self._count, self._digest) == (origin.early_taken, origin.early_digest)
+        return Likeness.OVERLAPS if is_early else Likeness.OTHER
+
+
+@frozen
+class Intent:
+    """What the operator has said about a source."""
+
+    resumes: bool = False
+    is_new: bool = False
+
+    def __attrs_post_init__(self) -> None:
+        if self.resumes and self.is_new:
+            raise OperatorError("Give either --resume or --as-new.")
+
+
+def own_source(found: FoundSources, name: str) -> str:
+    """The source that was last read at the location; empty if there is none. One without an origin
+    has only its name to go by."""
+    source = found.candidates.get(name)
+    return found.at_location or (name if source and not source.origin else "")
+
+
+def choose(
+    found: FoundSources,
+    likenesses: dict[str, Likeness],
+    own: str,
+    origin: Origin,
+    intent: Intent,
+) -> str:
+    """The name of the source to resume; empty to begin a new one. Raises OperatorError."""
+    sources, (location,) = found.candidates, origin.locations
+    continues_own = likenesses.get(own) is Likeness.CONTINUES
+    if intent.is_new:
+        own_origin = sources[own].origin if continues_own else None
+        return own if own_origin and own_origin.stamp == origin.stamp else ""
+    if continues_own:
+        return own
+    continued = [name for name in likenesses if likenesses[name] is Likeness.CONTINUES]
+    if continued:
+        name = max(continued, key=lambda name: sources[name].taken)
+        if intent.resumes:
+            return name
+        raise OperatorError(
+            f"Nothing was applied: {location} repeats {_described(name, sources[name])}. If it is "
+            "the same source, pass --resume to go on after that. To apply all of it, pass --as-new."
+        )
+    if own and sources[own].taken:
+        raise OperatorError(
+            f"Nothing was applied: {location} has changed, and no longer begins with "
+            f"{_described(own, sources[own])}. To go on after that, undo the change. To apply all "
+            "of it, also any part that it repeats, pass --as-new."
+        )
+    for name, likeness in likenesses.items():
+        if likeness is Likeness.OVERLAPS:
+            raise OperatorError(
+                f"Nothing was applied: {location} repeats some of {_described(name, sources[name])}, "
+                "but differs from it, so --resume cannot go on there. To apply all of it, pass --as-new."
+            )
+    if intent.resumes:
+        raise OperatorError(
+            f"Nothing was applied: {location} continues no source that the cluster knows. To "
+            "apply all of it, leave out --resume."
+        )
+    return ""
+
+
+def _described(name: str, source: Source) -> str:
+    where = source.origin.locations[0] if source.origin else repr(name)
+    return f"what was read from {where}, up to position {source.position or 0}"

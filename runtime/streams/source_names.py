@@ -1,0 +1,156 @@
+"""Finds out under which name the cluster tracks an importer's source, and begins it if it is new.
+
+recognition.py decides. This file gathers the evidence: for a file, a hash of all that was consumed;
+for a stream, whose old messages expire, its first message and the last that was consumed.
+"""
+
+from zlib import crc32
+
+from attrs import evolve, frozen
+
+from ...actors.machine_state.streams import Origin
+from ...actors.machine_state.streams import Source as Progress
+from ...actors.system_messages.system_requests import (
+    BeginSource,
+    FindSources,
+    FoundSources,
+    ReadSource,
+    ResumeSource,
+)
+from ..client.service_client import ServiceClient
+from ..errors import OperatorError
+from .line_source import LineSource
+from .recognition import Comparison, Intent, Likeness, choose, own_source
+from .records import POST_START
+from .stream import Message, OtherContent, Source, TooShort, short_name
+
+
+@frozen
+class SourceNames:
+    """Its methods move the position of the source, which must be open."""
+
+    cluster: ServiceClient
+    source: Source
+    intent: Intent
+    once: bool
+
+    async def claim(self, given: str) -> str:
+        """The name, which the operator may have `given`. Empty while a new source has no message.
+        Raises OperatorError."""
+        name = given or short_name(self.source.name)
+        if not (await self.cluster.query(ReadSource(name))).knows_origins:
+            if not given:
+                raise OperatorError(
+                    "The cluster cannot tell sources apart before cluster version 16: upgrade all "
+                    f"its replicas first. Or name this source, as in --name {name!r}."
+                )
+            return given
+        while True:
+            await self.source.seek("", 0)
+            first = next(iter(await self.source.read(to_end=self.once)), None)
+            origin = self._origin(first)
+            stream = "" if isinstance(self.source, LineSource) else name
+            found = await self.cluster.query(
+                FindSources(origin.locations[0], origin.first_checksum, stream)
+            )
+            if first is None:
+                return given or ("" if self.intent.is_new else own_source(found, name))
+            if given:
+                claimed = await self._claim_given(given, found, origin)
+            else:
+                claimed = await self._claim_by_content(name, found, origin, first)
+            if claimed:
+                return claimed
+
+    async def check(self, name: str, progress: Progress) -> int:
+        """Raise OperatorError unless the source still has what was consumed. Returns its hash."""
+        if not progress.taken:
+            return 0
+        likenesses, digests = await self._compare({name: progress}, name)
+        if likenesses[name] is not Likeness.CONTINUES:
+            raise OperatorError(
+                f"{self.source.location} has changed: up to position {progress.position}, it is not "
+                f"what was imported as {name!r}. To import all of it, give it another --name."
+            )
+        return digests.get(name, 0)
+
+    def _origin(self, first: Message | None) -> Origin:
+        stamp = ""
+        if self.intent.is_new:
+            # A source that is followed keeps growing, and each restart would take it for new.
+            source = self.source
+            stamp = source.stamp if isinstance(source, LineSource) and self.once else "new"
+        position, checksum = (first.position, crc32(first.data)) if first else ("", 0)
+        return Origin([short_name(self.source.location)], position, checksum, stamp=stamp)
+
+    async def _claim_given(self, name: str, found: FoundSources, origin: Origin) -> str:
+        """Empty if another importer was faster."""
+        progress = (await self.cluster.query(ReadSource(name))).source
+        if not progress.taken and not progress.origin:
+            return await self._begin(name, found, origin)
+        digest = 0 if progress.origin else await self.check(name, progress)
+        return await self._resume(name, progress, evolve(origin, digest=digest))
+
+    async def _claim_by_content(
+        self, name: str, found: FoundSources, origin: Origin, first: Message
+    ) -> str:
+        """Empty if another importer was faster."""
+        own = own_source(found, name)
+        candidates = found.candidates
+        if POST_START.match(first.data) and not self.intent.resumes:
+            # The cluster skips a post that it has had, so no other stream is ambiguous.
+            candidates = {own: candidates[own]} if own else {}
+        likenesses, digests = await self._compare(candidates, "" if self.intent.is_new else own)
+        chosen = choose(found, likenesses, own, origin, self.intent)
+        if not chosen:
+            return await self._begin(name, found, origin)
+        origin = evolve(origin, digest=digests.get(chosen, 0))
+        return await self._resume(chosen, candidates[chosen], origin)
+
+    async def _begin(self, name: str, found: FoundSources, origin: Origin) -> str:
+        return (await self.cluster.ask_or_end(BeginSource(name, origin, found.sources_begun))).name
+
+    async def _resume(self, name: str, progress: Progress, origin: Origin) -> str:
+        done = await self.cluster.ask_or_end(ResumeSource(name, progress.position, origin))
+        return name if done.changed else ""
+
+    async def _compare(
+        self, candidates: dict[str, Progress], own: str
+    ) -> tuple[dict[str, Likeness], dict[str, int]]:
+        """The likeness to each candidate, and for a file the hashes."""
+        await self.source.seek("", 0)
+        if isinstance(self.source, LineSource):
+            comparison = Comparison(candidates)
+            while not comparison.is_complete and (messages := await self.source.read(to_end=True)):
+                for message in messages:
+                    comparison.add(message.position, crc32(message.data))
+            return comparison.likenesses, comparison.digests
+        first = next(iter(await self.source.read(to_end=False)), None)
+        likenesses = dict.fromkeys(candidates, Likeness.OTHER)
+        for name, progress in candidates.items():
+            if await self._continues(name, progress, first, is_own=name == own):
+                likenesses[name] = Likeness.CONTINUES
+        return likenesses, {}
+
+    async def _continues(
+        self, name: str, progress: Progress, first: Message | None, *, is_own: bool
+    ) -> bool:
+        """Whether the stream may be this source."""
+        origin, has_same_start = progress.origin, False
+        if origin and first and first.position == origin.first_position:
+            has_same_start = crc32(first.data) == origin.first_checksum
+            if not has_same_start:
+                return False
+        if not progress.taken:
+            return has_same_start
+        if first and ("-" in first.position) != ("-" in progress.position):
+            return False  # It is another kind of stream.
+        try:
+            last = await self.source.seek(progress.position, 0)
+        except OtherContent:
+            return False
+        except TooShort:  # Its exporter may fill it again.
+            return has_same_start or is_own
+        if last is None:
+            return is_own or has_same_start or name.partition(" (")[0] == self.source.name
+        return crc32(last) == progress.checksum

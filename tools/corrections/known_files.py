@@ -1,0 +1,77 @@
+"""Finds out how far the cluster has applied a file of corrections, and registers a new one.
+
+The cluster tracks such a file as it tracks an importer's source, and the same rules say whether it is
+a known one (runtime/streams/recognition.py). Its messages are the rows, as they were understood.
+"""
+
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Self
+
+from attrs import frozen
+
+from ...actors.machine_state.streams import Origin, Source
+from ...actors.system_messages.system_requests import (
+    NO_KEY,
+    BeginSource,
+    FindSources,
+    ResumeSource,
+)
+from ...runtime.errors import OperatorError
+from ...runtime.streams.line_source import stamp_of
+from ...runtime.streams.recognition import Comparison, Intent, choose
+from ...runtime.streams.stream import short_name
+from ..replicas.operator_client import OperatorClient
+
+OVERTAKEN = "Another run has changed the cluster's sources in the meantime: run the command again."
+
+
+@frozen
+class KnownFile:
+    """What the cluster knows of a file."""
+
+    name: str
+    """The name of its source, or the one to ask for if it is new."""
+    progress: Source
+    """Without an origin if it is new."""
+    origin: Origin
+    sources_begun: int
+
+    @classmethod
+    def find(
+        cls,
+        client: OperatorClient,
+        path: Path,
+        actor: str,
+        rows: Iterable[tuple[str, int]],
+        count: int,
+        intent: Intent,
+    ) -> Self:
+        """`rows` has the position and the checksum of each of the file's `count` rows, which is at
+        least one. This changes nothing. Raises OperatorError if the file is ambiguous."""
+        rows = iter(rows)
+        first = next(rows)
+        location = short_name(f"{path.resolve()} (for set {actor})")
+        origin = Origin([location], *first, stamp=stamp_of(path) if intent.is_new else "")
+        found = client.prepare(FindSources(location, origin.first_checksum))
+        comparison = Comparison(
+            {name: each for name, each in found.candidates.items() if each.origin}
+        )
+        comparison.add(*first)
+        while not comparison.is_complete and (row := next(rows, None)):
+            comparison.add(*row)
+        name = choose(found, comparison.likenesses, found.at_location, origin, intent)
+        if name and not (intent.is_new and found.candidates[name].taken == count):
+            return cls(name, found.candidates[name], origin, found.sources_begun)
+        return cls(short_name(f"set {path.name}"), Source(), origin, found.sources_begun)
+
+    def claim(self, client: OperatorClient) -> str:
+        """Register the file, or its new location. Returns the name of its source."""
+        if self.progress.origin:
+            request = ResumeSource(self.name, self.progress.position, self.origin)
+            name = self.name if client.ask(NO_KEY, request).changed else ""
+        else:
+            name = client.ask(NO_KEY, BeginSource(self.name, self.origin, self.sources_begun)).name
+        if not name:
+            raise OperatorError(OVERTAKEN)
+        return name

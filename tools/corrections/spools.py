@@ -1,0 +1,69 @@
+"""Keeps what a bulk correction has read in temporary files, so that memory does not grow with its file."""
+
+import os
+import pickle
+import sqlite3
+import tempfile
+from collections.abc import Iterable, Iterator
+from typing import IO
+
+from attrs import define, field
+
+BUFFER_BYTES = 256 << 10
+
+
+@define
+class Spool:
+    """Byte strings, which are all added first, and can then be read any number of times."""
+
+    _file: IO[bytes] | None = field(default=None, init=False)
+    _buffer: list[bytes] = field(factory=list[bytes], init=False)
+    _buffer_bytes: int = field(default=0, init=False)
+
+    def add(self, item: bytes) -> None:
+        """Raises OSError."""
+        self._buffer.append(item)
+        self._buffer_bytes += len(item)
+        if self._buffer_bytes > BUFFER_BYTES:
+            self._file = self._file or tempfile.TemporaryFile()  # noqa: SIM115 (see `close`)
+            pickle.dump(self._buffer, self._file)
+            self._buffer, self._buffer_bytes = [], 0
+
+    def __iter__(self) -> Iterator[bytes]:
+        if self._file is not None:
+            end = self._file.seek(0, os.SEEK_END)
+            self._file.seek(0)
+            while self._file.tell() < end:
+                yield from pickle.load(self._file)
+        yield from self._buffer
+
+    def close(self) -> None:
+        """Delete the file."""
+        if self._file is not None:
+            self._file.close()
+
+
+@define
+class Places:
+    """The places that the rows set, to find those that are given twice."""
+
+    _database: sqlite3.Connection = field(factory=lambda: sqlite3.connect(""), init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._database.execute("create table places (key, place, row)")
+
+    def add(self, places: Iterable[tuple[bytes, str, int]]) -> None:
+        """Each is an actor's key, a place in it, and the number of the row."""
+        self._database.executemany("insert into places values (?, ?, ?)", places)
+
+    def repeated(self, count: int) -> list[tuple[str, int, int]]:
+        """Up to this many places that are given twice, each with its first and its last row."""
+        return self._database.execute(
+            "select place, min(row), max(row) from places group by key, place "
+            "having count(*) > 1 limit ?",
+            (count,),
+        ).fetchall()
+
+    def close(self) -> None:
+        """Delete the database."""
+        self._database.close()

@@ -1,0 +1,216 @@
+"""Rewrites the columns of a table in the notation of `leftfold sql`, given the kind of each.
+
+A file has one decimal sign, and one order of day and month. An option sets them, or else the first
+cell that shows them; the rest of its batch counts too. An ambiguous cell before that is refused, and
+so is one that contradicts it. A cell that does not look like its kind stays as it is, for the check
+of its type. Most columns need no change, which one match over the whole batch finds out.
+"""
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from datetime import datetime, time, timedelta, timezone
+from decimal import Decimal
+from pathlib import Path
+from typing import Literal, NamedTuple, TypeVar, cast
+
+from attrs import define, field, frozen
+
+from ...actors.system_messages.operator_requests import CellKind
+from . import notation
+from .csv_table import SEPARATORS, Cells, Row, Table, plain_name
+from .formulas import unescape_formula
+from .notation import Ambiguous, CellError, DateOrder, DecimalSign, label, quoted
+from .text_file import LINE_MAX, TextFile
+
+BATCH_ROWS = 1_000
+ROUNDED = re.compile(r"-?\d([.,]\d+)?E\+(0?(1[1-9]|[2-9]\d)|[1-3]\d\d)")
+"""How a spreadsheet saves a number of twelve digits or more. LibreOffice pads the exponent."""
+TOTALS = re.compile(r"(grand |sub)?(totals?|sum|summe|gesamt|totale|totaal):?", re.IGNORECASE)
+TRUTHS = {
+    **dict.fromkeys(("true", "t", "yes", "y", "1"), "true"),
+    **dict.fromkeys(("false", "f", "no", "n", "0"), "false"),
+}
+NUMBERS = (CellKind.INTEGER, CellKind.NUMBER)
+DATES = (CellKind.DATE, CellKind.MOMENT)
+PLAIN_INTEGERS = re.compile(r"(?:(?:-?[1-9][0-9]*+|0)\n)*+")
+PLAIN_DECIMALS = re.compile(r"(?:-?(?:[1-9][0-9]*+|0)(?:\.[0-9]++)?\n)*+")
+PLAIN_DATES = re.compile(r"(?:[0-9]{4}-[0-9]{2}-[0-9]{2}\n)*+")
+
+T = TypeVar("T")
+LastRow = Literal["data", "totals"]
+
+
+@frozen
+class TableOptions:
+    """What an operator says about a file, where it would be ambiguous."""
+
+    encoding: str = "utf-8"
+    decimal_sign: DecimalSign | None = None
+    date_order: DateOrder | None = None
+    allows_exponents: bool = False
+    last_row: LastRow | None = None
+    ignored: tuple[str, ...] = ()
+    """The names of the columns to leave out."""
+
+    def open(self, path: Path) -> TextFile:
+        """The file, in this encoding."""
+        remedy = "save the table as CSV, and pass its --encoding, such as cp1252 or utf-16"
+        return TextFile(path, self.encoding, remedy)
+
+    def ignores(self, name: str) -> bool:
+        """Whether the column with this name is left out."""
+        return plain_name(name) in map(plain_name, self.ignored)
+
+
+class Batch(NamedTuple):
+    """Some rows of a table."""
+
+    lines: Sequence[int]
+    rows: Sequence[Cells]
+    """As the file has them."""
+    columns: dict[int, Sequence[str | None]]
+    """Those that have a kind, rewritten, by their positions."""
+
+
+@define
+class ColumnReader:
+    """Reads the rows of one table."""
+
+    table: Table
+    kinds: dict[int, CellKind]
+    """By position. Any other column is left out, and must be empty unless it has a name."""
+    options: TableOptions
+    _sign: DecimalSign | None = field(init=False)
+    _order: DateOrder | None = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._sign = self.options.decimal_sign
+        self._order = self.options.date_order
+
+    def batches(self) -> Iterator[Batch]:
+        """All rows. Raises TableError."""
+        width = len(self.table.names)
+        unnamed = [at for at, name in enumerate(self.table.names) if not name]
+        for batch in self._row_batches():
+            lines, rows = cast(tuple[list[int], list[Cells]], zip(*batch, strict=True))
+            if {*map(len, rows)} != {width}:
+                rows = [self.table.fitted(*row) for row in batch]
+            columns: list[Sequence[str | None]] = [*zip(*rows, strict=True)]
+            for at in unnamed:
+                for line, cell in zip(lines, columns[at], strict=True):
+                    if cell:
+                        raise self.table.error(line, f"{quoted(cell)} is in a column with no name")
+            changing = [at for at in self.kinds if not self._is_plain(at, columns[at])]
+            for at in changing:
+                self._learn(self.kinds[at], columns[at])
+            for at in changing:
+                columns[at] = self._rewritten(at, lines, columns[at])
+            yield Batch(lines, rows, {at: columns[at] for at in self.kinds})
+
+    def describe(self) -> str:
+        """How the file was read, once it has been."""
+        table = self.table
+        parts = [f"header in line {table.header_line}", SEPARATORS[table.separator]]
+        if self._sign:
+            parts.append("decimal point" if self._sign == "." else "decimal comma")
+        if self._order:
+            parts.append("day first" if self._order == "dmy" else "month first")
+        return ", ".join(parts)
+
+    def _row_batches(self) -> Iterator[list[Row]]:
+        """A full batch waits for the next row, so the last row is known to be the last."""
+        batch: list[Row] = []
+        start = 0
+        for row in self.table.rows():
+            if len(batch) == BATCH_ROWS or (
+                batch and self.table.characters_read > start + LINE_MAX
+            ):
+                yield batch
+                batch, start = [], self.table.characters_read
+            batch.append(row)
+        if batch and self._are_totals(*batch[-1]):
+            batch.pop()
+        if batch:
+            yield batch
+
+    def _are_totals(self, line: int, cells: Cells) -> bool:
+        first = next(filter(None, cells))
+        if self.options.last_row is None and TOTALS.fullmatch(first):
+            remedy = "pass --last-row totals to leave it out, or else --last-row data"
+            raise self.table.error(line, f"{quoted(first)} may begin a row of totals: {remedy}")
+        return self.options.last_row == "totals"
+
+    def _is_plain(self, at: int, cells: Sequence[str | None]) -> bool:
+        kind, text = self.kinds[at], "\n".join([*filter(None, cells), ""])
+        if kind is CellKind.TEXT:
+            return "E+" not in text and "'" not in text
+        if kind is CellKind.NUMBER and self._sign == ".":
+            return PLAIN_DECIMALS.fullmatch(text) is not None
+        if kind in NUMBERS:
+            return PLAIN_INTEGERS.fullmatch(text) is not None
+        return kind is CellKind.DATE and PLAIN_DATES.fullmatch(text) is not None
+
+    def _learn(self, kind: CellKind, cells: Sequence[str | None]) -> None:
+        if kind in NUMBERS and self._sign is None:
+            self._sign = _first_shown(notation.decimal_sign, cells)
+        if kind in DATES and self._order is None:
+            self._order = _first_shown(notation.date_order, cells)
+
+    def _rewritten(self, at: int, lines: Sequence[int], cells: Sequence[str | None]) -> Cells:
+        kind, rewritten = self.kinds[at], Cells()
+        for line, cell in zip(lines, cells, strict=True):
+            try:
+                rewritten.append(cell and self._cell(kind, cell))
+            except CellError as error:
+                reason = str(error)
+                if isinstance(error, Ambiguous) and kind in NUMBERS:
+                    reason += ": pass --decimal-sign . or --decimal-sign ,"
+                elif isinstance(error, Ambiguous):
+                    reason += ": pass --date-order dmy or --date-order mdy"
+                raise self.table.error(line, reason, label(self.table.names[at])) from None
+        return rewritten
+
+    def _cell(self, kind: CellKind, cell: str) -> str:
+        if ROUNDED.fullmatch(cell) and not self.options.allows_exponents:
+            raise CellError(
+                f"a spreadsheet may have rounded {cell}: write all digits, or use JSON. If the "
+                "value is right, pass --allow-exponents"
+            )
+        if kind in NUMBERS:
+            return self._number(kind, cell)
+        if kind in DATES:
+            return self._moment(kind, cell)
+        if kind is CellKind.TRUTH:
+            return TRUTHS.get(cell.casefold(), cell)
+        return unescape_formula(cell)
+
+    def _number(self, kind: CellKind, cell: str) -> str:
+        if not notation.NUMBER.fullmatch(notation.clean(cell)):
+            return cell
+        is_fraction = kind is CellKind.NUMBER and "." in cell
+        if self._sign is None and is_fraction and self.table.separator == ",":
+            self._sign = "."  # Where a point groups thousands, commas do not separate cells.
+        plain = notation.plain_number(cell, self._sign)
+        if kind is CellKind.INTEGER and (value := Decimal(plain)) == value.to_integral_value():
+            return f"{value.to_integral_value():f}"
+        return plain
+
+    def _moment(self, kind: CellKind, cell: str) -> str:
+        day_text, clock = notation.split_date(cell)
+        if not day_text:
+            return cell
+        day = notation.date_of(day_text, self._order)
+        clock, offset_s = notation.split_zone(clock)
+        since_midnight_ns = notation.clock_ns(clock, cell) if clock else 0
+        if kind is CellKind.DATE and not since_midnight_ns:
+            return day.isoformat()
+        try:
+            zone = None if offset_s is None else timezone(timedelta(seconds=offset_s))
+            midnight = datetime.combine(day, time(), zone)
+            return (midnight + timedelta(microseconds=since_midnight_ns // 1_000)).isoformat()
+        except (ValueError, OverflowError):
+            raise CellError(f"{quoted(cell)} is not a valid time") from None
+
+
+def _first_shown(shown_by: Callable[[str], T | None], cells: Sequence[str | None]) -> T | None:
+    return next((shown for cell in cells if cell and (shown := shown_by(cell))), None)

@@ -1,0 +1,186 @@
+"""Finds the header of a CSV table and its separator, and splits the rows into cells.
+
+The header is the first line that has the names which the caller wants; anything above it is a title.
+Empty rows and repetitions of the header are left out. Spaces around a cell do not count, unless they
+are within its quotes. An empty cell is None, and `""` is the empty string. The csv module tells
+neither apart, so cells are matched here.
+"""
+
+import re
+import unicodedata
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from functools import cache
+from itertools import chain
+
+from attrs import define, field
+
+from .text_file import LINE_MAX, TableError
+
+SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs", "|": "bars"}
+TITLE_LINES_MAX = 100
+SPACES = " \t\r\n\u00a0"
+HAS_SPACES = re.compile("[ \t\u00a0]")
+
+Cells = list[str | None]
+Row = tuple[int, Cells]
+"""The number of its first line, and its cells."""
+NumberedLines = Iterator[tuple[int, str]]
+
+
+class _OpenQuote(ValueError):
+    """The text ends within quotes."""
+
+
+def plain_name(name: str) -> str:
+    """A column's name without case, spaces and punctuation."""
+    return re.sub(r"[\W_]+", "", unicodedata.normalize("NFKC", name).casefold())
+
+
+@define
+class Table:
+    """A table whose rows can be read once."""
+
+    file: str
+    separator: str
+    names: list[str]
+    """Of the columns, without the empty cells after the last."""
+    header_line: int
+    title_lines: int
+    _lines: NumberedLines
+    characters_read: int = field(default=0, init=False)
+
+    def rows(self) -> Iterator[Row]:
+        """The rows below the header. They need not have as many cells as it has."""
+        separator, names, width = self.separator, self.names, len(self.names)
+        for number, line in self._lines:
+            self.characters_read += len(line)
+            text = line.rstrip("\r\n")
+            if '"' in text:
+                cells = self._quoted_row(number, line)
+            elif HAS_SPACES.search(text):
+                cells = _split(text, separator)
+            else:
+                cells: Cells = [*text.split(separator)]
+                if "" in cells:
+                    cells = [cell or None for cell in cells]
+            if any(cells) and (cells[0] != names[0] or cells[:width] != names):
+                yield number, cells
+
+    def fitted(self, number: int, cells: Cells) -> Cells:
+        """A row with one cell for each column. Only empty cells may follow those."""
+        width = len(self.names)
+        if len(cells) < width or any(cells[width:]):
+            raise self.error(number, f"it has {len(cells)} cells, but the header has {width}")
+        return cells[:width]
+
+    def error(self, line: int, reason: str, column: str = "") -> TableError:
+        """An error in this table."""
+        return TableError.at(self.file, line, reason, column)
+
+    def _quoted_row(self, number: int, line: str) -> Cells:
+        """It may go on in the next lines."""
+        parts, length = [line], len(line)
+        while True:
+            try:
+                return _split_quoted("".join(parts), self.separator)
+            except _OpenQuote:
+                pass
+            except ValueError:
+                raise self._unclosed(number) from None
+            while True:
+                _, more = next(self._lines, (0, ""))
+                length += len(more)
+                if not more or length > LINE_MAX:
+                    raise self._unclosed(number, f" within {LINE_MAX:,} characters" if more else "")
+                parts.append(more)
+                self.characters_read += len(more)
+                if '"' in more.replace('""', ""):  # No other line can close the quote.
+                    break
+
+    def _unclosed(self, number: int, limit: str = "") -> TableError:
+        return self.error(number, f"a quote is never closed{limit}: look for a stray one")
+
+
+def find_table(
+    lines: Iterable[str],
+    file: str,
+    count_wanted: Callable[[list[str]], int],
+    enough: int,
+    separators: Iterable[str] = SEPARATORS,
+) -> Table | None:
+    """The table below the first line that has `enough` wanted names, or else below the line with the
+    most. None if the file is empty."""
+    numbered: NumberedLines = enumerate(lines, 1)
+    start: list[tuple[int, str]] = []
+    best: tuple[tuple[int, int], int, str, list[str]] | None = None
+    for number, line in numbered:
+        start.append((number, line))
+        for separator in separators:
+            names = _names(line, separator)
+            rank = min(count_wanted(names), enough), len(names)
+            if names and (best is None or rank > best[0]):
+                best = rank, number, separator, names
+        if number >= TITLE_LINES_MAX or (best and best[0][0] == enough):
+            break
+    if best is None:
+        return None
+    _, number, separator, names = best
+    title = sum(1 for _, line in start[: number - 1] if re.search(r"\w", line))
+    return Table(file, separator, names, number, title, chain(start[number:], numbered))
+
+
+def csv_line(cells: Sequence[str | None], separator: str) -> str:
+    """A line that is read as these cells."""
+
+    def written(cell: str | None) -> str:
+        if cell is None:
+            return ""
+        is_bare = cell and cell == cell.strip(SPACES) and {*cell}.isdisjoint(f'{separator}"\r\n')
+        return cell if is_bare else '"{}"'.format(cell.replace('"', '""'))
+
+    return separator.join(map(written, cells)) + "\r\n"
+
+
+def _names(line: str, separator: str) -> list[str]:
+    """Empty if the line cannot be a header with this separator."""
+    try:
+        names = [(cell or "").strip() for cell in _split_quoted(line, separator)]
+    except ValueError:
+        return []
+    while names and not names[-1]:
+        names.pop()
+    return names
+
+
+def _split(text: str, separator: str) -> Cells:
+    cells = text.split() if separator == " " else text.split(separator)
+    return [cell.strip(SPACES) or None for cell in cells]
+
+
+def _split_quoted(text: str, separator: str) -> Cells:
+    """Raises _OpenQuote, or ValueError if there is text after a closing quote."""
+    text, pattern = text.rstrip("\r\n"), _cell_pattern(separator)
+    cells: Cells = []
+    at = 0
+    while match := pattern.match(text, at):
+        inside, closing, bare, end = match.groups()
+        if inside is None:
+            cells.append(bare.strip(SPACES) or None)
+        elif closing:
+            cells.append(inside.replace('""', '"'))
+        else:
+            raise _OpenQuote
+        if not end:
+            return cells
+        at = match.end()
+    raise ValueError
+
+
+@cache
+def _cell_pattern(separator: str) -> re.Pattern[str]:
+    """A cell with what ends it. Spreadsheets read `="007"` as text, so it counts as quoted."""
+    sign = re.escape(separator)
+    after = "" if separator == " " else " *+"
+    quoted = rf'=?"((?:[^"]++|"")*+)(")?+{after}'
+    bare = rf'(?!")([^{sign}]*+)'
+    return re.compile(rf" *+(?:{quoted}|{bare})({sign}|\Z)")

@@ -1,0 +1,171 @@
+"""Numbers, dates and times of day, as people and spreadsheets write them. Nothing is guessed.
+
+Each function takes the text of a cell, and raises CellError with the reason. The caller adds the
+line, and for an ambiguous cell, how to settle it.
+"""
+
+import re
+import unicodedata
+from datetime import date
+from typing import Literal
+
+SHOWN_CHARACTERS = 40
+SECOND_NS = 1_000_000_000
+
+DecimalSign = Literal[".", ","]
+DateOrder = Literal["dmy", "mdy"]
+
+NUMBER = re.compile(r"([-+]?)([\d ',.]*\d[.,]?)([eE][-+]?\d{1,4})?", re.ASCII)
+DIGITS = {
+    ".": re.compile(r"(\d*|[1-9]\d{0,2}([ ',])\d{3}(?:\2\d{3})*)(?:\.(\d*))?", re.ASCII),
+    ",": re.compile(r"(\d*|[1-9]\d{0,2}([ '.])\d{3}(?:\2\d{3})*)(?:,(\d*))?", re.ASCII),
+}
+"""By the decimal sign: the whole part, the separator of its thousands, and the decimals."""
+AMBIGUOUS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}", re.ASCII)
+"""One separator followed by three digits: 1.234 is 1234 in Berlin, and 1234/1000 in Boston."""
+CLOCK = re.compile(
+    r"(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,:](\d{1,9}))?)?(?: ?([ap])\.?m\.?)?",
+    re.ASCII | re.IGNORECASE,
+)
+MINUTES_ONLY = re.compile(r"\d{1,2}:\d{2}[.,]\d+", re.ASCII)
+YEAR_FIRST = re.compile(r"(\d{4})(?=[-/.]|\d{4})([-/.]?)(\d{1,2})\2(\d{1,2})", re.ASCII)
+YEAR_LAST = re.compile(r"(\d{1,2})([-/.])(\d{1,2})\2(\d{4}|\d{2})", re.ASCII)
+MONTHS = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]
+DAY_MONTH = re.compile(
+    r"(\d{1,2})[- ]([a-z]{3})[a-z]*\.?[- ](\d{4}|\d{2})\b", re.ASCII | re.IGNORECASE
+)
+MONTH_DAY = re.compile(r"([a-z]{3})[a-z]*\.? (\d{1,2}),? (\d{4})\b", re.ASCII | re.IGNORECASE)
+ZONE = re.compile(r" ?(?:Z|UTC|GMT|([-+])(\d{2}):?(\d{2})?)$", re.ASCII)
+
+
+class CellError(ValueError):
+    """Why a cell cannot be read."""
+
+
+class Ambiguous(CellError):
+    """A cell has two readings, which the message names."""
+
+
+def quoted(text: str) -> str:
+    """A cell for a message, truncated if it is long."""
+    return repr(text if len(text) <= SHOWN_CHARACTERS else f"{text[:SHOWN_CHARACTERS]}…")
+
+
+def label(name: str) -> str:
+    """A column's name for a message: as it is, if it is short and plain text."""
+    return name if name.isprintable() and len(name) <= SHOWN_CHARACTERS else quoted(name)
+
+
+def clean(text: str) -> str:
+    """Strip the artifacts of typing, pasting and spreadsheets.
+
+    These are no-break spaces, full-width letters and digits, typographic minus signs, and the
+    leading apostrophe that marks a number as text in a spreadsheet.
+    """
+    text = unicodedata.normalize("NFKC", text).replace("\u2212", "-").replace("\u2019", "'")
+    return text.strip().removeprefix("'").strip()
+
+
+# Numbers
+
+
+def decimal_sign(text: str) -> DecimalSign | None:
+    """The decimal separator that a number was written with; None if it does not show that."""
+    match = NUMBER.fullmatch(clean(text))
+    if match is None:
+        return None
+    signs: list[DecimalSign] = [sign for sign in (".", ",") if DIGITS[sign].fullmatch(match[2])]
+    return signs[0] if len(signs) == 1 else None
+
+
+def plain_number(text: str, sign: DecimalSign | None) -> str:
+    """A number as Python writes it. Its thousands may be grouped."""
+    cleaned = clean(text)
+    match = NUMBER.fullmatch(cleaned)
+    if match and sign is None and AMBIGUOUS.fullmatch(cleaned):
+        whole = re.sub("[.,]", "", cleaned)
+        raise Ambiguous(f"{quoted(text)} is {whole} or {cleaned.replace(',', '.')}0")
+    digits = match and DIGITS[sign or decimal_sign(text) or "."].fullmatch(match[2])
+    if match is None or digits is None:
+        other = f" with the decimal sign '{sign}'" if decimal_sign(text) else ""
+        raise CellError(f"a number{other}, not {quoted(text) if text else 'nothing'}")
+    whole = re.sub(r"\D", "", digits[1]).lstrip("0") or "0"
+    decimals = f".{digits[3]}" if digits[3] else ""
+    return f"{match[1].strip('+')}{whole}{decimals}{match[3] or ''}"
+
+
+# Dates and times
+
+
+def date_order(text: str) -> DateOrder | None:
+    """Whether a date such as 31/01/2024 begins with the day; None if it does not show that."""
+    match = YEAR_LAST.match(clean(text))
+    if match is None:
+        return None
+    if int(match[3]) > 12:
+        return "mdy"
+    return "dmy" if match[2] == "." or int(match[1]) > 12 else None
+
+
+def split_date(text: str) -> tuple[str, str]:
+    """The date with which a cell begins, if it does, and the rest."""
+    cleaned = clean(text)
+    for pattern in (YEAR_FIRST, YEAR_LAST, DAY_MONTH, MONTH_DAY):
+        if match := pattern.match(cleaned):
+            return match[0], cleaned[match.end() :].lstrip("T-, ")
+    return "", cleaned
+
+
+def date_of(text: str, order: DateOrder | None, *, century: int | None = None) -> date:
+    """The date that `split_date` has found. A year of two digits needs a `century`, such as 2000."""
+    if match := YEAR_FIRST.fullmatch(text):
+        year, _, month, day = match.groups()
+    elif match := YEAR_LAST.fullmatch(text):
+        day, _, month, year = match.groups()
+        order = order or date_order(text)
+        if order is None and int(day) != int(month):
+            raise Ambiguous(f"{quoted(text)} could be day first or month first")
+        if order == "mdy":
+            day, month = month, day
+    elif match := DAY_MONTH.fullmatch(text):
+        day, month, year = match.groups()
+    elif match := MONTH_DAY.fullmatch(text):
+        month, day, year = match.groups()
+    else:
+        raise CellError(f"a date such as 2024-01-31, not {quoted(text)}")
+    if len(year) == 2 and century is None:
+        raise CellError(f"{quoted(text)} lacks its century: write years with four digits")
+    try:
+        month_number = int(month) if month.isdigit() else MONTHS.index(month.lower()) + 1
+        return date(int(year) + ((century or 0) if len(year) == 2 else 0), month_number, int(day))
+    except ValueError:
+        as_read = f" in the order {order}" if match.re is YEAR_LAST else ""
+        raise CellError(f"{quoted(text)} is not a valid date{as_read}") from None
+
+
+def split_zone(clock: str) -> tuple[str, int | None]:
+    """A time of day without its zone, and the zone's offset in seconds if it has one."""
+    zone = ZONE.search(clock)
+    if zone is None:
+        return clock, None
+    offset_s = int(zone[2] or 0) * 3600 + int(zone[3] or 0) * 60
+    return clock[: zone.start()], -offset_s if zone[1] == "-" else offset_s
+
+
+def clock_ns(clock: str, cell: str) -> int:
+    """A time of day, which is a part of this cell, in nanoseconds since midnight."""
+    if MINUTES_ONLY.fullmatch(clock):
+        raise CellError(
+            f"a spreadsheet has cut off the hours of {quoted(cell)}: format the column as "
+            "hh:mm:ss.000, and save it again"
+        )
+    match = CLOCK.fullmatch(clock)
+    if match is None:
+        raise CellError(f"a time such as 09:30:00.123, not {quoted(cell)}")
+    hours, minutes, seconds = int(match[1]), int(match[2]), int(match[3] or 0)
+    if hours > 23 or minutes > 59 or seconds > 60 or (match[5] and not 1 <= hours <= 12):
+        raise CellError(f"{quoted(cell)} is not a valid time of day")
+    if match[5]:
+        hours = hours % 12 + (12 if match[5].lower() == "p" else 0)
+    fraction_ns = int((match[4] or "0").ljust(9, "0"))
+    return (hours * 3600 + minutes * 60 + seconds) * SECOND_NS + fraction_ns

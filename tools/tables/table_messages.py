@@ -1,0 +1,286 @@
+"""Turns each row of a CSV file into a message for one command (`leftfold import --command`).
+
+The whole file is converted first, into a temporary file of JSON Lines with the same line numbers. So
+an unreadable row is refused before any is applied, and the file may be a pipe. From there on it is an
+import like any other, and a dead letter holds its row as a message that can be corrected and retried.
+"""
+
+import os
+import tempfile
+import weakref
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import IO, Any, BinaryIO
+
+import msgspec
+from attrs import define, field
+from msgspec import UNSET, inspect
+
+from ...actors.codec.json_input import alternatives
+from ...actors.codec.json_values import encode_json
+from ...actors.errors import Rejected
+from ...actors.fields.arguments import built_from_plain
+from ...actors.fields.constructors import needs_constructors
+from ...actors.limits import OUTSIDE_BYTES_MAX
+from ...actors.machine.requests.cell_values import cell_readings, kind_of
+from ...actors.machine.requests.places import list_hint_of
+from ...actors.machine.requests.terminal_queries import first_fitting, key_of
+from ...actors.schema.routes import Route, decode_key
+from ...actors.system_messages.operator_requests import CellKind
+from ...runtime.errors import OperatorError
+from ...runtime.streams.line_source import LineSource, stamp_of
+from ...runtime.streams.records import MessageReader
+from .columns import Batch, ColumnReader, TableOptions
+from .csv_table import Table, find_table, plain_name
+from .notation import label, quoted
+from .text_file import TableError, TextFile
+
+EXAMPLES_MAX = 3
+SCALARS = (
+    *(inspect.StrType, inspect.IntType, inspect.FloatType, inspect.DecimalType),
+    *(inspect.BoolType, inspect.DateType, inspect.DateTimeType),
+)
+NUMBER_CHARACTERS = frozenset("0123456789.-")
+DIGITS_MAX = 18
+"""A number with more may not fit into 64 bits."""
+
+Column = Sequence[str | None]
+_encode = msgspec.json.Encoder().encode
+
+
+class _Message(msgspec.Struct, gc=False):
+    key: Any
+    message: str
+    fields: Any
+
+
+class TableSource(LineSource):
+    """The messages that a table was turned into. They are known by its path and the command."""
+
+    def __init__(self, path: Path, command: str) -> None:
+        super().__init__(str(path))
+        self.location = f"{self.location} (for {command})"
+        with suppress(OSError):  # Reading it will name the error.
+            self.stamp = stamp_of(path)
+        self.spool = tempfile.TemporaryFile()  # noqa: SIM115
+        weakref.finalize(self, self.spool.close)
+
+    def open_file(self) -> BinaryIO:
+        self.spool.flush()
+        return os.fdopen(os.dup(self.spool.fileno()), "rb")
+
+    def is_replaced(self) -> bool:
+        return False
+
+
+@define
+class TableMessages:
+    """The conversion of one file."""
+
+    file: TextFile
+    options: TableOptions
+    read: MessageReader
+    route: Route
+    key_column: str
+    rows: int = field(default=0, init=False)
+    examples: list[tuple[int, str]] = field(factory=list[tuple[int, str]], init=False)
+    """The first messages, with their lines."""
+    _fields: dict[str, inspect.Field] = field(init=False)
+    _table: Table = field(init=False)
+    _columns: ColumnReader = field(init=False)
+    _key_at: int | None = field(default=None, init=False)
+    _argument_at: dict[str, int] = field(factory=dict[str, int], init=False)
+    _has_unusual_cells: bool = field(default=False, init=False)
+
+    def write(self, output: IO[bytes], advance: Callable[[int], None]) -> None:
+        """Convert every row. `advance` gets the bytes read. Raises TableError."""
+        self._read_header()
+        arguments = msgspec.defstruct("Arguments", [*self._argument_at], gc=False)
+        last_line = 0
+        for batch in self._columns.batches():
+            messages = self._messages(batch, arguments)
+            before = [last_line, *batch.lines]
+            padded = (
+                b"\n" * (line - previous - 1) + message
+                for previous, line, message in zip(before, batch.lines, messages, strict=False)
+            )
+            has_gaps = batch.lines[-1] - last_line > len(messages)
+            try:
+                output.write(b"\n".join(padded if has_gaps else messages) + b"\n")
+            except OSError as error:
+                raise OperatorError(
+                    f"Cannot write a temporary file: {error.strerror}. Set TMPDIR to another folder."
+                ) from None
+            last_line = batch.lines[-1]
+            self.rows += len(messages)
+            for line, message in zip(
+                batch.lines, messages[: EXAMPLES_MAX - len(self.examples)], strict=False
+            ):
+                self.examples.append((line, message.decode()))
+            advance(self.file.position())
+
+    def column_roles(self) -> dict[str, str]:
+        """What each column of the file has become."""
+        roles: dict[str, str] = {}
+        for at, name in enumerate(self._table.names):
+            uses = ["the key"] * (at == self._key_at)
+            uses += [f"argument {each}" for each, its in self._argument_at.items() if its == at]
+            if name:
+                roles[name] = " and ".join(uses) or "ignored"
+        return roles
+
+    def notation(self) -> str:
+        """How the file is written."""
+        return self._columns.describe()
+
+    # The header
+
+    def _read_header(self) -> None:
+        info = inspect.type_info(self.route.message)
+        assert isinstance(info, inspect.DataclassType)
+        self._fields = {each.name: each for each in info.fields}
+        needed = [name for name, each in self._fields.items() if each.required]
+        needed += [] if self.route.actor.is_keyless else [self.key_column]
+        wanted = {*map(plain_name, needed or self._fields)}
+        table = find_table(
+            self.file.lines(),
+            str(self.file.path),
+            lambda names: len(wanted.intersection(map(plain_name, names))),
+            len(wanted) if needed else 1,
+        )
+        if table is None:
+            raise TableError(f"{self.file.path} is empty.")
+        self._table = table
+        kinds = self._match_key() | self._match_arguments()
+        for at, name in enumerate(table.names):
+            if name and at not in kinds and not self.options.ignores(name):
+                raise self._header_error(
+                    f"{self._usage()} has no argument {quoted(name)}: rename that column, or leave "
+                    f"it out with --ignore {quoted(name)}"
+                )
+        self._columns = ColumnReader(table, kinds, self.options)
+
+    def _match_key(self) -> dict[int, CellKind]:
+        if self.route.actor.is_keyless:
+            return {}
+        self._key_at = self._position_of(self.key_column, self._table.names)
+        if self._key_at is None:
+            raise self._header_error(
+                f"there is no column {quoted(self.key_column)}, only {self._names()}: name the "
+                "one with the keys with --key"
+            )
+        return {self._key_at: CellKind.INTEGER if self.route.actor.key is int else CellKind.TEXT}
+
+    def _match_arguments(self) -> dict[int, CellKind]:
+        names = ["" if self.options.ignores(name) else name for name in self._table.names]
+        kinds: dict[int, CellKind] = {}
+        for name, each in self._fields.items():
+            if (at := self._position_of(name, names)) is not None:
+                self._argument_at[name] = at
+                if at != self._key_at:
+                    kinds[at] = kind_of(each.type)
+            elif each.required:
+                reason = (
+                    f"{self._usage()} needs a column {name}, but there are only {self._names()}"
+                )
+                raise self._header_error(reason)
+        return kinds
+
+    def _position_of(self, wanted: str, names: list[str]) -> int | None:
+        found = [at for at, name in enumerate(names) if name == wanted] or [
+            at for at, name in enumerate(names) if name and plain_name(name) == plain_name(wanted)
+        ]
+        if len(found) > 1:
+            raise self._header_error(f"there are two columns {wanted}")
+        return found[0] if found else None
+
+    def _usage(self) -> str:
+        return f"{self.route.message.__name__}({', '.join(self._fields)})"
+
+    def _names(self) -> str:
+        return ", ".join(map(label, self._table.names[:20]))
+
+    def _header_error(self, reason: str) -> TableError:
+        return self._table.error(self._table.header_line, reason)
+
+    # The rows
+
+    def _messages(self, batch: Batch, arguments: Callable[..., object]) -> list[bytes]:
+        self._has_unusual_cells = False
+        keys = (
+            [None] * len(batch.lines) if self._key_at is None else self._keys(batch, self._key_at)
+        )
+        values = [self._values(batch, at, name) for name, at in self._argument_at.items()]
+        fields = map(arguments, *values) if values else [arguments()] * len(keys)
+        names = [self.route.message.__name__] * len(keys)
+        messages = [*map(_encode, map(_Message, keys, names, fields))]
+        is_large = max(map(len, messages)) > OUTSIDE_BYTES_MAX
+        if self._has_unusual_cells or is_large or needs_constructors(self.route.message):
+            for line, message in zip(batch.lines, messages, strict=True):
+                if reason := self.read(message).unreadable:
+                    raise self._table.error(line, reason)
+        return messages
+
+    def _keys(self, batch: Batch, at: int) -> Sequence[object]:
+        actor, cells = self.route.actor, batch.columns[at]
+        if all(cells) and actor.key is str and not actor.has_text_keys:
+            return cells
+        if actor.key is int and (keys := _converted(cells, inspect.IntType())):
+            return keys
+
+        def key(cell: str | None) -> object:
+            if not cell:
+                raise Rejected("the key is missing")
+            return decode_key(actor.key, key_of(actor, cell))
+
+        is_literal = actor.key is str and not actor.has_text_keys
+        return [*self._each(batch, at, lambda cell: (is_literal and cell) or key(cell))]
+
+    def _values(self, batch: Batch, at: int, name: str) -> Sequence[object]:
+        argument = self._fields[name]
+        if values := _converted(batch.columns[at], argument.type):
+            return values
+        self._has_unusual_cells = True
+        members = alternatives(argument.type)
+        takes_text = any(isinstance(each, inspect.StrType) for each in members)
+        takes_nothing = takes_text or any(isinstance(each, inspect.NoneType) for each in members)
+
+        def value(cell: str | None) -> object:
+            if not cell and not takes_nothing:
+                if argument.required:
+                    raise Rejected("the cell is empty")
+                return UNSET
+            text = cell if takes_text else cell or None
+            readings = cell_readings(text, argument.type, is_json=False)
+            typed = first_fitting(readings, argument.type, name, built_from_plain)
+            return msgspec.Raw(encode_json(typed))
+
+        return [*self._each(batch, at, value)]
+
+    def _each(
+        self, batch: Batch, at: int, read: Callable[[str | None], object]
+    ) -> Iterator[object]:
+        for line, cell in zip(batch.lines, batch.columns[at], strict=True):
+            try:
+                yield read(cell)
+            except Rejected as mistake:
+                found = f" (it has {quoted(cell)})" if cell else ""
+                name = label(self._table.names[at])
+                raise self._table.error(line, mistake.reason + found, name) from None
+
+
+def _converted(cells: Column, info: inspect.Type) -> list[object] | None:
+    """A column of ordinary scalars, in one call. None if its cells must be read one by one."""
+    members = [each for each in alternatives(info) if not isinstance(each, inspect.NoneType)]
+    if len(members) != 1 or type(members[0]) not in SCALARS:
+        return None
+    if kind_of(info) in (CellKind.INTEGER, CellKind.NUMBER):
+        numbers = [*filter(None, cells)]
+        is_short = max(map(len, numbers), default=0) <= DIGITS_MAX
+        if not is_short or not NUMBER_CHARACTERS.issuperset("".join(numbers)):
+            return None
+    try:
+        return msgspec.convert(cells, list_hint_of(info), strict=False)
+    except msgspec.ValidationError:
+        return None
