@@ -85,7 +85,8 @@ def test_a_migration_runs_once_in_the_entry_that_activates_its_build(build, rule
     assert (fold.actor(new.Address, "bob").city, fold.actor(new.User, "bob").cities) == ("Rome", [])
     assert [event.message.key for event in fold.events] == ["ann", "bob"]
 
-    for source in (SPLIT + "# again", "", SPLIT):  # It is kept, removed, and brought back.
+    returning = SPLIT.replace("@migration", "@migration(after_rollback='skip')")
+    for source in (SPLIT + "# again", "", returning):  # It is kept, removed, and brought back.
         later = build(USER + ADDRESS + source, "User, Address")
         assert not any(change.breaks for change in compare(new.app.schema(), later.app.schema()))
         fold.upgrade(later.app)

@@ -247,7 +247,7 @@ def test_a_cluster_is_told_of_repeated_and_overtaking_upcasters(schema):
 
     assert (code, report["verdict"]) == (1, "accepted")
     assert "would run again" in report["errors"][0]
-    assert "before bonus, which comes from an earlier release" in report["warnings"][0]
+    assert "before bonus, which comes from an earlier release" in report["errors"][1]
 
 
 @pytest.mark.sampled

@@ -138,7 +138,7 @@ def test_after_a_rollback_a_fix_is_compared_with_the_active_build(release, tmp_p
     report = check(log, written(tmp_path / "fix", fix), "--last", "2")
 
     assert report["build"] == BuildRecord.read(active).name
-    assert report["passes"] and report["commands"] == report["commands_left_out"] == 1
+    assert report["passes"] and (report["commands"], report["commands_left_out"]) == (2, 0)
 
 
 @pytest.mark.sampled
@@ -231,12 +231,11 @@ def look() -> None:
 @pytest.mark.parametrize(
     ("options", "code", "verdict"),
     [
-        ("", 1, "warning: It drops Account.tier, in 2 Account actors, without a declaration."),
-        ("strict_releases=True", 1, "error: The cluster would refuse this build"),
-        ("strict_releases=True, removed=['Account.tier']", 0, "in 2 Account actors, as declared."),
+        ("", 1, "error: The cluster would refuse this build"),
+        ("removed=['Account.tier']", 0, "in 2 Account actors, as declared."),
     ],
 )
-def test_ci_fails_for_a_refusal_or_an_undeclared_loss(release, tmp_path, options, code, verdict):
+def test_ci_fails_for_an_undeclared_loss(release, tmp_path, options, code, verdict):
     log = billed(release, tmp_path)
     new = SOURCE.replace("tier: Tier = Tier.BASIC", "").replace("self.tier = Tier.PRO", "pass")
     text = f"{IMPORTS}{new}{READS_TIER}\napp = App(actors=[Account], {options})\n"
