@@ -36,7 +36,8 @@ from ..machine_state.state import State
 from ..machine_state.timers import Timer
 from ..protocol import time_bodies
 from ..protocol.assigned_ids import assign
-from ..protocol.build_record import BuildRecord, is_rollback, python_of
+from ..protocol.build_bodies import BuildBody
+from ..protocol.build_record import BuildRecord, python_of
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import (
     CALLER_FOLLOWS,
@@ -229,7 +230,7 @@ class Machine:
         elif kind == EntryKind.TIME:
             self._pass_time(time_bodies.decode(bytes(body), self.active_rules), elapsed_ns)
         elif kind in (EntryKind.TERM_START, EntryKind.UPGRADE):
-            self._change_build(kind, bytes(body))
+            self._change_build(kind, state.take_build_entry(kind, bytes(body)))
         elif kind == EntryKind.BUILD_PART:
             state.build_parts += bytes(body)
         elif kind == EntryKind.QUARANTINE:
@@ -266,11 +267,10 @@ class Machine:
                 pass
         time_consumers.pass_time(TimeEntry(body, self.app, state, rules, executor, timers))
 
-    def _change_build(self, kind: int, body: bytes) -> None:
+    def _change_build(self, kind: int, body: BuildBody) -> None:
         self._cursor.leave_commands()
-        if (record := BuildRecord.read(body)) and record.entropy:
-            self.state.uuid_key = mix_entropy(self.state.uuid_key, record.entropy)
-        body = self.state.take_build_entry(body)
+        if body.entropy:
+            self.state.uuid_key = mix_entropy(self.state.uuid_key, body.entropy)
         is_skipped = (self.state.index, 0) in self._cursor.skips
         former_app = self.app
         activation.change_build(self, kind, body, is_skipped=is_skipped)
@@ -279,8 +279,8 @@ class Machine:
         if not self.active_rules.uuids_secret:  # An older snapshot has no place for the key.
             self.state.uuid_key = b""
         # A rollback names no build, and has the same leader as the entries before it.
-        if not is_rollback(body) or kind == EntryKind.TERM_START:
-            self._note_writer(body)
+        if not body.is_rollback:
+            self._note_writer(body.text)
         if self.active_rules.differences_settled:
             self.unsettled = quarantines.unsettled(self.app, self.state)
 

@@ -6,8 +6,8 @@ snapshot can write and rebuild it.
 
 from attrs import Factory, define, field, frozen
 
-from ..protocol.build_parts import join_build
-from ..protocol.build_record import HistoryId, split_history_id
+from ..protocol import build_bodies
+from ..protocol.build_record import HistoryId
 from ..table import Table
 from .creations import Creations
 from .first_events import FirstEvents
@@ -147,11 +147,11 @@ class State:
         """The session clock."""
         return self.time_ns - self.jumps_ns
 
-    def take_build_entry(self, body: bytes) -> bytes:
-        """The body of an entry that may name a build, with its parts and without a history id. The
-        first such id is kept, whatever becomes of its build."""
-        history_id, body = split_history_id(body)
-        if history_id and self.history is None:
-            self.history = HistoryId(history_id.hex(), self.index)
-        parts, self.build_parts = self.build_parts, b""
-        return join_build(parts, body)
+    def take_build_entry(self, kind: int, body: bytes) -> build_bodies.BuildBody:
+        """Decode an entry that may name a build, which uses up the parts. The first history id is
+        kept, whatever becomes of its build."""
+        decoded = build_bodies.decode(kind, body, self.build_parts)
+        self.build_parts = b""
+        if decoded.history_id and self.history is None:
+            self.history = HistoryId(decoded.history_id.hex(), self.index)
+        return decoded

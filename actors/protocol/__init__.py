@@ -2,6 +2,7 @@
 
 slot_layout.py       the bytes of commands, replies and events; slot_layout.h for C
 build_parts.py       a build whose sources take several entries
+build_bodies.py      what an entry that may change the build says
 build_record.py      which build of the app is active as of an entry
 time_bodies.py       the kinds of TIME entries, and their bytes
 guest_sessions.py    the session ids that no user can have

@@ -118,16 +118,6 @@ def entropy_bytes_under(rules: int) -> int:
     return ENTROPY_BYTES if Rules(rules).uuids_secret else 0
 
 
-def split_history_id(body: bytes) -> tuple[bytes, bytes]:
-    """The id that an entry with this body proposes, which may be empty, and the body without the id
-    and the entropy."""
-    record = BuildRecord.read(body)
-    if record is None or not record.history_id:
-        return b"", body
-    rest = evolve(record, history_id=b"", entropy=b"").encode()
-    return record.history_id, dropping_values(rest) if may_drop_values(body) else rest
-
-
 def is_rollback(body: bytes) -> bool:
     """Whether an UPGRADE entry with this body activates the previous build."""
     return body.partition(DROPPING_ACTORS)[0] in (b"", DROPPING_ROLLBACK)

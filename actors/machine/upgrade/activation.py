@@ -22,12 +22,9 @@ from ...errors import ActorDoesNotFit, ActorsError
 from ...limits import MIGRATION_OUTPUTS_MAX, Limits
 from ...machine_state.state import State
 from ...machine_state.timers import Timers
+from ...protocol.build_bodies import BuildBody
 from ...protocol.build_record import (
     BuildRecord,
-    dropped_classes,
-    is_rollback,
-    may_drop_values,
-    refusal_in,
 )
 from ...protocol.rules import FIRST, NEWEST, Rules
 from ...protocol.slot_layout import EntryKind
@@ -113,12 +110,12 @@ class Request:
         return Rules(self.record.rules)
 
 
-def change_build(machine: Upgradable, kind: int, body: bytes, *, is_skipped: bool) -> None:
+def change_build(machine: Upgradable, kind: int, body: BuildBody, *, is_skipped: bool) -> None:
     """Switch to the build that a TERM_START or UPGRADE entry names, if any."""
     if is_skipped:
-        _abort(machine, BuildRecord.read(body))
-    elif kind == EntryKind.UPGRADE and (refusal := refusal_in(body)):
-        names, reason = refusal
+        _abort(machine, body.record)
+    elif body.refusal:
+        names, reason = body.refusal
         _note_refusal(machine, BuildRecord(names, NEWEST), reason, is_rollout=True)
     elif request := _request_in(machine, kind, body):
         Activation(
@@ -126,26 +123,18 @@ def change_build(machine: Upgradable, kind: int, body: bytes, *, is_skipped: boo
         ).run()
 
 
-def _request_in(machine: Upgradable, kind: int, body: bytes) -> Request | None:
-    """Read an entry. Returns None if it leaves the active build in place."""
+def _request_in(machine: Upgradable, kind: int, body: BuildBody) -> Request | None:
+    """What an entry asks for; None if it leaves the active build in place."""
     state = machine.state
-    may_drop = may_drop_values(body)
-    withdrawn = ""
-    classes: tuple[str, ...] = ()
-    if kind == EntryKind.UPGRADE and is_rollback(body) and machine.build is not None:
-        classes = dropped_classes(body)
-        body = state.previous_build
-        withdrawn = machine.build.name
-    record = BuildRecord.read(body)
-    if record is None:
-        return None
-    if may_drop:
-        body = record.encode()
-    if body == state.build:
+    record, build, withdrawn = body.record, body.text, ""
+    if body.is_rollback and machine.build is not None:
+        build, withdrawn = state.previous_build, machine.build.name
+        record = BuildRecord.read(build)
+    if record is None or build == state.build:
         return None
     if kind == EntryKind.TERM_START and record.is_called(state.withdrawn_build):
         return None  # An election must not undo a rollback, or overrule a refusal.
-    return Request(record, body, withdrawn, may_drop, classes)
+    return Request(record, build, withdrawn, body.may_drop, body.dropped_classes)
 
 
 def _abort(machine: Upgradable, record: BuildRecord | None) -> None:

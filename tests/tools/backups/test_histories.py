@@ -10,11 +10,11 @@ from counters import first
 from processes.replica import DEADLINE_S, replica
 
 from leftfold import BlockingClient, Folded
+from leftfold.actors.protocol import build_bodies
 from leftfold.actors.protocol.build_record import (
     BuildRecord,
     HistoryId,
     dropping_values,
-    split_history_id,
 )
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.replica.identity import load_identity, open_identity
@@ -49,9 +49,11 @@ def test_the_id_is_no_part_of_the_build():
     with_id = BuildRecord("name", 11, b"sources", history_id=b"12345678").encode()
 
     assert BuildRecord.read(with_id) == BuildRecord.read(plain)
-    assert split_history_id(plain) == (b"", plain)
-    assert split_history_id(with_id) == (b"12345678", plain)
-    assert split_history_id(dropping_values(with_id)) == (b"12345678", dropping_values(plain))
+    for body, history_id in (plain, b""), (with_id, b"12345678"):
+        for entry in body, dropping_values(body):
+            decoded = build_bodies.decode(EntryKind.UPGRADE, entry, b"")
+            assert (decoded.history_id, decoded.text) == (history_id, plain)
+            assert decoded.may_drop == (entry != body)
 
 
 def test_after_a_rollback_the_id_is_no_difference_from_a_replica_of_an_older_release():

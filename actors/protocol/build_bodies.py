@@ -1,0 +1,47 @@
+"""What the body of a TERM_START or an UPGRADE entry says, decoded once. build_record.py has the formats."""
+
+from attrs import evolve, frozen
+
+from .build_parts import IN_PARTS
+from .build_record import BuildRecord, dropped_classes, is_rollback, may_drop_values, refusal_in
+from .slot_layout import EntryKind
+
+
+@frozen(kw_only=True)
+class BuildBody:
+    """It has a record, a rollback or a refusal. In the first release's logs, it has only names."""
+
+    text: bytes
+    """The record as the state holds it, or else the whole body."""
+    record: BuildRecord | None = None
+    """With all its sources, and without the history id and the entropy."""
+    history_id: bytes = b""
+    entropy: bytes = b""
+    may_drop: bool = False
+    """Whether an operator has consented to the loss of stored values."""
+    is_rollback: bool = False
+    dropped_classes: tuple[str, ...] = ()
+    """The classes whose actors an operator wants a rollback to drop."""
+    refusal: tuple[str, str] | None = None
+    """The names of a build that the leader has refused, and the reason."""
+
+
+def decode(kind: int, body: bytes, parts: bytes) -> BuildBody:
+    """`parts` is what the BUILD_PART entries before this one have held."""
+    may_drop = may_drop_values(body)
+    if logged := BuildRecord.read(body):
+        sources = parts if logged.sources == IN_PARTS else logged.sources
+        record = evolve(logged, sources=sources, history_id=b"", entropy=b"")
+        return BuildBody(
+            text=record.encode(),
+            record=record,
+            history_id=logged.history_id,
+            entropy=logged.entropy,
+            may_drop=may_drop,
+        )
+    if kind != EntryKind.UPGRADE:
+        return BuildBody(text=body)
+    if is_rollback(body):
+        classes = dropped_classes(body)
+        return BuildBody(text=body, may_drop=may_drop, is_rollback=True, dropped_classes=classes)
+    return BuildBody(text=body, refusal=refusal_in(body))
