@@ -36,7 +36,7 @@ from leftfold.tools.cli import cli
 from leftfold.tools.history.log_reader import open_history
 from leftfold.tools.replicas.find_leader import find_leader, statuses
 from leftfold.tools.replicas.local_cluster import Layout, free_ports
-from leftfold.tools.terminal.spellings import respell
+from leftfold.tools.terminal.spellings import with_positionals
 
 ELSEWHERE = {
     r"api: ": "project/test_docstrings.py::test_the_example_runs",
@@ -183,7 +183,7 @@ def test_the_commands_that_are_not_typed_here_have_valid_options():
     for step in (step for page in STEPS.values() for step in page if is_exempt(step)):
         if step.language == "sh" and (typed := re.match(r"\S*leftfold (.*)", step.text)):
             arguments = shlex.split(re.sub(r"--config \S+", "bank:app", typed[1]), comments=True)
-            cli.parse_args(respell(cli, arguments), exit_on_error=False, print_error=False)
+            cli.parse_args(with_positionals(cli, arguments), exit_on_error=False, print_error=False)
 
 
 @pytest.mark.campaign
