@@ -7,6 +7,7 @@ reference.py       generates the manual's reference pages; api_reference.py make
 commands/          one file per command, named after it
 history/           reads logs and snapshots, and replays them to any position
 sql/               runs SQL over the state and the log, in a worker process with DuckDB
+mirror/            keeps PostgreSQL tables equal to the state
 corrections/       sets values in bulk, from a file
 console/           the page of `leftfold console`, and the index behind it
 simulation/        `leftfold.testing.simulate`: its processes and files

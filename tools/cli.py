@@ -106,6 +106,7 @@ TASKS = {
         "web": "Serve an app to browsers, as a client of its cluster.",
         "fix": "Accept FIX 4.4 connections for an app, as a client of its cluster.",
         "work": "Run the effects that an app's handlers start.",
+        "mirror": "Keep PostgreSQL tables equal to the state, for reports and back offices.",
         "export": "Export every event exactly once to NATS, Redis, PostgreSQL or a file.",
         "import": "Apply each message of a stream or a file as a command, exactly once.",
         "streams": "Show the progress of exports and imports, and their dead letters.",
@@ -117,7 +118,17 @@ TAKING_KEYS = ("call", "set", "state", "quarantined")
 """The commands that take an actor's key, which may begin with a dash."""
 ONLY_SHOWING = (*TASKS["Monitor"], "log", "sql", "demo")
 """The commands that may print for a long time, and are of no use once nobody reads that."""
-REPLAYING = (*TASKS["Debug"], "console", "upgrade", "state", "sql", "kept", "backup", "restore")
+REPLAYING = (
+    *TASKS["Debug"],
+    "console",
+    "upgrade",
+    "state",
+    "sql",
+    "mirror",
+    "kept",
+    "backup",
+    "restore",
+)
 """The commands that run an app's code on its history, which must not reach the app's trackers."""
 PORTABLE = ("new", "schema", "types")
 """The commands that also run on macOS and Windows."""
@@ -148,7 +159,7 @@ def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentColl
         from .replicas.run_settings import fill_in
 
         fill_in(arguments)
-    elif commands in (("web",), ("fix",)):
+    elif commands in (("web",), ("fix",), ("mirror",)):
         from .replicas.run_settings import fill_in_server
 
         fill_in_server(commands[0], arguments)

@@ -4,6 +4,7 @@
     [app]    the application's own settings (actors/settings.py)
     [web]    options of `leftfold web`
     [fix]    options of `leftfold fix`
+    [mirror] options of `leftfold mirror`
     [routes] a service beside the web server (tools/replicas/own_routes.py)
 
 Every mistake is an OperatorError with the file and the line.
@@ -23,7 +24,7 @@ from ..errors import OperatorError
 
 FILE_NAME = "leftfold.toml"
 FILE_VARIABLE = "LEFTFOLD_CONFIG"
-TABLES = ("run", "app", "web", "fix", "routes")
+TABLES = ("run", "app", "web", "fix", "mirror", "routes")
 KEY = re.compile(r"""\s*(\[*)([\w\s."'-]+)[=\]]""")
 
 

@@ -11,6 +11,7 @@ work.py  effects.py                          run effects, and list those that ar
 jobs.py                                      list, follow, cancel and retry jobs
 parked.py                                    list, retry and discard failed timers and results
 quarantined.py                               list, release and delete quarantined actors
+mirror.py                                    keep the state in PostgreSQL too
 export.py  import_.py  streams.py            write to streams, and read from them
 dead_letters.py                              the imported messages that failed
 kill.py  pause.py                            inject faults into a local cluster

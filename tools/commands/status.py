@@ -45,6 +45,7 @@ from ..replicas.health import DISK_STALLED, health_for_clients, lag_line, memory
 from ..replicas.kept_record import kept_status
 from ..replicas.member_address import advertised
 from ..replicas.member_releases import release_lines
+from ..replicas.mirror_record import mirror_lines, mirror_status
 from ..replicas.oldest_copies import forgetting_lines
 from ..replicas.own_credentials import use_credentials_of
 from ..replicas.servers import listening_servers, server_lines
@@ -175,6 +176,7 @@ def make_report(directory: Path, before: Reading, after: Reading) -> dict[str, A
         "history": history_status(directory),
         "servers": listening_servers(directory) if is_ready else {},
         "fix": fix_status(directory, time.time()),
+        "mirrors": mirror_status(directory, time.time()),
         "certificate_end_s": _counter(after, "gateway", "certificate_end_s") or None,
         "server_certificates_end_s": certificate_ends(directory, time.time()),
         "processes": {name: {"pid": pid, "alive": alive[name]} for name, pid in pids.items()},
@@ -364,6 +366,7 @@ def _headline(report: dict[str, Any]) -> Text:
     lines.extend(past_lines(report.get("history"), report.get("kept", [])))
     lines.extend(backup_lines(report["backup"]))
     lines.extend(fix_lines(report["fix"]))
+    lines.extend(mirror_lines(report.get("mirrors", [])))
     if report["log"]:
         lines.append(_retention_line(report["log"]))
         if report["alive"] and (estimate_ms := report["log"].get("restart_estimate_ms")):

@@ -9,6 +9,7 @@ everything. A tool that shows results must also show the machine's `warning` (ch
 import os
 import sys
 from collections.abc import Iterable, Iterator
+from typing import NoReturn
 
 from attrs import astuple
 
@@ -46,12 +47,15 @@ def environment_of(identity: Identity) -> dict[str, str]:
 def restart_in_environment_of(identity: Identity, words: list[str] | None = None) -> None:
     """Start this command again in that environment, unless it is in it already. `words` replace its
     command line."""
-    environment = environment_of(identity)
-    if environment == os.environ and not sys.flags.optimize:
-        return
+    if environment_of(identity) != os.environ or sys.flags.optimize:
+        restart_in(identity, words)
+
+
+def restart_in(identity: Identity, words: list[str] | None = None) -> NoReturn:
+    """Replace this process with a new run of its command, in the replica's environment."""
     sys.stdout.flush()
     arguments = [sys.executable, "-P", "-m", "leftfold.tools", *(words or sys.argv[1:])]
-    os.execve(sys.executable, arguments, environment)
+    os.execve(sys.executable, arguments, environment_of(identity))
 
 
 def check_index(history: History, index: int) -> None:

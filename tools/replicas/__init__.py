@@ -36,6 +36,7 @@ fix_sidecar.py        the FIX acceptor as such a sidecar
 servers.py            whether those two listen
 metrics_sidecar.py    the metrics endpoint as such a sidecar
 fix_record.py         its members and counters, for status and metrics
+mirror_record.py      the lag and the problem of each mirror, likewise
 fix_sessions.py       the list of a cluster's FIX sessions
 temporary_directory.py    directories that are removed even after a kill -9 of their owner
 """

@@ -63,6 +63,12 @@ def health_of(directory: Path) -> Health:
         return Health(
             False, False, False, state if state in FINAL_STATES else f"dead (it was {state})"
         )
+    return health_while_running(directory, record)
+
+
+def health_while_running(directory: Path, record: Mapping[str, Any]) -> Health:
+    """The health of a replica with this status, for a caller who knows that its processes run."""
+    state: str = record["state"]
     if record.get("stuck") and state not in FINAL_STATES:
         stuck = record["stuck"]  # Omit its message: it has a path, and anyone may ask.
         return Health(True, False, False, f"stuck in {position_name(stuck)}")

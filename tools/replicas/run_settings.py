@@ -1,4 +1,4 @@
-"""The options of `leftfold run` from LEFTFOLD_* and `[run]`, and of `web` and `fix` from their tables.
+"""The options of `leftfold run` from LEFTFOLD_* and `[run]`, and of the servers from their tables.
 
 A flag overrides a variable, and a variable overrides leftfold.toml. Names, types and ranges come
 from the command's signature, so every flag is also a setting. An invalid value is reported with its
@@ -79,8 +79,8 @@ def fill_in(arguments: ArgumentCollection) -> None:
 
 
 def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
-    """Fill in the options of `leftfold web` or `fix`. It reads no variables: LEFTFOLD_PORT is the
-    replica's."""
+    """Fill in the options of `leftfold web`, `fix` or `mirror`. It reads no variables:
+    LEFTFOLD_PORT is the replica's."""
     from .sidecar_code import sidecar_code
 
     flags = {argument.name: argument.tokens[-1].value for argument in arguments if argument.tokens}
@@ -89,6 +89,7 @@ def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
     explicit = {name for name, option in options.items() if option.tokens}
     if "dir" in explicit:
         explicit.add("connect")  # Otherwise the file's addresses would override the flag.
+    explicit.discard("omit")  # Omitting one more field must not publish the others.
     for name, setting in server_settings_of(table, options, file).items():
         if name not in explicit and not (name in TOKENS and explicit & TOKENS):
             _set(name, options[name], setting)
@@ -134,7 +135,7 @@ def server_settings_of(
 ) -> dict[str, Setting]:
     """The settings in the table, whose app defaults to that of `[run]`. Raises OperatorError."""
     settings = _from_file(options, file, table)
-    if isinstance(app := file.table("run").get("app"), str):
+    if "app" in options and isinstance(app := file.table("run").get("app"), str):
         settings.setdefault("app", Setting(app, file.place("run", "app")))
     return settings
 

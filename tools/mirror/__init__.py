@@ -1,0 +1,22 @@
+"""`leftfold mirror`: keeps PostgreSQL tables equal to the state, from beside a replica.
+
+It replays the replica's log on a copy of the state, and has one operation: make the rows of some
+actors equal to that state, and store its position, in one transaction. After a start, a release or
+any doubt, "some" is "all". So nothing is ever resumed or repaired, and no table is replaced.
+
+process.py      the loop: catch up, write or stand by, report; begin here
+follower.py     the state at a committed position, checked against the replica's
+freshness.py    up to which moment that state is known to be complete
+selection.py    the classes and fields that the user has named, across renames
+layout.py       the tables and columns of a build
+column_types.py the type of each column, and its values as text for COPY
+rows.py         the rows of some actors
+statements.py   the SQL that stores them
+writer.py       one batch: whose tables these are, their position, and their rows
+alterations.py  changes the stored tables into those of a build
+session.py      the connection, and the lock that admits one mirror
+target.py       where the tables are
+
+Only session.py and process.py import psycopg, which is the extra `postgresql`. The record behind
+`leftfold status` and the metrics is in tools/replicas/mirror_record.py.
+"""

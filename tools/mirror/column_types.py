@@ -1,0 +1,197 @@
+"""The PostgreSQL type of each declared type, and its values in the text format of COPY.
+
+Guarantee: PostgreSQL accepts every text that is made here, and rounds none. A value that it cannot
+hold is a *misfit*, and becomes NULL. Text is never one for its characters: NUL and lone surrogates
+are written as U+FFFD and four hexadecimal digits, and so is U+FFFD itself, which makes that
+reversible.
+"""
+
+import re
+from collections.abc import Callable, Iterable, Sequence
+from datetime import UTC, date, datetime, time, timedelta
+from decimal import Decimal
+from functools import partial
+from types import NoneType
+from typing import Any, cast
+from uuid import UUID
+
+import msgspec
+from attrs import frozen
+from msgspec import inspect as info
+
+from ...actors.codec.field_types import scalar_class
+from ...actors.codec.json_values import DEPTH_MAX, STATE, to_plain
+from ..sql.declared_types import common_type, simplified
+
+NULL = r"\N"
+INTEGER_DIGITS_MAX = 1_000
+"""The most that a `numeric` can declare. With `bigint`, one large value would change the type."""
+DIGITS_MAX, PLACES_MAX = 131_072, 16_383
+"""Of a `numeric` that declares none."""
+VALUE_LENGTH_MAX = 32 << 20
+"""A `jsonb` holds 256 MiB, and takes up to six times the length of its text."""
+_INTEGER_LIMIT = 10**INTEGER_DIGITS_MAX
+_NUMBERS = frozenset((int, float, Decimal))
+_SPECIAL = re.compile("[\\\\\t\n\r\0\ufffd\ud800-\udfff]")
+_COPY_ESCAPES = {"\\": r"\\", "\t": r"\t", "\n": r"\n", "\r": r"\r"}
+_SPECIAL_IN_JSON = re.compile(r"\\\\|\\u0000|\ufffd")
+_JSON_ESCAPES = {r"\\": r"\\", r"\u0000": "\ufffd0000", "\ufffd": "\ufffdfffd"}
+
+
+class Misfit(Exception):
+    """The column cannot hold this value."""
+
+
+@frozen
+class ColumnType:
+    """A type of column, and how values get there."""
+
+    name: str
+    """As PostgreSQL's `format_type` spells it."""
+    classes: tuple[type, ...]
+    text_of: Callable[[Any], str]
+    """Raises Misfit."""
+    in_bulk: Callable[[Sequence[Any]], Iterable[str] | None] = lambda values: None
+    """A shortcut for values of exactly the first class; None if some of them need `text_of`."""
+
+    def texts(self, values: Sequence[Any]) -> tuple[Iterable[str], list[int]]:
+        """The text of each value, and the positions of the misfits."""
+        is_uniform = set(map(type, values)) == {self.classes[0]}
+        if is_uniform and (quick := self.in_bulk(values)) is not None:
+            return quick, []
+        texts: list[str] = []
+        misfits: list[int] = []
+        for value in values:
+            try:
+                texts.append(self._text(value))
+            except (Misfit, OverflowError, RecursionError):
+                misfits.append(len(texts))
+                texts.append(NULL)
+        return texts, misfits
+
+    def _text(self, value: object) -> str:
+        if value is None:
+            return NULL
+        if not isinstance(value, self.classes):  # A quarantined actor may hold anything.
+            raise Misfit
+        text = self.text_of(value)
+        if len(text) > VALUE_LENGTH_MAX:
+            raise Misfit
+        return text
+
+
+def escaped(value: str) -> str:
+    """A string as COPY takes it."""
+    return _SPECIAL.sub(_escape, value)
+
+
+def _escape(match: re.Match[str]) -> str:
+    return _COPY_ESCAPES.get(match[0]) or f"\ufffd{ord(match[0]):04x}"
+
+
+def _plain_strings(values: Sequence[str]) -> Iterable[str] | None:
+    joined = "".join(values)
+    return None if len(joined) > VALUE_LENGTH_MAX or _SPECIAL.search(joined) else values
+
+
+def _integer(value: int) -> str:
+    if abs(value) >= _INTEGER_LIMIT:
+        raise Misfit
+    return str(int(value))
+
+
+def _plain_integers(values: Sequence[int]) -> Iterable[str] | None:
+    fit = min(values) > -_INTEGER_LIMIT and max(values) < _INTEGER_LIMIT
+    return map(str, values) if fit else None
+
+
+def _number(value: float | Decimal) -> str:
+    exact = Decimal(repr(value)) if isinstance(value, float) else Decimal(value)
+    exponent = exact.as_tuple().exponent
+    if not isinstance(exponent, int):
+        return "NaN" if exact.is_nan() else str(exact)
+    if exact.adjusted() >= DIGITS_MAX or -exponent > PLACES_MAX:
+        raise Misfit
+    return str(exact)
+
+
+def _plain_decimals(values: Sequence[Decimal]) -> Iterable[str] | None:
+    texts = list(map(str, values))
+    has_letters = re.search("[A-Za-z]", "".join(texts))
+    return None if has_letters or max(map(len, texts)) > PLACES_MAX else texts
+
+
+def _float(value: float) -> str:
+    if isinstance(value, int) and float(value) != value:
+        raise Misfit
+    return repr(float(value))
+
+
+def _instant(value: datetime) -> str:
+    """Python allows offsets that PostgreSQL refuses. A value without one counts as UTC."""
+    return (value.astimezone(UTC) if value.tzinfo else value.replace(tzinfo=UTC)).isoformat()
+
+
+def _time_of_day(value: time) -> str:
+    if value.tzinfo is not None:  # PostgreSQL would drop it.
+        raise Misfit
+    return value.isoformat()
+
+
+def _interval(value: timedelta) -> str:
+    sign, length = "-" if value < timedelta() else "+", abs(value)
+    return f"{sign}{length.days} days {sign}{length.seconds}.{length.microseconds:06} seconds"
+
+
+def _json(kind: info.Type, value: object) -> str:
+    plain = _plain(kind, value)
+    text = msgspec.json.encode(plain).decode()
+    if '"..."' in text and _depth(plain) >= DEPTH_MAX:  # `to_plain` has cut it off.
+        raise Misfit
+    storable = _SPECIAL_IN_JSON.sub(lambda match: _JSON_ESCAPES[match[0]], text)
+    return storable.replace("\\", r"\\")
+
+
+def _plain(kind: info.Type, value: object) -> object:
+    """A record gets only the fields of `kind`, since its dicts have tables of their own."""
+    kind = simplified(kind)
+    if value is None or not isinstance(kind, info.DataclassType):
+        return to_plain(value, STATE)
+    return {each.name: _plain(each.type, getattr(value, each.name, None)) for each in kind.fields}
+
+
+def _depth(plain: object) -> int:
+    if isinstance(plain, dict):
+        plain = list(cast(dict[str, object], plain).values())
+    if not isinstance(plain, list):
+        return 0
+    return 1 + max(map(_depth, cast(list[object], plain)), default=0)
+
+
+_SCALARS = (
+    ColumnType("boolean", (bool,), str, lambda values: map(str, values)),
+    ColumnType(f"numeric({INTEGER_DIGITS_MAX},0)", (int,), _integer, _plain_integers),
+    ColumnType("numeric", (Decimal, int, float), _number, _plain_decimals),
+    ColumnType("double precision", (float, int), _float, lambda values: map(repr, values)),
+    ColumnType("text", (str,), escaped, _plain_strings),
+    ColumnType("bytea", (bytes,), lambda value: rf"\\x{value.hex()}"),
+    ColumnType("date", (date,), date.isoformat),
+    ColumnType("timestamp with time zone", (datetime,), _instant),
+    ColumnType("time without time zone", (time,), _time_of_day),
+    ColumnType("interval", (timedelta,), _interval),
+    ColumnType("uuid", (UUID,), str, lambda values: map(str, values)),
+)
+SCALARS: dict[type | None, ColumnType] = {each.classes[0]: each for each in _SCALARS}
+
+
+def column_type(kind: info.Type) -> ColumnType:
+    """The column for a declared type."""
+    kind = simplified(kind)
+    if isinstance(kind, info.EnumType):
+        inner = column_type(common_type(member.value for member in kind.cls))
+        return ColumnType(inner.name, (kind.cls,), lambda member: inner.text_of(member.value))
+    if isinstance(kind, info.UnionType):
+        members = {scalar_class(simplified(member)) for member in kind.types} - {NoneType}
+        if members <= _NUMBERS:
+            return SCALARS[Decimal]
+    return SCALARS.get(scalar_class(kind)) or ColumnType("jsonb", (object,), partial(_json, kind))

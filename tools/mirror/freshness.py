@@ -1,0 +1,74 @@
+"""Up to which moment a replica's applied entries are known to be all that the cluster has.
+
+The time of the last entry is always such a moment. On an idle cluster it grows old, so the present
+counts instead, but only while the replica demonstrably runs and has a leader.
+"""
+
+import time
+from pathlib import Path
+
+from attrs import define, field
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.config import NS_PER_S
+from ...runtime.replica.topology import CONSENSUS
+from ...runtime.supervisor.supervisor import read_status
+from ..replicas.health import health_while_running
+from ..replicas.status_file import read_counters
+
+YIELD_AFTER_S = 5.0
+"""How long a replica may be out of touch before its mirror lets a standby take over. An election is
+shorter."""
+
+
+@define(eq=False)
+class Freshness:
+    """Call `observe` before each reading of the log."""
+
+    directory: Path
+    _observed_s: float = field(default=0.0, init=False)
+    _in_touch_s: float = field(factory=time.monotonic, init=False)
+    _trouble: str = field(default="", init=False)
+    _activity: object = field(default=None, init=False)
+    _time_ns: int = field(default=0, init=False)
+
+    def observe(self) -> None:
+        """Note whether the replica is in touch with its cluster now."""
+        self._observed_s = time.monotonic()
+        self._trouble = self._find_trouble()
+        if not self._trouble:
+            self._in_touch_s = self._observed_s
+
+    @property
+    def problem(self) -> str:
+        """Why the replica has been out of touch for long; empty if it has not."""
+        if self._observed_s - self._in_touch_s < YIELD_AFTER_S:
+            return ""
+        return f"The replica in {self.directory} is not serving: {self._trouble}."
+
+    def complete_at_s(self, time_ns: int) -> float:
+        """That moment on the monotonic clock, given the time of the last entry that was read."""
+        is_idle, self._time_ns = time_ns == self._time_ns, time_ns
+        if is_idle and not self._trouble:
+            return self._observed_s
+        # Also while entries arrive, since those of a slow follower are old when they do.
+        return time.monotonic() - max(0.0, time.time() - time_ns / NS_PER_S)
+
+    def _find_trouble(self) -> str:
+        consensus = read_counters(self.directory).get(CONSENSUS)
+        if consensus is None:
+            return "it has not started"
+        # Consensus wakes up for its timers even when idle. Unlike a process id, that is visible from
+        # another container, and tells a frozen replica from a running one.
+        before = self._activity
+        self._activity = consensus.words.get("doorbell"), consensus.counters.get("commit_index")
+        if before in (None, self._activity):
+            return "it is stopped or frozen"
+        try:
+            health = health_while_running(self.directory, read_status(self.directory))
+        except OperatorError as error:
+            return str(error)
+        if not health.is_serving:
+            return health.description
+        is_behind = health.declines_entries or consensus.counters.get("snapshot_incoming_bytes")
+        return "it is not keeping up with its leader" if is_behind else ""

@@ -1,0 +1,192 @@
+"""The rows of one table, as lines for COPY: those of all actors, or of some that may have changed.
+
+The machine names the actors that have changed, but not the items of their dicts. So the rows of a
+small dict are all sent, and PostgreSQL compares them. Those of a large one are compared here, by
+their hashes, which still takes a pass over the dict.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from hashlib import blake2b, sha256
+from itertools import chain, compress, islice, repeat
+from typing import Any, NamedTuple
+
+from attrs import define, field
+
+from ...actors.schema.routes import decode_key
+from ...actors.table import Table
+from ..sql.declared_types import attribute
+from ..terminal.plurals import counted
+from .column_types import escaped
+from .layout import Column, Layout
+
+CHUNK_ROWS = 5_000
+LARGE_ITEMS = 256
+KEY_BYTES_MAX = 2_000
+"""An entry of a B-tree holds about 2,700."""
+KEY_PREFIX_LENGTH = 100
+
+
+class Owner(NamedTuple):
+    """An actor with one of its dicts."""
+
+    key: bytes
+    text: str
+    items: Mapping[Any, Any]
+
+
+@define
+class Removals:
+    """Where a table may have rows that are not among the lines. All are texts for COPY."""
+
+    actors: list[str] = field(factory=list[str])
+    ids: list[str] = field(factory=list[str])
+
+
+@define(eq=False)
+class Rows:
+    """It assumes that all of its earlier lines were stored. After a failure, make a new one."""
+
+    layout: Layout
+    long_keys: dict[str, str] = field(factory=dict[str, str], init=False)
+    """The whole keys in the last lines, by their shortened form."""
+    _misfits: dict[bytes, set[str]] = field(factory=dict[bytes, set[str]], init=False)
+    """By actor: the labels of the columns in which it has some."""
+    _hashes: dict[bytes, dict[str, int]] = field(factory=dict[bytes, dict[str, int]], init=False)
+    """By actor with a large dict: the hash of each stored line, by its id."""
+
+    def all_lines(self, actors: Mapping[bytes, Any]) -> Iterator[str]:
+        """The lines of all actors, in chunks."""
+        keys, states = iter(actors), iter(actors.values())
+        while chunk := list(islice(keys, CHUNK_ROWS)):
+            texts, rows = self._key_texts(chunk), list(islice(states, CHUNK_ROWS))
+            if self.layout.source.path:
+                yield from self._dict_lines(self._owners(chunk, texts, rows))
+            else:
+                yield _text(self._lines(chunk, [texts], rows))
+
+    def changed_lines(
+        self, actors: Mapping[bytes, Any], keys: list[bytes], removals: Removals
+    ) -> Iterator[str]:
+        """The lines of these actors, which may have been deleted. It also fills `removals`."""
+        self.long_keys.clear()
+        for key in self._misfits.keys() & keys if self._misfits else ():
+            del self._misfits[key]
+        for start in range(0, len(keys), CHUNK_ROWS):
+            chunk = keys[start : start + CHUNK_ROWS]
+            texts, rows = self._key_texts(chunk), list(map(actors.get, chunk))
+            if self.layout.source.path:
+                yield from self._changed_dicts(self._owners(chunk, texts, rows), removals)
+                continue
+            exists = [row is not None for row in rows]
+            if not all(exists):
+                removals.actors += (text for text, it in zip(texts, exists, strict=True) if not it)
+                chunk, texts = list(compress(chunk, exists)), list(compress(texts, exists))
+                rows = list(compress(rows, exists))
+            yield _text(self._lines(chunk, [texts], rows))
+
+    def warnings(self) -> Iterator[str]:
+        """A sentence for each column that has misfits."""
+        counts = Counter(chain.from_iterable(self._misfits.values()))
+        for label, count in sorted(counts.items()):
+            first = next(key for key, labels in self._misfits.items() if label in labels)
+            example = decode_key(self.layout.source.actor.key, first)
+            yield (
+                f"{label} is NULL for {counted(count, 'actor')}, such as {example!r:.100}, because "
+                "the value does not fit its column."
+            )
+
+    def _key_texts(self, encoded: list[bytes]) -> list[str]:
+        kind = self.layout.source.actor.key
+        keys = map(bytes.decode, encoded) if kind is str else map(decode_key, repeat(kind), encoded)
+        texts = list(self.layout.actor_key.type.texts(list(keys))[0])
+        if max(map(len, texts)) <= KEY_BYTES_MAX // 4:  # A character has up to four bytes.
+            return texts
+        return list(map(self._indexable, encoded, texts))
+
+    def _indexable(self, key: bytes, text: str) -> str:
+        """A shortened key equals no other: its escape is invalid, or its bytes are too many."""
+        if self.layout.source.actor.key is bytes:
+            if len(key) <= KEY_BYTES_MAX:
+                return text
+            short = self.layout.actor_key.type.text_of(key[:KEY_BYTES_MAX] + sha256(key).digest())
+        elif len(text.encode()) <= KEY_BYTES_MAX:
+            return text
+        else:
+            short = f"{escaped(key.decode()[:KEY_PREFIX_LENGTH])}\ufffd#{sha256(key).hexdigest()}"
+        self.long_keys[short] = text
+        return short
+
+    def _owners(self, keys: list[bytes], texts: list[str], rows: list[Any]) -> Iterator[Owner]:
+        for name in self.layout.source.path:
+            rows = attribute(rows, name)
+        for key, text, items in zip(keys, texts, rows, strict=True):
+            if items is not None and not isinstance(items, dict | Table):
+                self._misfits[key], items = {self.layout.labels[0]}, None
+            yield Owner(key, text, items or {})  # pyright: ignore[reportUnknownArgumentType]
+
+    def _changed_dicts(self, owners: Iterable[Owner], removals: Removals) -> Iterator[str]:
+        small: list[Owner] = []
+        for owner in owners:
+            stored = self._hashes.pop(owner.key, {})
+            if len(owner.items) < LARGE_ITEMS:
+                removals.actors.append(owner.text)
+                small.append(owner)
+                continue
+            ids, lines = self._items([owner])
+            hashes = self._hashes[owner.key] = dict(zip(ids, map(hash, lines), strict=True))
+            if not stored:
+                removals.actors.append(owner.text)
+            removals.ids += stored.keys() - hashes.keys()
+            yield _text(compress(lines, (stored.get(id) != now for id, now in hashes.items())))
+        yield from self._dict_lines(small)
+
+    def _dict_lines(self, owners: Iterable[Owner]) -> Iterator[str]:
+        group: list[Owner] = []
+        count = 0
+        for owner in owners:
+            group.append(owner)
+            count += len(owner.items)
+            if count >= CHUNK_ROWS:
+                yield _text(self._items(group)[1])
+                group, count = [], 0
+        yield _text(self._items(group)[1])
+
+    def _items(self, owners: list[Owner]) -> tuple[list[str], list[str]]:
+        """The id and the line of each item."""
+        keys = [owner.key for owner in owners for _ in range(len(owner.items))]
+        texts = [owner.text for owner in owners for _ in range(len(owner.items))]
+        item_keys = list(chain.from_iterable(owner.items.keys() for owner in owners))
+        values = list(chain.from_iterable(owner.items.values() for owner in owners))
+        item_texts = list(self._texts(self.layout.keys[-1], keys, item_keys))
+        ids = _ids(list(map("\t".join, zip(texts, item_texts, strict=True))))
+        return ids, list(self._lines(keys, [ids, texts, item_texts], values))
+
+    def _lines(self, keys: list[bytes], first: list[list[str]], rows: list[Any]) -> Iterator[str]:
+        """`keys` has the actor of each row, and `first` the texts of its key columns."""
+        columns = [
+            self._texts(column, keys, attribute(rows, column.field) if column.field else rows)
+            for column in self.layout.values
+        ]
+        return map("\t".join, zip(*first, *columns, strict=True))
+
+    def _texts(self, column: Column, keys: list[bytes], values: Sequence[Any]) -> Iterable[str]:
+        texts, misfits = column.type.texts(values)
+        for position in misfits:
+            label = f"{self.layout.labels[0]}.{column.field or column.name}"
+            self._misfits.setdefault(keys[position], set()).add(label)
+        return texts
+
+
+def _ids(names: list[str]) -> list[str]:
+    """A hash is the same in every mirror, and fits an index however long the item's key is."""
+    if len(set(names)) < len(names):  # A dict can have several keys that are NaN, or misfits.
+        seen: Counter[str] = Counter()
+        for position, name in enumerate(names):
+            names[position] = f"{name}\t{seen[name]}" if seen[name] else name
+            seen[name] += 1
+    return [blake2b(name.encode(), digest_size=16).hexdigest() for name in names]
+
+
+def _text(lines: Iterable[str]) -> str:
+    return "\n".join([*lines, ""])

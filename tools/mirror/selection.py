@@ -1,0 +1,68 @@
+"""Which classes are mirrored, and which of their fields are omitted.
+
+Guarantee: a rename never publishes an omitted field. A name stands for everything that was ever
+declared to be the same, and these *aliases* are stored with the tables. So they outlast the
+declaration, and hold after a rollback too.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from attrs import evolve, field, frozen
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.settings_file import nearest
+from .layout import Labels, Layout
+
+
+@frozen
+class Selection:
+    """The names that the user has given."""
+
+    classes: tuple[str, ...]
+    omitted: tuple[str, ...]
+    aliases: Mapping[str, list[str]] = field(factory=dict[str, list[str]])
+    """For each of them that some build has had."""
+
+    def learning(self, stored: Mapping[str, list[str]], layouts: list[Layout]) -> "Selection":
+        """With the aliases that are stored, and those that these tables reveal. Raises
+        OperatorError for a name that has never meant anything."""
+        classes = [layout.scopes[0] for layout in layouts]
+        fields = list(_field_labels(layouts))
+        aliases: dict[str, list[str]] = {}
+        for names, groups, what in (
+            (self.classes, classes, "class"),
+            (self.omitted, fields, "field"),
+        ):
+            for name in names:
+                known = {*stored.get(name, ())}
+                same = [group for group in groups if not {name, *known}.isdisjoint(group)]
+                aliases[name] = sorted(known.union(*same))
+                if not aliases[name]:
+                    advice = nearest(name, dict.fromkeys(group[0] for group in groups))
+                    raise OperatorError(f"The app's tables have no {what} {name}. {advice}")
+        return evolve(self, aliases=aliases)
+
+    def chosen(self, layouts: list[Layout]) -> list[Layout]:
+        """The tables of the named classes, without what is omitted."""
+        classes, omitted = self._expanded(self.classes), self._expanded(self.omitted)
+        chosen: list[Layout] = []
+        for layout in layouts:
+            owner, *path = layout.scopes
+            if not classes.isdisjoint(owner) and all(map(omitted.isdisjoint, path)):
+                values = [one for one in layout.values if omitted.isdisjoint(layout.labels_of(one))]
+                chosen.append(evolve(layout, values=tuple(values)))
+        return chosen
+
+    def absent(self, layouts: list[Layout]) -> list[str]:
+        """The names that mean nothing in these tables."""
+        present = set[str]().union(*(layout.labels for layout in layouts), *_field_labels(layouts))
+        return [name for name, aliases in self.aliases.items() if present.isdisjoint(aliases)]
+
+    def _expanded(self, names: Iterable[str]) -> set[str]:
+        return {alias for name in names for alias in self.aliases[name]}
+
+
+def _field_labels(layouts: list[Layout]) -> Iterator[Labels]:
+    for layout in layouts:
+        yield from layout.scopes[1:]
+        yield from (layout.labels_of(column) for column in layout.values if column.field)

@@ -1,0 +1,46 @@
+"""The database and the schema that a mirror writes to. No I/O."""
+
+import re
+
+from attrs import frozen
+
+from ...runtime.errors import OperatorError
+from ...runtime.streams.address import Url, parse_url, with_environment
+
+SCHEMA = re.compile(r"(?!pg_)[a-z_][a-z0-9_]{0,62}")
+VARIABLE = re.compile(r"\$\w+|\$\{\w+\}")
+PASSWORD = re.compile(r"://[^:/]*:.+@|password=[^&]")
+
+
+@frozen
+class Target:
+    """A schema in a database."""
+
+    url: Url
+    schema: str
+
+    @classmethod
+    def parse(cls, address: str, schema: str) -> "Target":
+        """From the options --to and --schema. Raises OperatorError."""
+        refuse_password(address)
+        if not SCHEMA.fullmatch(schema):
+            raise OperatorError(
+                f"{schema!r} cannot name the schema: use up to 63 lowercase letters, digits and "
+                "underscores."
+            )
+        expanded = with_environment(address)
+        if not expanded.startswith(("postgresql://", "postgres://")):
+            raise OperatorError("Write --to as postgresql://USER@HOST:PORT/DATABASE.")
+        return cls(parse_url(expanded), schema)
+
+    def __str__(self) -> str:
+        return f"{self.url.location}/{self.schema}"
+
+
+def refuse_password(address: str) -> None:
+    """Raise OperatorError if the address spells a password out."""
+    if PASSWORD.search(VARIABLE.sub("", address)):
+        raise OperatorError(
+            "The mirror's URL has a password, which other users could read. Put that in PGPASSWORD "
+            "or ~/.pgpass, or name a variable in single quotes, as in --to '$REPORTS_URL'."
+        )

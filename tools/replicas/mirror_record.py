@@ -1,0 +1,90 @@
+"""The state of the mirrors beside a replica, for `leftfold status` and the metrics.
+
+Each mirror replaces a file in the replica's directory every few seconds. The lag is computed when the
+file is read, so that of a dead mirror keeps growing.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from attrs import define
+
+SILENT_S = 60.0
+
+
+@define
+class MirrorRecord:
+    """The contents of a file mirror-*.json. Its times are Unix timestamps."""
+
+    target: str
+    fresh_s: float
+    """The tables have all changes up to this time, whichever mirror has written them."""
+    written_s: float = 0.0
+    is_writing: bool = False
+    problem: str = ""
+    """Why this mirror cannot keep the tables fresh."""
+    warning: str = ""
+    """What is missing from the tables, or may have been wrong."""
+    difference: str = ""
+    """Why the mirror has started over, until it next agrees with a snapshot."""
+
+    @classmethod
+    def resume(cls, directory: Path, target: str, now_s: float) -> "MirrorRecord":
+        """The record of a new process. Restarts hide neither a lag nor a difference."""
+        last = _load(_path(directory, target)) or cls(target, now_s)
+        return cls(target, last.fresh_s, difference=last.difference)
+
+    def save(self, directory: Path) -> None:
+        """Replace the file. Raises OSError."""
+        path = _path(directory, self.target)
+        new = path.with_suffix(".new")
+        new.touch(0o600)  # A warning may name an actor.
+        new.write_bytes(msgspec.json.encode(self))
+        with suppress(FileNotFoundError):  # A second mirror of the same tables has renamed it.
+            new.replace(path)
+
+
+def _path(directory: Path, target: str) -> Path:
+    return directory / f"mirror-{sha256(target.encode()).hexdigest()[:8]}.json"
+
+
+def _load(path: Path) -> MirrorRecord | None:
+    with suppress(OSError, msgspec.MsgspecError):
+        return msgspec.json.decode(path.read_bytes(), type=MirrorRecord)
+    return None
+
+
+def mirror_status(directory: Path, now_s: float) -> list[dict[str, Any]]:
+    """For `leftfold status --json`: one object for each mirror."""
+    mirrors: list[dict[str, Any]] = []
+    for path in sorted(directory.glob("mirror-*.json")):
+        if (record := _load(path)) is None:
+            continue
+        problem, silent_s = record.problem, now_s - record.written_s
+        if is_silent := silent_s > SILENT_S:
+            silence = f"It has not reported for {silent_s:,.0f} s: start it, or delete {path}."
+            problem = f"{problem} {silence}".lstrip()
+        mirrors.append(
+            {
+                "target": record.target,
+                "writes": record.is_writing and not is_silent,
+                "lag_s": round(max(0.0, now_s - record.fresh_s), 1),
+                "problem": problem or None,
+                "warning": record.warning or None,
+            }
+        )
+    return mirrors
+
+
+def mirror_lines(mirrors: list[dict[str, Any]]) -> Iterator[str]:
+    """The result of `mirror_status` in human-readable form."""
+    for mirror in mirrors:
+        role = "STALLED" if mirror["problem"] else "writing" if mirror["writes"] else "standing by"
+        line = (
+            f"mirror to {mirror['target']}: {role}, the tables are {mirror['lag_s']:,.0f} s behind"
+        )
+        yield ". ".join(filter(None, [line, mirror["problem"] or mirror["warning"]]))
