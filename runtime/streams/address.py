@@ -84,6 +84,12 @@ def _is_cut_password(location: re.Match[str]) -> bool:
     )
 
 
+def has_password(address: str) -> bool:
+    """Whether it spells a password out, rather than naming a variable."""
+    literal = re.sub(r"\$\w+|\$\{\w+\}", "", address)
+    return re.search(r"://[^:/]*:.+@|password=[^&]", literal) is not None
+
+
 def with_environment(address: str) -> str:
     """Replace each $NAME. A user, a password or a parameter may hold any characters, so these are
     percent-encoded."""

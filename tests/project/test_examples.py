@@ -51,6 +51,7 @@ ELSEWHERE = {
     r"(browsers|access-control): (<!--|const |await |lamp\.)": (
         "system/web/test_browsers_guide.py::test_"
     ),
+    r"mirror: ": "tools/mirror/test_mirror_guide.py::test_the_guide",
     r"own-routes: ": "system/web/test_own_routes_guide.py::test_",
     r"react-app: ": "runtime/web/script/test_npm_package.py::test_the_help_desk_of_the_guide",
     r"browsers: import ": "runtime/web/script/test_npm_package.py::test_the_component_of_the_guide",

@@ -42,6 +42,7 @@ web_rates.py     commands and queries over HTTP, against Starlette, FastAPI and 
 browsers.py      what a browser costs
 clicks.py        from a click to the other players, against Colyseus and Socket.IO
 fix.py           orders over FIX, against QuickFIX
+mirror.py        the state into PostgreSQL, against COPY
 export.py        events into JetStream, and back
 
 load/      the apps that are measured, and the clients that load them

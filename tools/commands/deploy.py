@@ -30,6 +30,7 @@ from ..deployment.compose import DOCKER_NETWORKS, WEB_CERTIFICATE, compose_files
 from ..deployment.files import IMAGE_USER, RELEASE_SCRIPT, Deployment, wheels_folder
 from ..deployment.install_project import obstacle_to_installing
 from ..deployment.kubernetes import STORAGE_GIB, KubernetesOptions, Spread, kubernetes_files
+from ..deployment.mirror import mirror_advice, mirror_settings
 from ..deployment.nginx import NGINX_FILE
 from ..deployment.services import FIX_MEMBERS, LOOPBACK, WEB, Service, services_of
 from ..deployment.systemd import systemd_files
@@ -39,6 +40,7 @@ from ..replicas.run_settings import SHARED, check_server_settings, configured
 from ..replicas.temporary_directory import sibling_directory
 from ..terminal.option_ranges import Processes, between
 from .certificates import REPLICAS, ROUTES, certificates
+from .mirror import mirror as mirror_command
 from .run import run
 from .web import web as web_command
 
@@ -182,6 +184,7 @@ def deploy(
         shared,
         app_settings=file.table("app"),
         routes=routes,
+        mirror=_mirror_settings(file),
         site=site,
     )
     if to is not None and worker is None and not wants_worker:
@@ -221,6 +224,11 @@ def _files(
     if platform == "compose":
         return compose_files(deployment, folder)
     return kubernetes_files(deployment, options)
+
+
+def _mirror_settings(file: SettingsFile) -> dict[str, Any]:
+    check_server_settings(mirror_command, "mirror", file)
+    return mirror_settings(file.table("mirror"))
 
 
 def _with_web_options(
@@ -332,6 +340,8 @@ def _print_next_steps(
             units=", ".join(path for path in files if path.endswith(".service")),
         )
     )
+    if deployment.mirror:
+        print(mirror_advice(platform, deployment.name, to))
     if deployment.runs_routes:
         print("The app's libraries must include uvicorn, which runs its routes.")
         if platform == "systemd":

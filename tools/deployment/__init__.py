@@ -6,6 +6,7 @@ compose.py      the services, and the release script
 kubernetes.py   the manifests, their options, and the release script
 nginx.py        the proxy's configuration, for systemd and Compose
 routes.py       the service of the app's own routes
+mirror.py       the settings of its mirrors
 worker.py       whether the app needs a worker
 services.py     the servers that run beside each replica, such as the web server
 templates/      the templates, in which @name is a placeholder

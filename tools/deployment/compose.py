@@ -22,6 +22,11 @@ def compose_files(deployment: Deployment, folder: Path) -> dict[str, str]:
         arguments = json.dumps(deployment.worker_arguments)
         stop_s = str(deployment.worker.stop_s)
         services.append(deployment.fill("compose-worker.yaml", arguments=arguments, stop_s=stop_s))
+    if deployment.mirror:
+        services += [
+            deployment.fill("compose-mirror.yaml", number=str(number), host=host)
+            for number, host in enumerate(deployment.hosts, 1)
+        ]
     volumes = list(deployment.all_hosts)
     if deployment.runs_routes:
         services += [_routes(deployment, host) for host in deployment.hosts]

@@ -63,6 +63,8 @@ class Deployment:
     """Replicas that are not started, but have what they need to join later."""
     worker: WorkerService | None = field(default=None, kw_only=True)
     routes: OwnRoutes | None = field(default=None, kw_only=True)
+    mirror: Mapping[str, Any] = field(factory=dict[str, Any], kw_only=True)
+    """The settings of the mirrors; empty if there are none."""
     site: str = field(default="", kw_only=True)
     """The host name that visitors use, if it is known."""
     wheels: str = field(default=WHEELS, kw_only=True)
@@ -96,6 +98,8 @@ class Deployment:
         extras = [EXTRAS, *(service.extra for service in self.services if service.extra)]
         if self.worker and self.worker.sends_webhooks:
             extras.append("webhooks")
+        if self.mirror:
+            extras.append("postgresql")
         return f"leftfold[{','.join(extras)}]"
 
     @property
@@ -167,7 +171,8 @@ class Deployment:
     ) -> str:
         """A replica's leftfold.toml, without the sections of its services."""
         members = [f"{id}={address_text((host, 7800))}" for id, host in enumerate(self.hosts, 1)]
-        return self.fill(
+        mirror = f"\n[mirror]\n{_toml_lines(self.mirror)}" if self.mirror else ""
+        settings = self.fill(
             "leftfold.toml",
             app=self.app,
             data=data,
@@ -181,6 +186,7 @@ class Deployment:
             shared=_toml_lines({**BACKUP_DEFAULTS, **self.run_settings}),
             app_settings=_toml_lines(self.app_settings),
         )
+        return settings + mirror
 
     def fill(self, template: str, **values: str) -> str:
         """The text of a template, with the deployment's name and these values."""

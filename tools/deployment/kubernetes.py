@@ -88,6 +88,7 @@ def kubernetes_files(deployment: Deployment, options: KubernetesOptions) -> dict
 def _replicas(deployment: Deployment, options: KubernetesOptions, image: str) -> str:
     state_mib = 1024 * deployment.run_settings["memory-max-gib"]
     memory_mib = ceil(STATE_COPIES * state_mib) + OTHER_PROCESSES_MIB
+    mirror = deployment.fill("kubernetes-mirror.yaml", image=image, memory=f"{memory_mib}Mi")
     if deployment.web is not None and deployment.web.processes > 1:
         memory_mib += WEB_PROCESS_MIB * deployment.web.processes
     storage_class = "# Without a storageClassName, the volumes have the default class."
@@ -100,6 +101,7 @@ def _replicas(deployment: Deployment, options: KubernetesOptions, image: str) ->
         partition=PARTITION,
         domain=deployment.hosts[0].partition(".")[2],
         memory=f"{memory_mib}Mi",
+        mirror=mirror if deployment.mirror else "",
         anti_affinity="" if options.spread == "none" else anti_affinity,
         zone_rule=REQUIRE_ZONES if options.spread == "zones" else PREFER_ZONES,
         storage=f"{options.storage_gib}Gi",

@@ -32,6 +32,8 @@ def systemd_files(deployment: Deployment) -> dict[str, str]:
             "worker.service", arguments=arguments, stop_s=str(deployment.worker.stop_s)
         )
         files[f"{name}-worker.service"] = unit
+    if deployment.mirror:
+        files[f"{name}-mirror.service"] = deployment.fill("mirror.service")
     if deployment.runs_routes:
         if len(f"{name}-routes") > USER_LENGTH_MAX:
             raise OperatorError(

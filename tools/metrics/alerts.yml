@@ -233,6 +233,20 @@ groups:
         annotations:
           summary: "{{ $value }} messages that {{ $labels.job }} has imported from {{ $labels.source }} are waiting for a retry."
           runbook: docs/operations/monitoring.md#leftfolddeadletters
+      - alert: LeftfoldMirrorStale
+        expr: min by (job, target) (leftfold_mirror_lag_seconds) > 60
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The tables of {{ $labels.job }} in {{ $labels.target }} are {{ $value | humanizeDuration }} behind."
+          runbook: docs/operations/monitoring.md#leftfoldmirrorstale
+      - alert: LeftfoldMirrorProblem
+        expr: leftfold_mirror_problem > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mirror of {{ $labels.instance }} to {{ $labels.target }} has a problem: see `leftfold status`."
+          runbook: docs/operations/monitoring.md#leftfoldmirrorproblem
       - alert: LeftfoldJobFailed
         expr: max by (job) (leftfold_logic_jobs_with_failures and leftfold_up == 1) > 0
         labels: {severity: warning}

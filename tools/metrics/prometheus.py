@@ -27,6 +27,7 @@ from ..replicas.backup_record import BackupRecord
 from ..replicas.fix_record import COUNTERS as FIX_COUNTERS
 from ..replicas.fix_record import fix_status
 from ..replicas.health import LEADER
+from ..replicas.mirror_record import mirror_status
 from ..replicas.servers import listening_servers
 from ..replicas.status_file import ring_used_bytes
 from .backlogs import backlog_metrics
@@ -255,6 +256,7 @@ class Collector:
         yield _servers(reading)
         yield from _server_processes(reading)
         yield from _fix(self.directory)
+        yield from _mirrors(self.directory)
         yield from _oldest_copies(reading)
         yield from backlog_metrics(reading, time.time())
         yield from _counters(reading)
@@ -391,6 +393,26 @@ def _fix(directory: Path) -> "Iterator[Metric]":
         yield CounterMetricFamily(f"leftfold_fix_{name}", help_text, status["counters"][name])
 
 
+def _mirrors(directory: Path) -> "Iterator[Metric]":
+    """No samples unless a mirror runs beside the replica."""
+    from prometheus_client.core import GaugeMetricFamily
+
+    lag = GaugeMetricFamily(
+        "leftfold_mirror_lag_seconds",
+        "How far a mirror's tables are behind the cluster. It keeps growing if the mirror dies.",
+        labels=["target"],
+    )
+    problem = GaugeMetricFamily(
+        "leftfold_mirror_problem",
+        "Whether a mirror has a problem or a warning, which `leftfold status` shows.",
+        labels=["target"],
+    )
+    for mirror in mirror_status(directory, time.time()):
+        lag.add_metric([mirror["target"]], mirror["lag_s"])
+        problem.add_metric([mirror["target"]], int(bool(mirror["problem"] or mirror["warning"])))
+    yield from (lag, problem)
+
+
 def _oldest_copies(reading: Reading) -> "Iterator[Metric]":
     """No samples without --forget-after or --max-age."""
     from prometheus_client.core import GaugeMetricFamily
@@ -409,6 +431,8 @@ def _oldest_copies(reading: Reading) -> "Iterator[Metric]":
     if period_s := reading.counter(CONSENSUS, "forget_after_s"):
         keeper = Keeper(reading.counter(CONSENSUS, "oldest_copy_keeper"))
         copies.append((keeper.label, reading.counter(CONSENSUS, "oldest_copy_s"), period_s))
+        if lags_s := [each["lag_s"] for each in mirror_status(reading.directory, time.time())]:
+            copies.append(("mirror", time.time() - max(lags_s), period_s))
     record = BackupRecord.load(reading.directory)
     if record is not None and record.max_age_s and record.oldest_s is not None:
         copies.append(("backup", record.oldest_s, record.max_age_s))

@@ -29,6 +29,7 @@ SETTINGS = {
     "bytea_output": "hex",
     "random_page_cost": "1.1",  # Or a small batch would scan a whole table.
     "work_mem": "64MB",
+    "max_parallel_maintenance_workers": "0",
     "jit": "off",
 }
 LOCK_HOLDERS = """

@@ -5,11 +5,9 @@ import re
 from attrs import frozen
 
 from ...runtime.errors import OperatorError
-from ...runtime.streams.address import Url, parse_url, with_environment
+from ...runtime.streams.address import Url, has_password, parse_url, with_environment
 
 SCHEMA = re.compile(r"(?!pg_)[a-z_][a-z0-9_]{0,62}")
-VARIABLE = re.compile(r"\$\w+|\$\{\w+\}")
-PASSWORD = re.compile(r"://[^:/]*:.+@|password=[^&]")
 
 
 @frozen
@@ -22,7 +20,11 @@ class Target:
     @classmethod
     def parse(cls, address: str, schema: str) -> "Target":
         """From the options --to and --schema. Raises OperatorError."""
-        refuse_password(address)
+        if has_password(address):
+            raise OperatorError(
+                "The mirror's URL has a password, which other users could read. Put that in "
+                "PGPASSWORD or ~/.pgpass, or name a variable, as in --to '$REPORTS_URL'."
+            )
         if not SCHEMA.fullmatch(schema):
             raise OperatorError(
                 f"{schema!r} cannot name the schema: use up to 63 lowercase letters, digits and "
@@ -35,12 +37,3 @@ class Target:
 
     def __str__(self) -> str:
         return f"{self.url.location}/{self.schema}"
-
-
-def refuse_password(address: str) -> None:
-    """Raise OperatorError if the address spells a password out."""
-    if PASSWORD.search(VARIABLE.sub("", address)):
-        raise OperatorError(
-            "The mirror's URL has a password, which other users could read. Put that in PGPASSWORD "
-            "or ~/.pgpass, or name a variable in single quotes, as in --to '$REPORTS_URL'."
-        )

@@ -15,7 +15,7 @@ from attrs import frozen
 from ...actors import App
 from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
-from ...actors.protocol.build_record import BuildRecord
+from ...actors.protocol.build_record import BuildRecord, dropping_values, may_drop_values
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.trackers.outlets import muted_outlets
 
@@ -83,7 +83,10 @@ def save(log: Log, directory: Path) -> None:
     def with_sources(time_ns: int, kind: int, body: bytes) -> tuple[int, int, bytes]:
         is_build = kind in (EntryKind.TERM_START, EntryKind.UPGRADE)
         record = BuildRecord.read(body) if is_build else None
-        return time_ns, kind, records[int(record.names or 0)].encode() if record else body
+        if record is None:
+            return time_ns, kind, body
+        whole = records[int(record.names or 0)].encode()
+        return time_ns, kind, dropping_values(whole) if may_drop_values(body) else whole
 
     entries = [with_sources(*entry) for entry in log.entries]
     write_directory(directory, str(log.apps[log.active]), log.limits, log.seed, entries)

@@ -19,6 +19,8 @@ class Format:
     """A Decimal is a number with its column's places, and a struct's fields go by position."""
     is_jsonb: bool = False
     """PostgreSQL sorts the keys of an object, and has neither NUL nor a negative zero."""
+    has_nul: bool = False
+    """Whether NUL survives in `jsonb` all the same."""
     is_javascript: bool = False
     """As page.mjs writes it: a Map and a Set are tagged."""
 
@@ -31,6 +33,7 @@ STATE = Format()
 MESSAGES = Format(bytes_as=("base64",), has_non_finite=False)
 JSONB = evolve(MESSAGES, is_jsonb=True)
 SQL = Format(bytes_as=("hex", "escaped"), is_text=True, is_sql=True)
+MIRROR = Format(is_sql=True, is_jsonb=True, has_nul=True)
 SQL_MESSAGES = Format(bytes_as=("base64",))
 JAVASCRIPT = Format(is_javascript=True)
 

@@ -4,6 +4,7 @@ These are the frozen verdicts, which logs up to cluster version 15 need."""
 
 import dataclasses
 import importlib
+import json
 import sys
 import warnings
 from functools import partial
@@ -12,7 +13,7 @@ from pathlib import Path
 from random import Random
 from unittest import mock
 
-from attrs import frozen
+from attrs import Factory, frozen
 from samples.releases import FROZEN
 
 from leftfold.actors import testing
@@ -23,12 +24,17 @@ from leftfold.actors.machine.upgrade.predicting.rollback_conditions import (
 from leftfold.testing import Scenario
 
 from .findings import Finding, Wrong, expect, gist
+from .formats import parse_json
+from .in_process import save_log
+from .programs import leftfold
+from .readers import mirror
 from .release_model import VALUES, Installation, draw_releases, source_of
 from .review_histories import EventKeyHistory, MigrationHistory, attempt, consent
 
 MODE = "releases"
 KEYS = ("ann", "bob", "cy")
 STEPS = 40
+MIRRORED_SEEDS_STEP = 20
 _numbers = count()
 
 
@@ -36,15 +42,19 @@ _numbers = count()
 class ReleaseCase:
     seed: int
     mode: str = MODE
-    readers: tuple = ()
+    readers: tuple = Factory(
+        lambda self: (mirror.NAME,) * (self.seed % MIRRORED_SEEDS_STEP == 1), takes_self=True
+    )
 
 
-def run_releases(case):
+def run_releases(case, servers):
     told = []
 
     def run():
         history = History(Random(case.seed), told)
         scenario = Scenario(history.module.app)
+        if mirror.NAME in case.readers:
+            history.mirror = mirror.Mirror(servers)
         history.run(scenario, STEPS)
         scenario.check_replay(every=5)
         for short_history in MigrationHistory, EventKeyHistory:
@@ -84,7 +94,7 @@ class History:
         self.modules = [load_source(source_of(release)) for release in self.releases]
         self.active, self.previous = rng.choice((0, 0, 1)), None
         self.model = Installation(self.releases[self.active])
-        self.scenario = None
+        self.scenario = self.mirror = self.mirrored = None
 
     @property
     def module(self):
@@ -101,8 +111,27 @@ class History:
             self.told.append(step.__name__)
             step()
             self.check_state()
+            if self.mirror and self.mirrored != self.active:
+                self.check_mirror()
         self.advance()
         self.check_state()
+        if self.mirror:
+            self.check_mirror()
+
+    def check_mirror(self):
+        """The tables are those that the previous build has left, and are altered in place."""
+        directory = save_log(self.scenario, Path(f"data{next(_numbers)}"))
+        leftfold(*self.mirror.arguments(["Account"], directory), "--once")
+        rows = {row.pop("key"): row for row in self.mirror.rows("Account")}
+        for name, field in self.model.release.fields.items():
+            if field.type.startswith("dict"):
+                items = self.mirror.rows(f"Account_{name}")
+                for key, row in rows.items():
+                    row[name] = {it["item_key"]: it["value"] for it in items if it["key"] == key}
+        expect("mirrored keys", rows.keys(), self.model.accounts.keys())
+        for key, expected in self.model.accounts.items():
+            expect("mirrored row", rows[key], parse_json(json.dumps(expected)))
+        self.mirrored = self.active
 
     def check_state(self):
         for key, expected in self.model.accounts.items():

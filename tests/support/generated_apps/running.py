@@ -7,7 +7,7 @@ from .conversions import run_conversions
 from .findings import Refused, expect
 from .in_process import InProcess
 from .interruptions import INTERRUPTIONS
-from .readers import READERS
+from .readers import READERS, mirror
 from .release_histories import run_releases
 from .replicas import Replicas
 from .routes import refusal_type
@@ -27,6 +27,8 @@ SEEDED_MODES = {
 def run_case(case, servers):
     """The findings, one for each signature. It fills the current directory and imports the app, so
     it needs a process of its own."""
+    if case.mode == "releases":
+        return run_releases(case, servers)
     if case.mode in SEEDED_MODES:
         return SEEDED_MODES[case.mode](case)
     with WORLDS[case.mode](case, servers) as world:
@@ -65,6 +67,9 @@ def _end_step(world):
     world.check_state()
     world.model.end_step()
     world.indexes.append(world.index())
+    if mirror.NAME in world.case.readers and world.case.mode == "replicas":
+        with world.checking("a running mirror"):
+            mirror.follow(world)
 
 
 def _send(world, call):

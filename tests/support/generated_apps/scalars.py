@@ -52,7 +52,8 @@ def _float_is_shown(value, shown, format):
 
 
 def _str_is_shown(value, shown, format):
-    return shown == (value.replace("\0", "\ufffd") if format.is_jsonb else value)
+    loses_nul = format.is_jsonb and not format.has_nul
+    return shown == (value.replace("\0", "\ufffd") if loses_nul else value)
 
 
 def _escaped(data):

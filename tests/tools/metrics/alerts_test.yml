@@ -198,6 +198,20 @@ tests:
           - {labels: '{alertname="LeftfoldCertificateExpiring", job="bad"}', value: 2}
           - {labels: '{alertname="LeftfoldCertificateNearlyExpired", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldTokenFileUnusable", job="bad"}', value: 1}
+  - name: stale tables and a mirror's problem fire; a dead standby does not make the tables stale
+    interval: 1m
+    input_series:
+      - {series: 'leftfold_mirror_lag_seconds{job="bad", instance="1", target="db"}', values: "0+60x10"}
+      - {series: 'leftfold_mirror_problem{job="bad", instance="1", target="db"}', values: "1x10"}
+      - {series: 'leftfold_mirror_lag_seconds{job="good", instance="1", target="db"}', values: "1x10"}
+      - {series: 'leftfold_mirror_lag_seconds{job="good", instance="2", target="db"}', values: "0+60x10"}
+      - {series: 'leftfold_mirror_problem{job="good", instance="1", target="db"}', values: "0x7 1x3"}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="LeftfoldMirrorStale", job="bad"}', value: 1}
+          - {labels: '{alertname="LeftfoldMirrorProblem", job="bad"}', value: 1}
   - name: a quiet cluster's failing servers and stopped followers fire; a restart or a restore does not
     interval: 30s
     input_series:

@@ -12,6 +12,7 @@ from random import Random
 
 import psycopg
 import pytest
+from attrs import evolve
 from mirrored import Account
 from paths import APPS
 from processes.cluster import cluster
@@ -21,10 +22,13 @@ from services import external_services
 
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.replica.config import TransportLimits
+from leftfold.tools.metrics.prometheus import Collector
 from leftfold.tools.mirror.target import Target
 
 pytestmark = pytest.mark.campaign
 APP = "mirrored:app"
+SMALL_SEGMENTS = evolve(TransportLimits.smallest(), segment_bytes=64 << 10)
 _numbers = count()
 
 
@@ -168,6 +172,9 @@ def test_an_idle_cluster_is_fresh_and_a_frozen_replica_is_not(site, running, cli
     site.shows("SELECT fresh_at > log_time + '1s', problem FROM _mirror", (True, None))
     (status,) = status_of(site.directory)
     assert (status["writes"], status["problem"]) == (True, None)
+    metrics = {family.name: family.samples for family in Collector(site.directory).collect()}
+    assert [sample.value for sample in metrics["leftfold_mirror_problem"]] == [0]
+    assert metrics["leftfold_mirror_lag_seconds"][0].labels == {"target": status["target"]}
     pid = running.pid("consensus")
     os.kill(pid, signal.SIGSTOP)
     try:
@@ -298,7 +305,7 @@ def test_the_sum_is_exact_through_kills_a_failover_and_a_trimmed_log(site, tmp_p
 
         return wait_until(lambda: next(filter(writes, mirrors), None), "a writer", site.output)
 
-    with cluster(tmp_path, APP, snapshot_log_bytes=50_000) as three:
+    with cluster(tmp_path, APP, snapshot_log_bytes=50_000, limits=SMALL_SEGMENTS) as three:
         addresses = ",".join(f"{host}:{port}" for host, port in three.addresses)
         client = site.enter_context(BlockingClient.connect(addresses, deadline_s=DEADLINE_S))
         client.ask_many((name, Account.deposit(100)) for name in names)

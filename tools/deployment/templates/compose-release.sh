@@ -80,7 +80,11 @@ if [ -n "$ready" ] && [ "${1:-}" != "$name:previous" ] &&
     remedy="$remedy To go back, run: $0 $name:previous"
 fi
 
-# Those that do not serve go first, and together, since they may need each other for a quorum.
+# The mirrors go first, so that a field which the new settings omit is never published.
+mirrors=$(echo "$services" | sed -n '/^mirror/p')
+[ -z "$mirrors" ] || restart $mirrors
+# Of the replicas, those that do not serve go first, and together, since they may need each other
+# for a quorum.
 [ -z "$unready" ] || restart $unready
 for replica in $unready; do wait_for "$replica"; done
 for replica in $ready; do

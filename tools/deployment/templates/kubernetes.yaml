@@ -142,7 +142,7 @@ spec:
             capabilities: {drop: [ALL]}
           volumeMounts:
             - {name: data, mountPath: /data, readOnly: true}
-      volumes:
+@{mirror}      volumes:
         - name: settings
           projected:
             defaultMode: 288 # 0440

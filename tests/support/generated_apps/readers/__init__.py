@@ -4,6 +4,7 @@ registry.py     the table of readers, and what several of them need
 clients.py      `Folded` and the two Python clients
 history.py      the commands that read a log: log, state, trace, replay, diff, upgrade --check
 sql.py          `leftfold sql`, in each format
+mirror.py       `leftfold mirror`
 console.py      the console's API
 operations.py   status, parked, effects, dead-letters, schema
 memory.py       `frees=True` and `--forget-after`
@@ -21,6 +22,7 @@ from . import (
     fast_paths,
     history,
     memory,
+    mirror,
     operations,
     sql,
     web,
@@ -36,6 +38,7 @@ __all__ = [
     "fast_paths",
     "history",
     "memory",
+    "mirror",
     "operations",
     "sql",
     "web",

@@ -55,7 +55,7 @@ def _cells(type_, value):
     return [(NONE, None)] * len(inner.fields) if value is None else inner.children(value)
 
 
-def _tables(actors, state):
+def tables_of(actors, state):
     """All tables of the actors, as the manual lays them out."""
     of_actors, of_dicts = [], []
     for number, actor in enumerate(actors):
@@ -95,7 +95,7 @@ def _is_number(type_):
 def _check_some_table(world, read, value_of=lambda type_, cell: cell):
     """`read` takes a statement and options, and returns the rows."""
     index, version, state = some_step(world)
-    tables = _tables(world.model.versions[version], state)
+    tables = tables_of(world.model.versions[version], state)
     table = world.rng.choice([table for table in tables if table.rows] or tables)
 
     def check(cells, row):
@@ -104,11 +104,11 @@ def _check_some_table(world, read, value_of=lambda type_, cell: cell):
             type_.check(value, value_of(type_, shown), SQL)
 
     rows = read(f'select * from "{table.name}"', "--at", index)
-    _pair_rows(table.rows, rows, check)
+    pair_rows(table.rows, rows, check)
     return table, rows
 
 
-def _pair_rows(expected, rows, check):
+def pair_rows(expected, rows, check):
     """The order of the rows is not promised, but the usual one gives the more useful error."""
     expect("number of rows", len(rows), len(expected))
     try:
@@ -174,7 +174,7 @@ def _parquet(world):
 
 @reader("sql as a table", "sql", in_process=0.02, replicas=0.05)
 def _for_people(world):
-    tables = _tables(world.model.actors, world.model.state)
+    tables = tables_of(world.model.actors, world.model.state)
     listed = parse_json(leftfold("sql", "--dir", world.directory, "--json").stdout)
     expect("tables", {table.name for table in tables} - {row["table"] for row in listed}, set())
     text = _sql(world, f'select * from "{world.rng.choice(tables).name}"').stdout
@@ -182,7 +182,7 @@ def _for_people(world):
 
 
 def _log_table(world, name):
-    name = _free_name(name, _tables(world.model.actors, {}))
+    name = _free_name(name, tables_of(world.model.actors, {}))
     statement = f"select * from {name} where log_index >= {world.first_index}"
     return parse_json(_sql(world, statement, "--json").stdout)
 

@@ -1,0 +1,38 @@
+"""The mirrors of a deployment: one beside each replica, if leftfold.toml has a [mirror] section.
+
+Each has a unit or a container of its own, so that it cannot take the replica down when memory runs
+out. It gets the secrets of the replica's environment, where the database's password belongs.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+from ...runtime.errors import OperatorError
+from ...runtime.streams.address import has_password
+
+CARRIED = ("classes", "omit", "to", "schema")
+ENVIRONMENTS = {
+    "systemd": "/etc/{name}/environment on each machine",
+    "compose": "{to}/certificates/environment",
+    "kubernetes": "the secret {name}-environment",
+}
+
+
+def mirror_settings(table: Mapping[str, Any]) -> dict[str, Any]:
+    """What is carried over from the project's [mirror]. Raises OperatorError."""
+    if table and not (table.get("classes") and table.get("to")):
+        raise OperatorError("Under [mirror] in leftfold.toml, set both `classes` and `to`.")
+    if has_password(table.get("to", "")):
+        raise OperatorError(
+            "The URL under [mirror] has a password, which would be copied into the deployment's "
+            "files. Remove it, and give the mirrors PGPASSWORD."
+        )
+    return {name: table[name] for name in CARRIED if name in table}
+
+
+def mirror_advice(platform: str, name: str, to: object) -> str:
+    """What the operator still has to do."""
+    place = ENVIRONMENTS[platform].format(name=name, to=to)
+    return (
+        f"Check `to` under [mirror], and put PGPASSWORD or the variables that it names in {place}."
+    )
