@@ -13,12 +13,13 @@ from ....actors import App
 from ....actors.access.function_source import variables_of
 from ....actors.app_modules.lazy_imports import names_in
 from ....actors.fields.refusals import Mistake
+from ....actors.machine_state.ticks import EVERY_SECOND, TICK_NS_MAX
 from ....actors.mistakes.app_code import AppCode, syntax_of
 from ....actors.notices.app_warnings import Place
 from ....actors.plain.mentions import reached_from
 
 VERSION = 16
-TICK_MAX = timedelta(seconds=1)
+TICK_MAX = timedelta(microseconds=TICK_NS_MAX // 1_000)
 
 
 def version_changes(app: App, active_version: int) -> list[str]:
@@ -84,7 +85,7 @@ def _is_tick(period: object) -> bool | None:
     """For an interval or a cron expression; None if the source does not tell."""
     if isinstance(period, str):
         fields = period.split()
-        return len(fields) == 6 and fields[0] in ("*", "*/1")
+        return len(fields) == 6 and fields[0] in EVERY_SECOND
     return period <= TICK_MAX if isinstance(period, timedelta) else None
 
 
