@@ -203,11 +203,7 @@ def on_result(method: F, /) -> F:
             self.is_notified = isinstance(result, str)
     ```
     """
-    if (
-        isinstance(method, FunctionType)
-        and "." not in method.__qualname__
-        and not _takes_self(method)
-    ):
+    if _is_standalone(method):
         refuse_new_code(
             f"{method.__name__} would get no result, since it is not a method",
             "Move it into the class of the actor that starts the effect",
@@ -217,8 +213,10 @@ def on_result(method: F, /) -> F:
     return method
 
 
-def _takes_self(function: FunctionType) -> bool:
-    return function.__code__.co_varnames[:1] == ("self",)
+def _is_standalone(function: object) -> bool:
+    if not isinstance(function, FunctionType) or "." in function.__qualname__:
+        return False
+    return function.__code__.co_varnames[:1] != ("self",)
 
 
 def on_returned(method: F, /) -> F:
