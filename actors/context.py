@@ -200,7 +200,7 @@ class JobSteps:
 
 
 class NoFinalMethod:
-    """The default of `then`. None is a mistake there: it is what `then=self.finish()` passes."""
+    """The default of `then`. None may be a mistake there: it is what `then=self.finish()` passes."""
 
 
 JobChange = StoredJob | CancelJob

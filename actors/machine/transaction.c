@@ -147,6 +147,7 @@ int begin_transaction(struct transaction *self, int is_query)
     self->times = is_query ? self->query_times : self->command_times;
     self->is_query = is_query;
     self->call_depth = self->send_depth = self->inspects = self->has_rolled_back = self->has_new_target = self->has_deleted = 0;
+    self->has_just_called = 0;
     self->delivering = NULL;
     if (self->is_read_only != is_query)
         set_read_only(self, is_query);

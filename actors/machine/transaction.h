@@ -145,6 +145,7 @@ struct transaction {
     PyObject *marks; /* a reference, or NULL: see mark_touched */
     int fails_lost_calls; /* the rule `lost_calls_fail` */
     int has_indexes;
+    int has_just_called; /* a command or a timer method has returned None since the last message was built */
     int has_deleted; /* an actor, in this transaction, under that rule */
     int has_rolled_back; /* to a savepoint, in this transaction */
     int has_new_target; /* it has created the actor that its message is addressed to */

@@ -41,6 +41,7 @@ static PyObject *build_message(struct method *self, PyObject *const *arguments, 
     if (transaction && transaction->fails_lost_calls) {
         int is_busy = self->lines_noted == LINES_NOTED_MAX;
         self->lines_noted += !is_busy;
+        transaction->has_just_called = 0;
         note_built(transaction, new_message, !is_busy || transaction->timers.is_witnessed);
     }
     return new_message;
@@ -70,6 +71,7 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
         return NULL;
     PyObject *new_reply = route ? call_handler(transaction->times, route->row, self->function, arguments, count, names)
                                 : PyObject_Vectorcall(self->function, arguments, count, names);
+    transaction->has_just_called |= new_reply == Py_None && !self->is_query;
     return end_call(transaction, &savepoint, new_reply, self->is_query);
 }
 
@@ -267,9 +269,17 @@ static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
     return (PyObject *)self;
 }
 
+static PyObject *has_just_called(PyObject *module, PyObject *unused)
+{
+    (void)module, (void)unused;
+    const struct transaction *transaction = active_transaction();
+    return transaction ? PyBool_FromLong(transaction->has_just_called) : NULL;
+}
+
 int add_method_functions(PyObject *module)
 {
     static PyMethodDef functions[] = {
+        {"has_just_called", has_just_called, METH_NOARGS, "Whether a method has returned None since a message was built."},
         {"unpacking", new_unpacking, METH_VARARGS,
          "(function, takes the actor, takes the context, message class, its fields, those of them that go by keyword, class "
          "of the boxed reply or None, plain replies, function that checks and boxes the others, shape of the box): the "

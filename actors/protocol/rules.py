@@ -487,9 +487,9 @@ class Rules:
     actor has no truth, and a nested query's caller can change all that it returns. Before, each such
     command succeeded without that part."""
     lost_work_noticed = Rule(16)
-    """A job skips an actor that was deleted and created again, `then=None` fails, and so does a final
-    method that ignores an incomplete job. A result of `GaveUp` has no truth, and a refused webhook
-    without a method is given up. Before, each counted as a success."""
+    """A job skips an actor that was deleted and created again, `then=self.finish()` fails, and so does
+    a final method that ignores an incomplete job. A result of `GaveUp` has no truth, and a refused
+    webhook without a method is given up. Before, each counted as a success."""
     rollbacks_never_lower_version = Rule(16)
     """Every rollback keeps the cluster version. Before, one to a build that had last run under
     version 11 or earlier returned to that version."""

@@ -145,7 +145,9 @@ class JobStarter:
 
     def _final_call(self, then: object) -> tuple[StoredCall | None, bytes]:
         """Return the call of the final method, and the key of the actor that gets it."""
-        if then is NoFinalMethod or (then is None and not self.rules.lost_work_noticed):
+        # In `for_each(Bet.pay(), then=self.finish())`, the method has already run and returned None.
+        has_run = self.rules.lost_work_noticed and _native.has_just_called()
+        if then is NoFinalMethod or (then is None and not has_run):
             return None, NO_KEY
         then = as_inherited(then, self.actor.cls)
         route = self._route_of(then, "`then`")

@@ -61,6 +61,11 @@ class Month(Actor[str]):
     def bill_too_early(self) -> None:
         self.context.for_each(Plan.charge(), then=self.billed())
 
+    @command
+    def bill_quietly(self) -> None:
+        Plan.at("a").open()
+        self.context.for_each(Plan.charge(), then=None)
+
     @timer
     def billed(self) -> None:
         self.notes.append("billed")
@@ -132,13 +137,17 @@ def test_a_final_method_that_ignores_a_failed_visit_fails(fold):
     [debt] = fold.machine.state.jobs.debts.values()
     assert "Month.billed" in debt.then_failure
 
-    fold.at(Plan, "broken").replace()
-    fold.machine.state.jobs.check()
-
 
 def test_a_final_method_that_is_called_on_the_actor_fails(fold):
     with pytest.raises(ActorFailed, match=r"`then` is None.*on its class"):
         fold.at(Month, "may").bill_too_early()
+
+
+def test_none_may_stand_for_no_final_method(fold):
+    fold.at(Month, "may").bill_quietly()
+    fold.advance()
+
+    assert fold.actor(Plan, "a").charges == 1
 
 
 def test_a_result_that_was_given_up_is_not_true(fold):

@@ -42,7 +42,7 @@ class Job(Actor[str]):
 
     @command
     def remove(self) -> None:
-        self.context.delete()
+        self.context.delete(cancel_effects=True)
 
     @on_result
     def rendered(self, render: Render, result: str | GaveUp) -> None:

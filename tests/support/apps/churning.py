@@ -142,7 +142,9 @@ class Office(Actor[str]):
             self.context.cancel_job(id)
 
     @timer
-    def done(self) -> None: ...
+    def done(self) -> None:
+        assert self.context.job.total >= 0
+
     @command
     def seats(self) -> None:
         for at in range(5):
