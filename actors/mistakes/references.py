@@ -8,10 +8,10 @@ from collections.abc import Iterator
 from enum import Enum
 from inspect import getattr_static
 from types import FunctionType, ModuleType
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from ..access.function_source import Definition, variables_of
-from ..codec.records import field_names, is_record
+from ..codec.records import field_names, is_frozen, is_record
 from ..table import Table
 from .app_code import AppCode
 
@@ -165,8 +165,12 @@ class References:
         return Shared(name, value) if is_mutable(value, self._code) else None
 
 
-def is_mutable(value: object, code: AppCode) -> bool:
+def is_mutable(value: Any, code: AppCode) -> bool:
     """Whether it is a container, an iterator or an object of the app. Loggers are none of these."""
-    cls = type(value)
+    cls: type = type(cast(object, value))
+    if issubclass(cls, tuple):
+        return any(is_mutable(item, code) for item in value)
+    if is_record(cls) and is_frozen(cls) and code.is_own(cls):
+        return any(is_mutable(getattr(value, name, None), code) for name in field_names(cls))
     is_own_object = code.is_own(cls) and not issubclass(cls, Enum | type)
     return is_own_object or issubclass(cls, (*CONTAINERS, Iterator))

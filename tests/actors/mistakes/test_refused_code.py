@@ -215,6 +215,11 @@ ACCEPTED = {
     "a copy of a table": case("KEYS = ['']", handler="keys = KEYS[:]\nkeys.append(key)"),
     "a local with a global's name": case(SEEN, handler="SEEN = {}\nSEEN[key] = len(SEEN)"),
     "a default that stays as it is": case("DEFAULTS = {'size': 1}", PREFS, "self.prefs = DEFAULTS"),
+    "a frozen constant in a field": case(
+        "@dataclass(frozen=True)\nclass Sum:\n    def add(self): return self\nZERO = Sum()",
+        "total: Sum = ZERO",
+        "self.total = ZERO\nself.total = self.total.add()",
+    ),
     "a cache of a constant": case(
         "@functools.cache\ndef fee(): return Account.FEE", "FEE = 5", "fee()"
     ),
