@@ -94,7 +94,7 @@ class Recorder:
 
     def __attrs_post_init__(self) -> None:
         binary = getattr(os, "O_BINARY", 0)  # Windows would translate line ends.
-        self._fd = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | binary, 0o644)
+        self._fd = os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | binary, 0o600)
 
     def invoke(self, key: Key, message: Any) -> Recording:
         """An operation begins."""

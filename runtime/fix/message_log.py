@@ -98,7 +98,7 @@ class MessageLog:
     def __init__(self, directory: Path, days: float) -> None:
         """Raises OperatorError."""
         try:
-            directory.mkdir(mode=0o750, parents=True, exist_ok=True)
+            directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
             raise OperatorError(f"Cannot create {directory}: {error.strerror}.") from None
         self.directory, self._kept_s = directory, days * 86_400
@@ -178,7 +178,7 @@ class MessageLog:
             self._close()
         if self._file is None:
             path = self.directory / f"fix-{now:%Y%m%dT%H%M%S.%f}-{os.getpid()}.log"
-            self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o640)
+            self._file = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
             self._file_bytes, self._file_date = 0, now.date()
         rest = memoryview(data)
         try:

@@ -7,6 +7,7 @@ sockets.c             epoll, accept, recv and send for them
 delivery.c            routes replies and events to their connections
 read_ahead.c          keeps the input of a client that sends without reading
 answer_parts.c        sends large answers, without holding up other replies
+local_users.py        which user has made a connection, for a replica without tokens
 large_frames.c        announces the limit for large frames, and bounds their memory
 request_times.c       measures the latency of commands and queries
 client_protocol.h     what a protocol for clients must implement

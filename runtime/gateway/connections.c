@@ -31,6 +31,7 @@ static const char *const REASONS[] = {
     [WIRE_NO_ANSWER] = "the replica did not answer in time; the outcome is unknown",
     [WIRE_TOO_MANY_LARGE_FRAMES] = "too many large requests are arriving at this replica: send this one again",
     [WIRE_FORBIDDEN] = "the token's role does not permit this subscription: it needs the role gateway",
+    [WIRE_OTHER_USER] = "a replica without tokens serves only its own user and root: set LEFTFOLD_TOKEN for both sides",
 };
 
 /* --- queues of connection numbers; none overflows, since it has each connection at most once */

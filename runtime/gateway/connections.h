@@ -89,6 +89,12 @@ struct gateway_limits {
     uint16_t query_as_number, live_query_number;  /* of those that hold a query of the app */
 };
 
+enum { ACCEPTED_CLIENTS_MAX = 64 };
+struct accepted_client {
+    int fd;
+    uint32_t connection;
+};
+
 /* The state of the gateway, for its caller to read between calls. */
 struct gateway_report {
     /* The current state. */
@@ -127,6 +133,7 @@ struct gateway_report {
     /* The caller answers each with gateway_prove, and then sets `challenged` to 0. */
     uint64_t challenged;
     struct challenge challenges[512];
+    struct accepted_client clients[ACCEPTED_CLIENTS_MAX];  /* those of the last gateway_accept */
 };
 
 struct gateway *gateway_new(const struct gateway_limits *limits);
@@ -186,8 +193,10 @@ int gateway_unwatch(struct gateway *gateway, int fd);
 /* Sleep until a descriptor is ready, for at most `timeout_ms`; -1: without limit. Returns the
  * number of events, or -errno. */
 int gateway_wait(struct gateway *gateway, int timeout_ms);
-/* Accept up to `count` clients. Returns how many, or -errno if the system refuses. */
-int gateway_accept(struct gateway *gateway, int listener, int protocol, int count, uint64_t now_ns);
+/* Accept some of the waiting clients. Returns how many it has listed in gateway_report, or -errno if the system refuses the first. */
+int gateway_accept(struct gateway *gateway, int listener, int protocol, uint64_t now_ns);
+/* Answer whatever this new connection sends with WIRE_OTHER_USER. */
+void gateway_distrust(struct gateway *gateway, uint32_t connection);
 /* Add a connection that speaks leftfold's own protocol, for a connected non-blocking socket of any
  * kind, and watch it. Returns its number, or -1: then the caller keeps the socket. */
 int64_t gateway_adopt(struct gateway *gateway, int fd, uint64_t now_ns);
@@ -225,6 +234,7 @@ struct connection {
     uint8_t reads_queued;                /* it gets QUEUED */
     uint8_t reads_build;                 /* it gets BUILD */
     uint8_t has_large_output;            /* a large frame was queued since `output` was last empty */
+    uint8_t is_distrusted;               /* another user has made it, and the replica has no tokens */
     uint8_t has_challenged;              /* its first HELLO held a challenge */
     uint32_t reserved_bytes;             /* the length of the large frame in its leftover, or 0 */
     uint64_t reserved_ns;                /* when that frame began to arrive */

@@ -22,6 +22,7 @@ from ..errors import OperatorError
 from ..replica.config import ReplicaConfig
 from ..replica.host_address import address_text, host_and_port, is_loopback, is_numeric
 from ..replica.server_socket import ANY_HOST, bind, bindable_host
+from .local_users import require_diagnostics
 
 if TYPE_CHECKING:
     from .tls import TlsFiles
@@ -99,7 +100,19 @@ def reserved_ports(config: ReplicaConfig, peers: Iterable[str]) -> Generator[Por
             from .tls import client_context
 
             client_context(files)
+        if config.serves_own_user_only:
+            _require_local_clients(config.host)
         yield Ports(port, resp_port)
+
+
+def _require_local_clients(host: str) -> None:
+    if not is_loopback(host):
+        raise OperatorError(
+            f"{host} can be reached from other machines, and without a token anybody there could "
+            "read and write: give --token-file, set LEFTFOLD_TOKEN, stay on a loopback address, "
+            "or pass --insecure-i-know."
+        )
+    require_diagnostics()
 
 
 def require_certificates(config: ReplicaConfig, peers: Iterable[str]) -> "TlsFiles | None":

@@ -57,7 +57,7 @@ REMEDIES = {
 SLEEP_MS = 100
 """The longest sleep, so that signals and timeouts are noticed. No wakeup depends on it."""
 
-ACCEPTS_PER_POLL = 64
+TLS_ACCEPTS_PER_POLL = 64
 CLAIM_BYTES_MAX = 1024 * 1024
 DELIVER_BYTES_MAX = 1024 * 1024
 TICK_NS = SLEEP_MS * 1_000_000
@@ -86,7 +86,7 @@ class Identity:
     replica_id: int
     window: int
     tokens: tuple[str, ...] = field(default=(), repr=False)
-    """A client must send one of these tokens; if there are none, every client is accepted."""
+    """A client must send one of these tokens; if there are none, `Gateway.trusts` decides."""
 
     def __attrs_post_init__(self) -> None:
         require_tokens(self.tokens)
@@ -120,6 +120,8 @@ class Gateway:
         default=Factory(lambda self: Tokens(unnamed(self.identity.tokens)), takes_self=True)
     )
     """The identity's tokens, plus those from the token file."""
+    trusts: Callable[[int], bool] | None = field(default=None, kw_only=True)
+    """Whether the client on a descriptor may be served; None if all may."""
     warn: Callable[[str], None] = lambda _: None
     heartbeat: Callable[[int], None] = lambda _: None
     """Tells the watchdog how many turns have served, or had nothing that they could serve."""
@@ -162,7 +164,7 @@ class Gateway:
         if self.tls is not None:
             from .tls_clients import TlsClients
 
-            self._tls_clients = TlsClients(self.tls, self.descriptors, self._native)
+            self._tls_clients = TlsClients(self.tls, self.descriptors, self._native, self.trusts)
         self._listeners = {lib.FRAME_PROTOCOL: self.listener}
         for listener, protocol in self.protocols:
             number = protocol.add_to(self._native, self.limits)
@@ -348,15 +350,24 @@ class Gateway:
     def _accept_from(self, number: int, listener: socket.socket, now_ns: int) -> bool:
         """Accept clients of one protocol; False: the system has no descriptors or memory left."""
         if number != lib.FRAME_PROTOCOL or self._tls_clients is None:
-            fd = listener.fileno()
-            return lib.gateway_accept(self._native, fd, number, ACCEPTS_PER_POLL, now_ns) >= 0
+            count = lib.gateway_accept(self._native, listener.fileno(), number, now_ns)
+            self._check_users(count)
+            return count >= 0
         try:
-            more = self._tls_clients.accept(listener, ACCEPTS_PER_POLL, now_ns)
+            more = self._tls_clients.accept(listener, TLS_ACCEPTS_PER_POLL, now_ns)
         except OSError:
             return False
         if not more:
             self._report.listening &= ~(1 << number)
         return True
+
+    def _check_users(self, count: int) -> None:
+        if self.trusts is None:
+            return
+        for index in range(count):
+            client = self._report.clients[index]
+            if not self.trusts(client.fd):
+                lib.gateway_distrust(self._native, client.connection)
 
     # Housekeeping
 

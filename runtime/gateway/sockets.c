@@ -153,25 +153,36 @@ int64_t gateway_adopt(struct gateway *gateway, int fd, uint64_t now_ns)
     return adopt(gateway, fd, gateway_open(gateway, fd, FRAME_PROTOCOL, now_ns));
 }
 
-int gateway_accept(struct gateway *gateway, int listener, int protocol, int count, uint64_t now_ns)
+int gateway_accept(struct gateway *gateway, int listener, int protocol, uint64_t now_ns)
 {
     uint64_t bit = UINT64_C(1) << protocol;
+    struct accepted_client *clients = gateway->report.clients;
+    int listed = 0;
     gateway->report.listening |= bit;
-    for (int accepted = 0; accepted < count; accepted++) {
+    for (int attempt = 0; attempt < ACCEPTED_CLIENTS_MAX; attempt++) {
         int fd = accept4(listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC);
         if (fd < 0) {
             if (errno == ECONNABORTED || errno == EINTR)
                 continue;
-            if (errno != EAGAIN)
-                return -errno; /* `listening` stays set, so the caller tries again later. */
+            if (errno != EAGAIN) /* `listening` stays set, so the caller tries again. */
+                return listed ? listed : -errno;
             gateway->report.listening &= ~bit;
-            return accepted;
+            break;
         }
-        if (prepare_socket(fd) != 0 ||
-            adopt(gateway, fd, gateway_open(gateway, fd, protocol, now_ns)) < 0)
+        int64_t number = -1;
+        if (prepare_socket(fd) == 0)
+            number = adopt(gateway, fd, gateway_open(gateway, fd, protocol, now_ns));
+        if (number < 0)
             close(fd);
+        else
+            clients[listed++] = (struct accepted_client){fd, (uint32_t)number};
     }
-    return count;
+    return listed;
+}
+
+void gateway_distrust(struct gateway *gateway, uint32_t connection)
+{
+    gateway->connections[connection].is_distrusted = 1;
 }
 
 /* Read once into scratch, after the room for the leftover. Returns the bytes read. */
@@ -239,6 +250,11 @@ static void receive_one(struct gateway *gateway, struct connection *connection,
         bytes += receive_some(gateway, connection);
         if (connection->state == CONNECTION_DONE)
             return;
+    }
+    if (connection->is_distrusted) { /* Only now can a client with TLS read an error. */
+        if (bytes)
+            connection_fail(gateway, connection, WIRE_OTHER_USER);
+        return;
     }
     if (connection->leftover_bytes)
         memcpy(gateway->scratch, connection->leftover, connection->leftover_bytes);

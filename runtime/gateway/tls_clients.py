@@ -14,6 +14,7 @@ either, and is disconnected by the time limit for HELLO.
 
 import socket
 import ssl
+from collections.abc import Callable
 from typing import TYPE_CHECKING
 
 from attrs import define, field
@@ -110,6 +111,8 @@ class TlsClients:
     context: ssl.SSLContext
     descriptors: PythonSockets
     gateway: "CData"
+    trusts: Callable[[int], bool] | None = None
+    """See `Gateway.trusts`."""
     failed: int = field(default=0, init=False)
     """The number of connections that ended with a TLS or socket error."""
     _connections: set[TlsConnection] = field(factory=set[TlsConnection], init=False)
@@ -130,11 +133,14 @@ class TlsClients:
                 sock.setblocking(False)
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             client.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-            if lib.gateway_adopt(self.gateway, adopted.fileno(), now_ns) < 0:
+            number = lib.gateway_adopt(self.gateway, adopted.fileno(), now_ns)
+            if number < 0:
                 for sock in (client, plain, adopted):
                     sock.close()
                 continue
             adopted.detach()
+            if self.trusts is not None and not self.trusts(client.fileno()):
+                lib.gateway_distrust(self.gateway, number)
             self._begin(TlsConnection(client, plain, TlsStream(self.context, accepted=True)))
         return True
 

@@ -38,7 +38,8 @@ enum wire_error {
     WIRE_BAD_TOKEN = 15,
     WIRE_NO_ANSWER = 16,       /* to RESP clients only */
     WIRE_FORBIDDEN = 17,
-    WIRE_TOO_MANY_LARGE_FRAMES = 18
+    WIRE_TOO_MANY_LARGE_FRAMES = 18,
+    WIRE_OTHER_USER = 19
 };
 
 enum {

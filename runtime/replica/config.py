@@ -259,7 +259,7 @@ class ReplicaConfig:
     tls_authority: str = ""
     tokens: tuple[str, ...] = field(default=(), repr=False)
     """Each client must send one of these, which have every permission, or one of `file_tokens`. If
-    both are empty, every client is accepted.
+    both are empty, see `serves_own_user_only`.
     """
     token_file: str = ""
     file_tokens: tuple[Token, ...] = ()
@@ -267,7 +267,7 @@ class ReplicaConfig:
     reloads_tokens: bool = False
     """Whether a gateway has found it to be a regular file. A pipe can be read only once."""
     insecure: bool = False
-    """Allow addresses that other machines can reach without TLS. The operator must set this."""
+    """Serve anyone who can connect, without TLS or tokens. The operator must set this."""
     raft_trace: str = ""
     """The file for a trace of Raft's steps, as JSON lines, or empty for none. A relative path
     starts at the replica's directory."""
@@ -317,6 +317,11 @@ class ReplicaConfig:
     def all_tokens(self) -> tuple[Token, ...]:
         """The tokens that were given outside a file, and then the file's."""
         return *unnamed(self.tokens), *self.file_tokens
+
+    @property
+    def serves_own_user_only(self) -> bool:
+        """Whether nothing but a client's user says that it may connect."""
+        return not self.all_tokens and not self.insecure
 
     def token_for(self, role: str) -> str:
         """The secret with which this replica acts as a client in this role."""

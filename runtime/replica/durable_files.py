@@ -41,9 +41,14 @@ def contents_of(directory: Path) -> list[Path]:
     return [path for path in directory.iterdir() if path.name != "lost+found"]
 
 
+def open_private(path: str, flags: int) -> int:
+    """An `opener` for `open`: if the file is new, only its owner may read it."""
+    return os.open(path, flags, PRIVATE_FILE)
+
+
 def create_private(path: Path) -> BinaryIO:
     """Create a file that only its owner may read, and open it for writing. It is not synced."""
-    return open(path, "xb", opener=lambda name, flags: os.open(name, flags, PRIVATE_FILE))
+    return open(path, "xb", opener=open_private)
 
 
 def write_new(path: Path, content: bytes) -> bool:

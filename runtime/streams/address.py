@@ -85,9 +85,18 @@ def _is_cut_password(location: re.Match[str]) -> bool:
 
 
 def has_password(address: str) -> bool:
-    """Whether it spells a password out, rather than naming a variable."""
+    """Whether it spells a password or a token out, rather than naming a variable."""
     literal = re.sub(r"\$\w+|\$\{\w+\}", "", address)
-    return re.search(r"://[^:/]*:.+@|password=[^&]", literal) is not None
+    return re.search(r"://[^:/]*:.+@|password=[^&]|^(nats|tls)://[^:/]+@", literal) is not None
+
+
+def refuse_password(argument: str) -> None:
+    """Raise OperatorError if an address on the command line has a password."""
+    if has_password(argument):
+        raise OperatorError(
+            "The URL has a password, which other users of this machine could read. Name a variable "
+            "instead, in single quotes: 'SCHEME://USER:$PASSWORD@HOST', or '$URL'."
+        )
 
 
 def with_environment(address: str) -> str:

@@ -22,7 +22,7 @@ import msgspec
 
 from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
-from ..replica.durable_files import sync_directory
+from ..replica.durable_files import open_private, sync_directory
 from .records import Record
 from .rotated_files import LINE_BYTES_MAX, LINE_START, Rotation, end_of, read_rotation
 from .stream import EndUnknown, Rotated, SinkMoved, Unacceptable
@@ -64,7 +64,7 @@ class JsonLines:
         if self._path.exists() and not self._path.is_file():
             raise OperatorError(f"{self.location} is not a regular file, so it has no positions.")
         try:
-            self._file = self._path.open("a+b", 0)
+            self._file = _open_to_append(self._path)
         except (FileNotFoundError, NotADirectoryError, PermissionError) as error:
             raise OperatorError(f"Cannot open {self.location}: {error.strerror}.") from None
         self._is_open = True
@@ -202,3 +202,8 @@ class JsonLines:
             raise Rotated
         self._end = records[-1].as_end()
         return self._end
+
+
+def _open_to_append(path: Path) -> BinaryIO:
+    """A new file is private, since an export includes private events."""
+    return open(path, "a+b", 0, opener=open_private)

@@ -174,6 +174,7 @@ def _stop_on_signal() -> Callable[[], bool]:
 def _run_gateway(context: ProcessContext) -> int:
     from ..gateway import process as gateway
     from ..gateway.listeners import listen, require_certificates
+    from ..gateway.local_users import is_own_user
     from ..gateway.python_sockets import PythonSockets
     from ..gateway.tokens import Tokens
     from ..protocol.member_proof import MemberKeys
@@ -198,6 +199,9 @@ def _run_gateway(context: ProcessContext) -> int:
     attachment, counters = _attach(context, GATEWAY)
     descriptors = PythonSockets()
     peers = _peers(context, attachment, listener, resp and resp[0], certificates, descriptors)
+    trusts = is_own_user if config.serves_own_user_only else None
+    if peers is not None and certificates is None:
+        peers.trusts = trusts
     process = gateway.Gateway(
         listener,
         gateway.Identity(
@@ -227,6 +231,7 @@ def _run_gateway(context: ProcessContext) -> int:
             MemberKeys.decode(load_member_keys(config.directory)),
             keep=lambda tokens: context.report({"file_tokens": list(map(asdict, tokens))}),
         ),
+        trusts=trusts,
         warn=lambda message: context.report({"warning": message}),
         heartbeat=context.running_command().set_gateway_turns,
     )

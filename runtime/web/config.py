@@ -94,10 +94,9 @@ class WebConfig:
     trusted_proxies: tuple[str, ...] = ()
     """The addresses and networks of the proxies whose X-Forwarded-For counts."""
     security_headers: bool = False
-    tokens: tuple[str, ...] = field(default=(), repr=False)
-    """Each browser must send one of these or of `file_tokens`, if there are any."""
     file_tokens: tuple[Token, ...] = ()
-    """The tokens in `token_file` at startup. One with the role read may send no commands."""
+    """The tokens in `token_file` at startup. If there are any, each browser must send one. One with the
+    role read may send no commands."""
     token_file: Path | None = None
     """The file to reload, if any."""
     caller_of: Callable[..., Any] | None = None
@@ -134,11 +133,9 @@ class WebConfig:
         if self.prefix and not self.prefix.startswith("/"):
             raise OperatorError(f"A prefix begins with a slash: write --prefix /{self.prefix}.")
         if self.private_openapi and not self.has_tokens and self.caller_of is None:
-            raise OperatorError("--private-openapi needs a login: give --caller or --token.")
-        if not all(self.tokens):
-            raise OperatorError("An empty --token admits everybody: omit it, or choose one.")
+            raise OperatorError("--private-openapi needs a login: give --caller or --token-file.")
 
     @property
     def has_tokens(self) -> bool:
         """Whether browsers need a shared token. A reload never changes that."""
-        return bool(self.tokens or self.file_tokens)
+        return bool(self.file_tokens)

@@ -371,9 +371,9 @@ def test_operators_can_inspect_and_extend_a_cluster_with_tls_and_a_token(
         ]
         command = [sys.executable, "-P", "-m", "leftfold.tools", "join", f"{host}:{port}"]
         joining = subprocess.Popen(
-            [*command, *location_flags, *tls_flags, "--token", TOKEN, "--json"],
+            [*command, *location_flags, *tls_flags, "--json"],
             stdout=subprocess.PIPE,
-            env={**os.environ, "PYTHONPATH": str(APPS), "LEFTFOLD_TOKEN": ""},
+            env={**os.environ, "PYTHONPATH": str(APPS), "LEFTFOLD_TOKEN": TOKEN},
             cwd=APPS,
         )
         assert joining.stdout is not None

@@ -5,6 +5,7 @@ nothing and never prints a token. It does not check whether addresses and certif
 """
 
 import json as json_module
+import os
 import sys
 from pathlib import Path
 
@@ -12,13 +13,13 @@ import attrs
 from cyclopts import App, Argument
 
 from ...runtime.builds import load_app
+from ...runtime.protocol.client_frames import TOKEN_VARIABLE
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.settings_file import SettingsFile
 from ...runtime.replica.start_options import START_NAME, StartOptions
 from ..backups.sidecar import backup_arguments
 from ..replicas.configured_app import configured_app
 from ..replicas.own_routes import OwnRoutes, own_routes
-from ..replicas.replica_tokens import HIDDEN
 from ..replicas.run_settings import (
     Setting,
     misspelled_variables,
@@ -123,18 +124,15 @@ def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
     data = Path((defaults | explicit)["dir"].value)
     for key, value in attrs.asdict(StartOptions.load(data)).items():
         name = LAST_START.get(key, key.replace("_", "-"))
-        if (
-            value is not None
-            and name in defaults
-            and not (name == "token-file" and "token" in explicit)
-        ):
+        is_overridden = name == "token-file" and os.environ.get(TOKEN_VARIABLE)
+        if value is not None and name in defaults and not is_overridden:
             defaults[name] = Setting(value, str(data / START_NAME))
-    return _without_tokens(defaults | explicit)
+    return defaults | explicit
 
 
 def _server_options(name: str, file: SettingsFile) -> dict[str, Setting]:
     options = options_of(App(default_command=SERVERS[name]).assemble_argument_collection())
-    return _without_tokens(_defaults(options) | server_settings_of(name, options, file))
+    return _defaults(options) | server_settings_of(name, options, file)
 
 
 def _defaults(options: dict[str, Argument]) -> dict[str, Setting]:
@@ -142,9 +140,3 @@ def _defaults(options: dict[str, Argument]) -> dict[str, Setting]:
         name: Setting(None if option.required else option.field_info.default, DEFAULT)
         for name, option in options.items()
     }
-
-
-def _without_tokens(settings: dict[str, Setting]) -> dict[str, Setting]:
-    if (tokens := settings.get("token")) is None:
-        return settings
-    return settings | {"token": Setting([HIDDEN for _ in tokens.value], tokens.source)}

@@ -28,6 +28,7 @@ from ...runtime.replica.token_file import ROLES
 from ...runtime.web.http.proxies import TrustedProxies
 from ..deployment.compose import DOCKER_NETWORKS, WEB_CERTIFICATE, compose_files
 from ..deployment.files import IMAGE_USER, RELEASE_SCRIPT, Deployment, wheels_folder
+from ..deployment.image_contents import data_files_of
 from ..deployment.install_project import obstacle_to_installing
 from ..deployment.kubernetes import STORAGE_GIB, KubernetesOptions, Spread, kubernetes_files
 from ..deployment.mirror import mirror_advice, mirror_settings
@@ -195,7 +196,12 @@ def deploy(
         warnings.append(_warning_about_local_backups(platform))
     if platform != "systemd":
         spare_hosts = names[INITIAL_REPLICAS:]
-        deployment = evolve(deployment, spare_hosts=spare_hosts, wheels=wheels_folder())
+        deployment = evolve(
+            deployment,
+            spare_hosts=spare_hosts,
+            wheels=wheels_folder(),
+            data_files=tuple(data_files_of(app)),
+        )
         warnings += filter(None, [obstacle_to_installing()])
     if worker is not False:
         found = worker_for(

@@ -12,6 +12,7 @@ from ...actors.system_messages.system_requests import NameCluster
 from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB
+from ...runtime.streams.address import refuse_password
 from ...runtime.streams.exporter import Exporter
 from ...runtime.streams.records import EventRecords, PostRecords, parse_position, position_text
 from ...runtime.streams.stream import Sink, short_name, stream_at
@@ -91,6 +92,7 @@ def export(
     else:
         records = EventRecords(loaded, load_function(format, "--format") if format else None)
         default = re.sub(r"\W", "_", f"{loaded.name}_events", flags=re.ASCII)
+    refuse_password(to)
     sink: Sink = stream_at(to, stream or default, readable=bool(posts_to))
     sys.set_int_max_str_digits(0)  # An event may hold an integer of any size.
     connect = find_cluster(directory, connect).awaited_address_list()

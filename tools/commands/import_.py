@@ -10,6 +10,7 @@ from cyclopts import Parameter
 from ...actors.protocol.plain_text import one_line
 from ...runtime.builds.load_app import load_app, load_function
 from ...runtime.errors import OperatorError
+from ...runtime.streams.address import refuse_password
 from ...runtime.streams.dead_letter_file import DEFAULT_PATH, DeadLetterFile
 from ...runtime.streams.importer import Importer
 from ...runtime.streams.recognition import Intent
@@ -125,6 +126,7 @@ def import_(
     reader = MessageReader(load_app(app), load_function(format, "--format") if format else None)
     gc.set_threshold(ALLOCATIONS_PER_COLLECTION)
     if not command:
+        refuse_password(address)
         source, rows = stream_at(address, stream, readable=True), 0
     else:
         source, table = _read_table(Path(address), options, reader, command, key, as_json=json)

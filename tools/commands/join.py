@@ -30,7 +30,6 @@ def join(
     tls_certificate: str = "",
     tls_key: str = "",
     tls_authority: str = "",
-    token: tuple[str, ...] = (),
     token_file: Path | None = None,
     insecure_i_know: bool = False,
     learner: bool = False,
@@ -67,14 +66,11 @@ def join(
         PEM file with the private key of that certificate.
     tls_authority
         PEM file with the certificate authority that signed the certificates of all replicas.
-    token
-        A secret that clients must present. May be repeated. On a shared machine, use --token-file
-        or LEFTFOLD_TOKEN instead.
     token_file
         A file with one token per line: name=NAME role=ROLE token=SECRET, or a secret alone.
     insecure_i_know
-        Connect to other machines without TLS. Anyone on the network can then read and change
-        your data.
+        Do without TLS or tokens, where they would be required. Anyone who can connect may then read
+        and change your data.
     learner
         Join as a learner, which replicates the log but does not vote until `leftfold members
         promote`.
@@ -100,7 +96,7 @@ def join(
         name.replace("-", "_"): value for name, value in settings.items() if name in SHARED
     }
     peer_host, _ = host_and_port(peer_address)
-    tokens, file_tokens, from_file = find_tokens(token, token_file)
+    tokens, file_tokens, from_file = find_tokens(token_file)
     authority = tls_authority or Credentials.from_environment().authority
     credentials = Credentials(authority, secret_for("operator", (*unnamed(tokens), *file_tokens)))
     _, membership = find_leader([*map(parse_address, cluster.split(","))], credentials)
@@ -131,7 +127,6 @@ def join(
         tls_certificate=tls_certificate,
         tls_key=tls_key,
         tls_authority=tls_authority,
-        token=token,
         token_file=token_file,
         insecure_i_know=insecure_i_know,
         priority=priority,

@@ -21,6 +21,7 @@ from cyclopts import Parameter
 from ...actors.protocol.plain_text import one_line
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.slow_events import slow_events
+from ...runtime.replica.durable_files import open_private
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, PROCESSES
 from ...shm import HistogramSnapshot
 from ..metrics.diagnosis import UNSEEN, diagnosis
@@ -69,7 +70,8 @@ def profile(
         print(f"leftfold: The page will have no flame graphs. {MISSING}", file=sys.stderr)
     data = observe(first, seconds, flames=not no_flames)
     try:
-        output.write_text(page_of(data))
+        with open(output, "w", encoding="utf-8", opener=open_private) as file:  # It names keys.
+            file.write(page_of(data))
     except OSError as error:
         raise OperatorError(f"Cannot write {output}: {error.strerror}.") from None
     print(one_line(data["diagnosis"]))

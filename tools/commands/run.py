@@ -100,7 +100,6 @@ def run(
     tls_certificate: Annotated[str | None, SECURITY] = None,
     tls_key: Annotated[str | None, SECURITY] = None,
     tls_authority: Annotated[str | None, SECURITY] = None,
-    token: Annotated[tuple[str, ...], SECURITY] = (),
     token_file: Annotated[Path | None, SECURITY] = None,
     insecure_i_know: Annotated[bool, SECURITY] = False,
     backup: Annotated[str | None, DATA] = None,
@@ -262,16 +261,14 @@ def run(
         PEM file with the private key of that certificate.
     tls_authority
         PEM file with the certificate authority that signed the certificates of all replicas.
-    token
-        A secret that clients must present. To rotate it, pass both the old and the new one. On a
-        shared machine, use --token-file or LEFTFOLD_TOKEN instead.
     token_file
         A file with one token per line: name=NAME role=ROLE token=SECRET, or a secret alone, which
         grants every permission. The roles are read, client, gateway, worker and operator. The file
-        is reloaded when it changes.
+        is reloaded when it changes. Without it or LEFTFOLD_TOKEN, the replica serves only its own
+        user and root.
     insecure_i_know
-        Connect to other machines without TLS. Anyone on the network can then read and change
-        your data.
+        Do without TLS or tokens, where they would be required. Anyone who can connect may then read
+        and change your data.
     web
         Also serve the app to browsers on this port, as `leftfold web` does; 0 picks a free one. A
         [web] section in the config file also starts the web server, and holds its options.
@@ -340,7 +337,7 @@ def run(
         loaded = _checked_app(app, config_file, strict)
         report_differences(directory, app, loaded, old_sources, json=json)
     last_start = StartOptions.read(directory)
-    tokens, file_tokens, from_file = find_tokens(token, token_file, last_start)
+    tokens, file_tokens, from_file = find_tokens(token_file, last_start)
     options = StartOptions(
         host=host,
         port=port,

@@ -160,7 +160,7 @@ def _write_file(path: Path, export: Callable[[IO[bytes]], Result]) -> Result:
             with path.open("wb") as file:
                 return export(file)
         path = path.resolve()
-        temporary, file = sibling_file(path, private=False)
+        temporary, file = sibling_file(path)
         with file, sigterm_as_interrupt():
             try:
                 result = export(file)

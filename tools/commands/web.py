@@ -57,7 +57,6 @@ def web(
     origin: tuple[str, ...] = (),
     trusted_proxy: tuple[str, ...] = (),
     security_headers: bool = False,
-    token: tuple[str, ...] = (),
     token_file: Path | None = None,
     caller: str = "",
     default_allow: Literal["anyone", "users"] = "anyone",
@@ -124,12 +123,9 @@ def web(
     security_headers
         Send headers that require https for a year (HSTS), forbid framing by other sites, and hide
         the referrer from other sites. Also refuse the CBC ciphers of TLS 1.2.
-    token
-        A secret that browsers must send when they connect. To rotate it, pass both the old and the
-        new one.
     token_file
-        Read the --token secrets from this file, one per line. A secret with role=read permits no
-        commands. The file is reloaded when it changes.
+        A file of secrets, one per line, of which browsers must send one when they connect. A secret
+        with role=read permits no commands. The file is reloaded when it changes.
     caller
         The function, as module:function, that identifies a browser by its token. It returns the
         user's name (which becomes `context.caller`), Guest() to admit a guest, or None to refuse
@@ -197,9 +193,7 @@ def web(
         code.keep_for_children()
     os.environ[CONNECT_VARIABLE] = connect  # A caller function may ask the cluster.
     loaded = code.load_app(app, config)
-    plain, named, _ = (
-        find_tokens(token, token_file, is_reloaded=False) if token or token_file else ((), (), "")
-    )
+    _, tokens, _ = find_tokens(token_file, is_reloaded=False) if token_file else ((), (), "")
     options = WebConfig(
         app=app,
         app_build=code.build_names(loaded, app),
@@ -218,8 +212,7 @@ def web(
         origins=origin,
         trusted_proxies=trusted_proxy,
         security_headers=security_headers,
-        tokens=plain,
-        file_tokens=named,
+        file_tokens=tokens,
         # A pipe can be read only once.
         token_file=token_file.absolute() if token_file and token_file.is_file() else None,
         default_allow=default_allow,
@@ -312,7 +305,7 @@ def _notices(policy: Policy, config: WebConfig) -> Iterator[tuple[str, dict[str,
     if config.has_tokens:
         notice = (
             "A page sends only one token, and --caller sees it only if it is one of the shared "
-            "tokens. If users have tokens of their own, remove --token and --token-file."
+            "tokens. If users have tokens of their own, remove --token-file."
         )
         yield notice, {}
     # Whether the function admits guests shows only once one comes.

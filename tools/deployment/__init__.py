@@ -11,6 +11,7 @@ worker.py       whether the app needs a worker
 services.py     the servers that run beside each replica, such as the web server
 templates/      the templates, in which @name is a placeholder
 Containerfile   the image; it needs no filling in, so it also builds from a clone
+image_contents.py   chooses the files of a project that go into its image
 install_project.py  installs the project's libraries and packages in the image
 cross.py        compiles for macOS, Windows and other processors
 pythons.py      `make pythons`: finds the supported Pythons, and runs tests on them

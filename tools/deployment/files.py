@@ -19,6 +19,7 @@ from attrs import field, frozen
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import NAME, address_text, host_and_port
 from ..replicas.own_routes import OwnRoutes
+from .image_contents import included
 from .services import FIX, WEB, Service
 from .worker import WorkerService
 
@@ -69,6 +70,8 @@ class Deployment:
     """The host name that visitors use, if it is known."""
     wheels: str = field(default=WHEELS, kw_only=True)
     """The folder of the project from which an image installs leftfold."""
+    data_files: tuple[str, ...] = field(default=(), kw_only=True)
+    """Those of the app, which an image needs besides its code."""
 
     def __attrs_post_init__(self) -> None:
         if not re.fullmatch(r"[\w.]+:\w+", self.app):
@@ -152,6 +155,9 @@ class Deployment:
         files["Containerfile"] = files["Containerfile"].replace(
             f"python:{IMAGE_PYTHON}", f"python:{_project_python()}"
         )
+        named = [path for service in self.services for path in service.files]
+        admitted = included([self.wheels, *named, *self.data_files])
+        files["Containerfile.dockerignore"] = admitted + files["Containerfile.dockerignore"]
         settings = self.settings("/data/replica", backups, FROM_ENVIRONMENT, JOINING, **paths)
         secrets = os.path.dirname(paths.get("tokens", ""))
         for service in self.services:

@@ -14,7 +14,7 @@ from attrs import evolve, field, frozen
 LOCAL = frozenset(
     {"app", "host", "port", "http", "connect", "tls-certificate", "tls-key", "insecure-i-know"}
 ) | {"report-to", "tls-client-authority"}
-SECRET = frozenset({"token", "token-file", "members"})
+SECRET = frozenset({"token-file", "members"})
 FILES = frozenset({"static", "dictionary"})
 """Settings that name a path in the application's directory."""
 FIX_MEMBERS = "fix-members.toml"
@@ -59,6 +59,11 @@ class Service:
     def trusted_proxies(self) -> list[str]:
         """The addresses and networks whose X-Forwarded-For counts."""
         return self._listed("trusted-proxy")
+
+    @property
+    def files(self) -> list[str]:
+        """The paths in the application's directory that it needs."""
+        return [value for name, value in self.settings.items() if name in FILES]
 
     @property
     def processes(self) -> int:

@@ -5,7 +5,7 @@ import re
 from attrs import frozen
 
 from ...runtime.errors import OperatorError
-from ...runtime.streams.address import Url, has_password, parse_url, with_environment
+from ...runtime.streams.address import Url, parse_url, refuse_password, with_environment
 
 SCHEMA = re.compile(r"(?!pg_)[a-z_][a-z0-9_]{0,62}")
 
@@ -20,11 +20,7 @@ class Target:
     @classmethod
     def parse(cls, address: str, schema: str) -> "Target":
         """From the options --to and --schema. Raises OperatorError."""
-        if has_password(address):
-            raise OperatorError(
-                "The mirror's URL has a password, which other users could read. Put that in "
-                "PGPASSWORD or ~/.pgpass, or name a variable, as in --to '$REPORTS_URL'."
-            )
+        refuse_password(address)
         if not SCHEMA.fullmatch(schema):
             raise OperatorError(
                 f"{schema!r} cannot name the schema: use up to 63 lowercase letters, digits and "

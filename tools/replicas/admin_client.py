@@ -23,7 +23,7 @@ from ...runtime.client.transport.credentials import (
     AUTHORITY_VARIABLE,
     Credentials,
 )
-from ...runtime.client.transport.greeting import BAD_TOKEN, Greeting, Trust
+from ...runtime.client.transport.greeting import BAD_TOKEN, OTHER_USER, Greeting, Trust
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.protocol.slots import CONTROL
@@ -33,7 +33,7 @@ from ...runtime.replica.start_options import StartOptions
 from ...runtime.supervisor.supervisor import read_status
 from .member_address import MemberAddress
 from .status_file import FINAL_STATES, is_leftfold
-from .token_refusals import BadToken, refusal_text
+from .token_refusals import BadToken, OtherUser, refusal_text
 
 DEADLINE_S = 30.0
 RECEIVE_BYTES = 1 << 20
@@ -246,6 +246,8 @@ class AdminClient:
     def _closed(self, error: frames.Error) -> OperatorError:
         if error.code == BAD_TOKEN:
             return BadToken(refusal_text(self.address, self.credentials.token))
+        if error.code == OTHER_USER:
+            return OtherUser(f"The replica at {self._name} refuses this user: {error.text}.")
         return OperatorError(f"The replica at {self._name} closed the connection: {error.text}.")
 
     def _unreachable(self, reason: str) -> OperatorError:

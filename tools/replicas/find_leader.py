@@ -14,7 +14,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from .admin_client import Address, AdminClient
 from .member_address import advertised, pinned
-from .token_refusals import BadToken, TokenRefusals
+from .token_refusals import BadToken, OtherUser, TokenRefusals
 
 ELECTION_WAIT_S = 10.0
 CHANGE_WAIT_S = 10.0
@@ -124,6 +124,8 @@ class _Search:
         began_s = time.monotonic()
         try:
             self.replies[address] = ask(address, CONTROL_MEMBERS, credentials=self.credentials)
+        except OtherUser:
+            raise
         except OperatorError as error:
             if isinstance(error, BadToken):
                 self.refusals.note(address, given, self.credentials.token, time.monotonic())

@@ -1,13 +1,11 @@
 """The tokens that a replica requires of its clients: where they come from, and who may see them.
 
 They come from a file (runtime/replica/token_file.py), or from LEFTFOLD_TOKEN, which the operator's
-commands read too. A token on the command line also works, and is immediately hidden from the
-process list.
+commands read too. None comes from the command line, which every user of the machine can read.
 """
 
 import os
 import sys
-from collections.abc import Sequence
 from pathlib import Path
 
 from ...runtime.errors import OperatorError
@@ -15,19 +13,16 @@ from ...runtime.protocol.client_frames import TOKEN_VARIABLE, fitted_token
 from ...runtime.replica.start_options import START_NAME, StartOptions
 from ...runtime.replica.token_file import Token, read_token_file
 
-HIDDEN = "..."
-
 
 def find_tokens(
-    arguments: Sequence[str],
     file: Path | None,
     last_start: StartOptions | None = None,
     *,
     is_reloaded: bool = True,
 ) -> tuple[tuple[str, ...], tuple[Token, ...], str]:
-    """Return the secrets given outside a file, the file's tokens, and the file's name, if any.
+    """Return the environment's secret, the file's tokens, and the file's name, if any.
 
-    Arguments take precedence over the environment, and that over the file of the last start
+    `file` takes precedence over the environment, and that over the file of the last start
     (`last_start`). A gateway that reloads the file reports the lines that grant nothing; otherwise
     they are reported here. Raises OperatorError.
     """
@@ -36,10 +31,8 @@ def find_tokens(
         if not (is_reloaded and (file is None or file.is_file())):  # A pipe is read only once.
             print(f"leftfold: {message}", file=sys.stderr)
 
-    if arguments or file is not None:
-        _hide(arguments)
-        secrets = tuple(map(fitted_token, arguments))
-        return secrets, read_token_file(file, warn) if file else (), str(file or "")
+    if file is not None:
+        return (), read_token_file(file, warn), str(file)
     if os.environ.get(TOKEN_VARIABLE):
         return (fitted_token(os.environ[TOKEN_VARIABLE]),), (), ""
     if last_start is not None and last_start.token_file:
@@ -47,8 +40,8 @@ def find_tokens(
     if last_start is not None and last_start.had_tokens:
         raise OperatorError(
             "At its last start this replica required a token from its clients, and tokens are "
-            f"not stored: set {TOKEN_VARIABLE}, or give --token-file. To let every client "
-            f"connect, remove {START_NAME} from its directory, and give its addresses again."
+            f"not stored: set {TOKEN_VARIABLE}, or give --token-file. To do without "
+            f"tokens, remove {START_NAME} from its directory, and give its addresses again."
         )
     return (), (), ""
 
@@ -56,20 +49,3 @@ def find_tokens(
 def environment_without_token() -> dict[str, str]:
     """The environment for replicas on this machine whose clients have no token."""
     return {name: value for name, value in os.environ.items() if name != TOKEN_VARIABLE}
-
-
-def _hide(tokens: Sequence[str]) -> None:
-    """Hide the tokens in this process's entry in the process list."""
-    secrets = [token for token in tokens if token]
-    if not secrets or not any(token in argument for token in secrets for argument in sys.orig_argv):
-        return  # A test or another program has called this function.
-    from setproctitle import setproctitle
-
-    argv = [*sys.orig_argv]
-    for index, argument in enumerate(argv):
-        option, equals, value = argument.partition("=")
-        if value in secrets and equals:
-            argv[index] = f"{option}={HIDDEN}"
-        elif argument in secrets:
-            argv[index] = HIDDEN
-    setproctitle(" ".join(argv))

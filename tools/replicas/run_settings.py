@@ -18,6 +18,7 @@ from cyclopts import App, Argument, ArgumentCollection, Token
 
 from ...actors.settings import KINDS
 from ...runtime.errors import OperatorError
+from ...runtime.protocol.client_frames import TOKEN_VARIABLE
 from ...runtime.replica.settings_file import SettingsFile, nearest
 from ..terminal.option_ranges import Port
 
@@ -45,8 +46,6 @@ SHARED = (
     *("any-build", "follower-logs", "fast-path"),
 )
 """The settings that suit every replica of an app, wherever it runs and whichever cluster it is in."""
-TOKENS = {"token", "token-file"}
-"""Two forms of one setting: an overridden token must not stay valid along with the new one."""
 BOOLEANS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
 
 
@@ -91,7 +90,7 @@ def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
         explicit.add("connect")  # Otherwise the file's addresses would override the flag.
     explicit.discard("omit")  # Omitting one more field must not publish the others.
     for name, setting in server_settings_of(table, options, file).items():
-        if name not in explicit and not (name in TOKENS and explicit & TOKENS):
+        if name not in explicit:
             _set(name, options[name], setting)
 
 
@@ -162,10 +161,10 @@ def settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, S
     if "tls-certificate" not in {*explicit, *from_environment, *from_file}:
         # Then it was set for the operator's commands, which read the same variable.
         from_environment.pop("tls-authority", None)
+    if os.environ.get(TOKEN_VARIABLE):  # It overrides the file, like every other variable.
+        from_file.pop("token-file", None)
     settings: dict[str, Setting] = {}
     for layer in (from_environment, from_file):
-        if explicit & TOKENS:
-            explicit |= TOKENS
         settings |= {name: setting for name, setting in layer.items() if name not in explicit}
         explicit |= layer.keys()
     return settings
@@ -179,7 +178,7 @@ def misspelled_variables(names: list[str]) -> Iterator[str]:
     known = [_variable(name).removeprefix(PREFIX) for name in names]
     for variable in sorted(os.environ):
         name = variable.removeprefix(PREFIX)
-        if name != variable and name not in known:
+        if name != variable and name not in known and variable != TOKEN_VARIABLE:
             for close in difflib.get_close_matches(name, known, 1, 0.75):
                 yield f"{variable} is not a setting, and is ignored. Did you mean {PREFIX}{close}?"
 
@@ -209,8 +208,6 @@ def _from_environment(options: dict[str, Argument]) -> Iterator[tuple[str, Setti
 
 def _items(name: str, text: str) -> list[str]:
     """The values in the variable of a list."""
-    if name == "token":
-        return [text]
     if name == "backup-encrypt-to":
         # An SSH key has spaces. Text without any key is kept, to be refused rather than ignored.
         return re.findall(r"ssh-[^,\n]+|[^,\s]+", text) or [text]

@@ -72,8 +72,8 @@ def remove_abandoned_siblings(target: Path, kind: str) -> None:
         _remove_if_abandoned(leftover)
 
 
-def sibling_file(target: Path, *, private: bool = True) -> tuple[Path, BinaryIO]:
-    """Create a file next to `target`, to be renamed later. Raises OSError.
+def sibling_file(target: Path) -> tuple[Path, BinaryIO]:
+    """Create a private file next to `target`, to be renamed later. Raises OSError.
 
     Returns its path and the file, which is safe from cleanup while it is open.
     """
@@ -81,7 +81,7 @@ def sibling_file(target: Path, *, private: bool = True) -> tuple[Path, BinaryIO]
         _remove_file_if_abandoned(leftover)
     path = target.with_name(f"{target.name}.{os.getpid()}.tmp")
     while True:
-        file = create_private(path) if private else path.open("xb")
+        file = create_private(path)
         with contextlib.suppress(OSError):  # Without locks, nothing is cleaned up either.
             fcntl.flock(file, fcntl.LOCK_EX)
         with contextlib.suppress(FileNotFoundError):

@@ -21,6 +21,10 @@ class BadToken(OperatorError):
     """A replica has refused the token, or its absence."""
 
 
+class OtherUser(OperatorError):
+    """A replica without tokens has refused this process's user. Trying again cannot help."""
+
+
 @define(eq=False)
 class TokenRefusals:
     """The refusals that one command has met."""

@@ -22,7 +22,7 @@ from attrs import evolve, frozen
 
 from ...protocol import client_frames as frames
 from ..refusals import ANSWERS_UNREAD, DRAINING, MEMORY_FULL, NOT_LEADER, OVERLOADED, why
-from ..transport.greeting import BAD_TOKEN
+from ..transport.greeting import BAD_TOKEN, OTHER_USER
 from .reconnect import Addresses
 
 RETRIES_MAX = 3
@@ -108,7 +108,7 @@ def on_rejection(
 
 def on_error(frame: frames.Error) -> TryNext | Ban:
     """Decide what to do about a gateway that closes the connection with this error."""
-    if frame.code == BAD_TOKEN:
+    if frame.code in (BAD_TOKEN, OTHER_USER):
         return TokenRefused(frame.text)
     return Ban(frame.text) if frame.code in FATAL_ERRORS else TryNext(frame.text)
 

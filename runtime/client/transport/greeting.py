@@ -16,6 +16,8 @@ from ...replica.host_address import address_text
 
 BAD_TOKEN = 15
 """The code of ERROR with which a replica refuses a token, or a challenge that it cannot answer."""
+OTHER_USER = 19
+"""The code with which a replica without tokens refuses a process of another user."""
 UNPROVEN = "the token was not sent, since this replica has not proved that it knows the token too"
 
 

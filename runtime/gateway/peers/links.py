@@ -96,6 +96,10 @@ from .report_limiter import ReportLimiter
 if TYPE_CHECKING:
     from ..._native import CData
 
+OTHER_USER = (
+    "A connection to the peer port was refused, since no running process of this user has made it. "
+    "Replicas of different users need certificates or tokens."
+)
 ACCEPTS_PER_POLL = 16
 UNGREETED_MAX = 32
 
@@ -128,6 +132,8 @@ class Peers:
     """Where the operator expects members (address_book.py)."""
     last_id: int = 0
     """A non-member with this id or a lower one was removed from the cluster; 0 if unknown."""
+    trusts: Callable[[int], bool] | None = field(default=None, init=False)
+    """Whether the replica on a descriptor may link; None if certificates or the operator decide."""
     book: AddressBook = field(init=False)
     names: NameLookup = field(init=False)
     greeted: Callable[[Hello], None] = field(default=lambda _: None, init=False)
@@ -505,6 +511,10 @@ class Peers:
                     self._now_ns,
                 )
                 return
+            if self.trusts is not None and not self.trusts(sock.fileno()):
+                sock.close()
+                self._reports.report_problem("user", OTHER_USER, self._now_ns)
+                continue
             sock.setblocking(False)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             host = unmapped(caller[0])

@@ -64,7 +64,7 @@ static void select_database(struct resp_client *client, const struct resp_reques
     }
 }
 
-/* There is one user, "default". As in Redis, any password works if none is required. */
+/* There is one user, "default". Any password works if none is required, so that clients can get theirs first. */
 static int check_password(struct gateway *gateway, struct resp_client *client,
                      const struct resp_word *user, const struct resp_word *password,
                      struct text *answer)
@@ -86,10 +86,6 @@ static void authenticate(struct gateway *gateway, struct resp_client *client,
     const struct resp_word *words = request->words;
     if (request->count > 3)
         text_print(answer, "-ERR syntax error\r\n");
-    else if (!gateway->limits.tokens_count && request->count == 2)
-        text_print(answer,
-                   "-ERR AUTH <password> called without any password configured for the default "
-                   "user. Are you sure your configuration is correct?\r\n");
     else if (check_password(gateway, client, request->count == 3 ? &words[1] : NULL,
                        &words[request->count - 1], answer))
         text_print(answer, "+OK\r\n");

@@ -33,7 +33,7 @@ from ....actors.access.web_options import Guest, RememberedCaller, request_param
 from ...errors import OperatorError
 from ...protocol.client_frames import CALLER_BYTES_MAX
 from ...replica.durable_files import file_stamp
-from ...replica.token_file import PREVIOUS_TOKENS_STAY, Token, read_token_file, unnamed
+from ...replica.token_file import PREVIOUS_TOKENS_STAY, Token, read_token_file
 from ..config import WebConfig
 from ..time_limit import TimeLimit
 from .login_memory import LoginMemory
@@ -94,7 +94,6 @@ class Logins:
     _calls: set[Future[object]] = field(factory=set[Future[object]], init=False)
     """The calls that the threads have not finished, even if their pages have stopped waiting."""
     _file_tokens: tuple[Token, ...] = field(init=False)
-    _option_tokens: tuple[Token, ...] = field(init=False)
     _is_async: bool = field(init=False)
     _refusals: RefusalLog = field(init=False)
 
@@ -106,7 +105,6 @@ class Logins:
             function = function.function
         self._function = function
         self._is_async = inspect.iscoroutinefunction(function)
-        self._option_tokens = tuple(unnamed(self.config.tokens))
         self._file_tokens = self.config.file_tokens
         if function is not None:
             self._request_parameter = request_parameter(function)
@@ -120,7 +118,7 @@ class Logins:
     ) -> Principal | None:
         """Who sends this token; None if it is not accepted. Raises LoginFailed."""
         may_write = True
-        if tokens := self._option_tokens + self._file_tokens:
+        if tokens := self._file_tokens:
             roles = _roles_of(token, tokens)
             if not roles:
                 self._refusals.note(request.address, "it has none of the shared tokens")

@@ -374,7 +374,8 @@ def test_a_page_continues_with_a_new_cluster_and_reports_unknown_outcomes(
 def test_a_refused_page_gets_the_reason_and_no_call_hangs(
     chromium: Browser, pages: Path, echo: RunningReplica
 ) -> None:
-    options = ("--static", str(pages), "--token", "right")
+    (tokens := pages.with_name("tokens")).write_text("right")
+    options = ("--static", str(pages), "--token-file", str(tokens))
     with web_server(pages, f"127.0.0.1:{echo.port}", *options, app=ECHOING) as server:
         page = chromium.open(server.url)
         page.wait("states.at(-1)[0] === 'lost'")

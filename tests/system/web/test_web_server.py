@@ -35,7 +35,8 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RunningWebServe
     pages.mkdir()
     (pages / "index.html").write_text("home")
     with replica(directory / "exchange", EXCHANGE) as running:
-        options = ("--static", str(pages), "--token", TOKEN, "--rate", "50")
+        (tokens := directory / "tokens").write_text(TOKEN)
+        options = ("--static", str(pages), "--token-file", str(tokens), "--rate", "50")
         limits = resource.getrlimit(resource.RLIMIT_NOFILE)
         with contextlib.ExitStack() as stack:
             resource.setrlimit(resource.RLIMIT_NOFILE, (1024, limits[1]))  # As in a login shell.

@@ -129,14 +129,13 @@ def test_variables_meant_for_other_programs_are_ignored(monkeypatch: pytest.Monk
     assert parsed("a:b", "--tls-certificate", "a.pem")["tls_authority"] == "ca.pem"
 
 
-@pytest.mark.parametrize("token", ["a,b c", '["a"]', "none", "--x"])
 def test_a_token_replaces_tokens_of_lower_precedence(
-    token: str, file: Path, monkeypatch: pytest.MonkeyPatch
+    file: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     file.write_text('[run]\ntoken-file = "old"\n')
-    monkeypatch.setenv("LEFTFOLD_TOKEN", token)
+    monkeypatch.setenv("LEFTFOLD_TOKEN", "secret")
 
-    assert parsed("a:b") == {"app": "a:b", "token": (token,)}
+    assert parsed("a:b") == {"app": "a:b"}
     assert parsed("a:b", "--token-file", "new") == {"app": "a:b", "token_file": Path("new")}
 
 
@@ -172,7 +171,8 @@ def test_a_mistake_is_refused_with_its_line(
 def test_config_shows_every_option_with_its_source_and_no_token(
     file: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    file.write_text('[run]\ndir = "."\ntoken = "sesame"\n')
+    file.write_text('[run]\ndir = "."\n')
+    monkeypatch.setenv("LEFTFOLD_TOKEN", "sesame")
     Path("start.json").write_text('{"host": "a", "port": 5}')
     monkeypatch.setenv("LEFTFOLD_PORT", "6")
     monkeypatch.setenv("LEFTFOLD_HELTH", "7")
@@ -298,11 +298,10 @@ def test_config_checks_and_shows_the_web_section(file: Path, capsys: pytest.Capt
     assert call(["config"]) == 1
     assert "leftfold.toml:2: port cannot be 80800" in capsys.readouterr().err
 
-    file.write_text('[web]\nport = 8081\ntoken = "swordfish"\n')
+    file.write_text("[web]\nport = 8081\n")
     assert call(["config", "--json"]) == 0
     output = capsys.readouterr().out
     assert json.loads(output)["web"]["port"] == {"value": 8081, "source": "leftfold.toml:2"}
-    assert "swordfish" not in output
 
 
 def test_every_switch_that_is_on_by_default_can_be_turned_off():

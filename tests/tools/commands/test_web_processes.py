@@ -83,7 +83,8 @@ def refuses(port: int) -> bool:
 
 
 def test_each_serves_with_the_first_code_and_options_until_the_last_request(tmp_path):
-    options = "--processes=2", "--http=0", "--caller=login:who", "--token=secret"
+    options = "--processes=2", "--http=0", "--caller=login:who", "--token-file=tokens"
+    Path("tokens").write_text("secret")
     Path("login.py").write_text(PATIENT_STOP + LOGIN)
     with (
         contextlib.ExitStack() as cleanup,

@@ -1,7 +1,5 @@
-"""A replica's tokens come from a file, the environment or the command line, and stay private."""
+"""A replica's tokens come from a file or the environment, and stay private."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -29,12 +27,12 @@ def test_options_override_the_environment_which_overrides_the_last_start(
     file.write_text("old\n\n new \n")
     before = StartOptions(token_file=str(file), had_tokens=True)
 
-    assert read_tokens((), None) == ((), "")
-    assert read_tokens((), file) == (("old", "new"), str(file))
-    assert read_tokens((), None, before) == (("old", "new"), str(file))
+    assert read_tokens(None) == ((), "")
+    assert read_tokens(file) == (("old", "new"), str(file))
+    assert read_tokens(None, before) == (("old", "new"), str(file))
     monkeypatch.setenv(TOKEN_VARIABLE, "of the environment")
-    assert read_tokens((), None, before) == (("of the environment",), "")
-    assert read_tokens(("given",), None, before) == (("given",), "")
+    assert read_tokens(None, before) == (("of the environment",), "")
+    assert read_tokens(file, before) == (("old", "new"), str(file))
     assert TOKEN_VARIABLE not in environment_without_token()
 
 
@@ -42,25 +40,6 @@ def test_missing_tokens_are_an_error(tmp_path: Path) -> None:
     (tmp_path / "empty").touch()
     for file, reason in (("none", "No such file"), ("empty", "has no token")):
         with pytest.raises(OperatorError, match=reason):
-            read_tokens((), tmp_path / file)
+            read_tokens(tmp_path / file)
     with pytest.raises(OperatorError, match="required a token from its clients"):
-        read_tokens((), None, StartOptions(had_tokens=True))
-
-
-@pytest.mark.campaign
-def test_a_token_on_the_command_line_is_hidden_from_the_process_list() -> None:
-    code = (
-        "from leftfold.tools.replicas.replica_tokens import find_tokens; import pathlib; "
-        "find_tokens(('sesame',), None); print(pathlib.Path('/proc/self/cmdline').read_bytes())"
-    )
-    command = [
-        sys.executable,
-        "-c",
-        code.replace("sesame", "se' 'same"),
-        "run",
-        "--token",
-        "sesame",
-    ]
-    for arguments in (command, [*command[:-2], "--token=sesame", "--port", "7"]):
-        cmdline = subprocess.run(arguments, capture_output=True, text=True, check=True).stdout
-        assert "sesame" not in cmdline and "--token" in cmdline and "run" in cmdline
+        read_tokens(None, StartOptions(had_tokens=True))

@@ -118,7 +118,7 @@ def test_connection_commands_get_the_same_replies_as_in_redis() -> None:
     assert answer("COMMAND", "DOCS") == b"*0\r\n"
     assert int(answer("COMMAND", "COUNT")[1:-2]) > 50
     assert b"redis_version" in answer("INFO")
-    assert answer("AUTH", "x").startswith(b"-ERR AUTH <password> called without any password")
+    assert answer("AUTH", "x") == b"+OK\r\n", "unlike in Redis, clients can get a token first"
     assert answer("GET") == b"-ERR wrong number of arguments for 'get' command\r\n"
     assert (
         answer("nosuch", "a\r\nb")

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from leftfold.actors.protocol.guest_sessions import PAGE_MARK
+from leftfold.runtime.replica.token_file import unnamed
 from leftfold.runtime.web import script
 from leftfold.runtime.web.access import principal
 from leftfold.runtime.web.access.logins import (
@@ -62,7 +63,7 @@ def test_refused_logins_are_printed_at_a_limited_rate():
             assert await logins.check("SECRET", REQUEST) is None
 
     lines = []
-    logins = Logins(WebConfig(app="", tokens=("other",)), lines.append)
+    logins = Logins(WebConfig(app="", file_tokens=unnamed(["other"])), lines.append)
     asyncio.run(run())
 
     line = "Refused a login from 192.0.2.7: it has none of the shared tokens."

@@ -7,7 +7,7 @@ import pytest
 
 from leftfold import Actor, App, command, event
 from leftfold.runtime.protocol.client_frames import BEFORE_ALL, EventFrame
-from leftfold.runtime.replica.token_file import Token, read_token_file
+from leftfold.runtime.replica.token_file import Token, read_token_file, unnamed
 from leftfold.runtime.web.access.logins import EXPIRED, LoginRequest, Logins, LoginWatch
 from leftfold.runtime.web.access.policy import Policy
 from leftfold.runtime.web.access.principal import Principal
@@ -68,8 +68,7 @@ def test_a_flag_holds_no_extreme_number(days):
 def test_a_shared_token_and_a_caller_function_both_apply(token, user, expected):
     config = WebConfig(
         app="",
-        tokens=("staging",),
-        file_tokens=(Token("board", "board", "read"),),
+        file_tokens=(*unnamed(["staging"]), Token("board", "board", "read")),
         caller_of=lambda token, request: request.cookies["user"],
     )
     request = LoginRequest({"user": user}, {})
@@ -93,15 +92,15 @@ def test_a_changed_token_file_reaches_new_requests_and_open_connections(tmp_path
         assert "The previous tokens stay valid" in await write("# nothing")
         assert await logins.check("old", request) == Principal("") and not ended.done()
         assert "Reloaded the tokens" in await write("name=board role=read token=new")
-        found = [await logins.check(token, request) for token in ("old", "new", "fixed")]
-        assert found == [None, Principal("", may_write=False), Principal("")]
+        found = [await logins.check(token, request) for token in ("old", "new")]
+        assert found == [None, Principal("", may_write=False)]
         assert await ended == EXPIRED
         following.cancel()
 
     monkeypatch.setattr("leftfold.runtime.web.access.logins.TOKEN_POLL_S", 0.001)
     path, request, warnings = tmp_path / "tokens", LoginRequest({}, {}), asyncio.Queue()
     path.write_text("old")
-    tokens = {"tokens": ("fixed",), "file_tokens": read_token_file(path), "token_file": path}
+    tokens = {"file_tokens": read_token_file(path), "token_file": path}
     logins = Logins(WebConfig(app="", recheck_s=0.001, **tokens), warnings.put_nowait)
     asyncio.run(asyncio.wait_for(run(), 30))
 

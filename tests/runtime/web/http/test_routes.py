@@ -7,6 +7,7 @@ import pytest
 from browsers.raw_http import Connection, request
 from whispers import app
 
+from leftfold.runtime.replica.token_file import unnamed
 from leftfold.runtime.web.access.refusal_log import LINES_MAX
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http.http_api import HttpApi
@@ -75,7 +76,11 @@ def test_which_files_of_the_app_are_served(tmp_path, path, is_served):
 )
 def test_another_site_cannot_embed_what_needs_a_login(headers, status):
     lines = QUERY, "GET /events/Room/Said", "GET /openapi.json", "GET /leftfold.js"
-    options = {"origins": ("https://shop.example",), "tokens": ("secret",), "private_openapi": True}
+    options = {
+        "origins": ("https://shop.example",),
+        "file_tokens": unnamed(["secret"]),
+        "private_openapi": True,
+    }
     answered = responses(*(request(line, *headers) for line in lines), **options)
 
     assert [each for each, _, _ in answered] == [status, status, status, 200]

@@ -16,6 +16,7 @@ from multidict import CIMultiDict
 from services.certificates import Authority
 from whispers import app
 
+from leftfold.runtime.replica.token_file import unnamed
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http import ports
 from leftfold.runtime.web.http.open_sockets import OpenSockets
@@ -41,7 +42,12 @@ def run(request):
 
 async def overloaded(talk, *, waiting=100, tls=(None, None), **options):
     config = WebConfig(
-        app="whispers:app", port=0, tokens=("secret",), origins=(ORIGIN,), prefix="/shop", **options
+        app="whispers:app",
+        port=0,
+        file_tokens=unnamed(["secret"]),
+        origins=(ORIGIN,),
+        prefix="/shop",
+        **options,
     )
     server = WebServer(config, app)
     server.overload._overloaded_periods = overload.SUSTAINED_PERIODS
