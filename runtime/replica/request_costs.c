@@ -85,7 +85,7 @@ int request_follows_timers(const struct timer_outlook *timers, const uint8_t *sl
 {
     uint32_t kind = request_kind(slot);
     if (kind < OWN_REQUEST_KINDS)
-        return kind == FINISH_EFFECT_REQUEST;
+        return kind == FINISH_EFFECT_REQUEST || kind == SHOW_ANSWER_REQUEST || kind == SHOW_ANSWER_AS_REQUEST;
     uint16_t message = wire_u16(slot + WIRE_TAG_AT);
     if (!message)
         return wire_u16(slot + WIRE_VERSION_AT) != WRAPPER_FIND_ACTOR;

@@ -31,8 +31,8 @@ enum wrapper_request {
     WRAPPER_QUERY_AS = 101
 };
 
-/* The system request that brings an effect's result to its actor. A test compares its number too. */
-enum { FINISH_EFFECT_REQUEST = 3 };
+/* The others that run a handler: an effect's result, and the queries of `leftfold call`. A test compares them too. */
+enum { FINISH_EFFECT_REQUEST = 3, SHOW_ANSWER_REQUEST = 108, SHOW_ANSWER_AS_REQUEST = 109 };
 
 struct request_cost {
     uint64_t mean_ns;   /* 0 until it has been measured */

@@ -4,6 +4,8 @@ import json
 import os
 import re
 import sys
+from contextlib import ExitStack
+from functools import partial
 
 import pytest
 from processes.command import leftfold
@@ -11,6 +13,7 @@ from processes.replica import wait_until
 from services.external_services import Process, free_ports
 from stored_cases import LATEST
 from stores import unpack_code
+from test_mixed import Mixed
 
 APP = """
 import time
@@ -115,3 +118,83 @@ def test_workers_of_either_release_serve_through_an_upgrade(tmp_path):
     assert float(sent[-1][1]) - float(sent[0][1]) > 1, "the rate holds"
     assert output.count("pinged;") == 300
     assert len(sent) == 21 and output.count("export ") == 1, "the lease is renewed"
+
+
+BACKLOG_APP = """
+from datetime import timedelta
+from select import select
+from leftfold import Actor, App, Effect, GaveUp, Retry, command, effect, on_result, runs, timer
+
+@effect(lease_s=2, retry=Retry(first_s=0.01))
+class Charge(Effect[None]):
+    number: int
+
+class Shop(Actor[str]):
+    charged: int = 0
+
+    @command
+    def sell(self, count: int) -> None:
+        for number in range(count):
+            self.context.set_timer(Shop.bill(number), after=timedelta(seconds=0.1))
+
+    @timer
+    def bill(self, number: int) -> None:
+        select([], [], [], 0.1)  # Handlers may not call `time.sleep`.
+        self.context.start(Charge(number))
+
+    @on_result
+    def paid(self, charge: Charge, result: GaveUp | None) -> None:
+        self.charged += 1
+
+@runs(Charge)
+def charge(charge, key):
+    print(f"charged {charge.number};")
+
+app = App(actors=[Shop])
+"""
+BILLS = 500
+
+
+@pytest.mark.long
+@pytest.mark.timeout(300)
+def test_an_upgrade_amid_a_backlog_makes_no_old_worker_repeat_an_effect(tmp_path):
+    """Those workers have one session, in which their results begin to wait for the timers."""
+    release = unpack_code(LATEST, tmp_path / "release")
+    (tmp_path / "shop.py").write_text(BACKLOG_APP)
+    cluster = Mixed(tmp_path, "shop:app")
+    cluster.folder = tmp_path
+
+    def charges():
+        logs = "".join(worker.log.read_text() for worker in workers if worker.check())
+        return sorted(map(int, re.findall(r"charged (\d+);", logs)))
+
+    def has_said(text):
+        return any(text in replica.output() for replica in cluster.replicas.values())
+
+    with ExitStack() as cleanup:
+        cleanup.callback(cluster.end)
+        for id in cluster.initial_members:
+            cluster.start(id, release)
+        cluster.wait_ready()
+        connect = "--connect=" + ",".join(f"{host}:{port}" for host, port in cluster.addresses)
+        work = [sys.executable, "-m", "leftfold.tools", "work", "shop:app", connect]
+        options = {"cwd": tmp_path, "env": os.environ | {"PYTHONPATH": str(release)}}
+        workers = [
+            cleanup.enter_context(Process(work, tmp_path / f"worker-{number}.log", **options))
+            for number in range(2)
+        ]
+        assert leftfold("call", "Shop", "a", "sell", f"count={BILLS}", connect).returncode == 0
+        wait_until(charges, "the workers have begun")
+
+        for id in cluster.initial_members:
+            assert cluster.stop(id) == 0
+            cluster.start(id)
+            cluster.wait_ready(id)
+        wait_until(lambda: has_said("falling further behind"), "the backlog lasts")
+        wait_until(lambda: has_said("Requests wait for timers"), "the results wait")
+        wait_until(lambda: len(charges()) >= BILLS // 2, "half of the bills are charged")
+        wait_until(lambda: len(charges()) >= BILLS, "all bills are charged")
+
+        pending = partial(leftfold, "effects", "--json", connect)
+        wait_until(lambda: not json.loads(pending().stdout)["effects"], "all results are taken")
+        assert charges() == [*range(BILLS)]

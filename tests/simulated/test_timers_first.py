@@ -12,6 +12,7 @@ from leftfold.actors import cache
 from leftfold.actors.machine_state.pending_effects import Outcome
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.schema.routes import NO_KEY, encode_body
+from leftfold.actors.system_messages.operator_requests import ShowAnswer
 from leftfold.actors.system_messages.system_requests import FinishEffect
 from leftfold.actors.system_messages.web_requests import OWNER_BYTES, KeepPresent, SetWill
 from leftfold.runtime.consensus.proposing.time_entries import Reason
@@ -166,6 +167,18 @@ def test_a_workers_command_follows_due_timers_too():
         cluster.ask(NO_KEY, FinishEffect("gone", Outcome(0, 0, b"")))
 
         assert reasons(cluster)[Reason.REQUESTS]
+
+
+def test_a_query_from_the_command_line_waits_for_a_backlog_too():
+    with Cluster(PLAIN, size=1) as cluster:
+        begin_backlog(cluster, PLAIN, seconds=1)
+        app = cluster.leader().machine.app
+        id, body = app.encode(PLAIN.Lot.has_closed())
+        query = EncodedCommand("int", app.actor_type(PLAIN.Lot).encode_key(1), id, 0, body)
+
+        _, took_s = timed(cluster, cluster.query, NO_KEY, ShowAnswer(query))
+
+        assert took_s > 0.9
 
 
 def test_log_time_has_whole_microseconds():

@@ -22,6 +22,7 @@ from ...actors.machine.requests.system import DECODERS
 from ...actors.machine.transaction_context import secret_uuids_of
 from ...actors.machine_state.jobs import Job
 from ...actors.machine_state.pending_effects import CANCELLED_NS, EFFECT, Outcome, decode_effect
+from ...actors.machine_state.timer_causes import due_ns_of
 from ...actors.machine_state.timers import Timer
 from ...actors.post import POST, decode_post
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, Status, parse_event
@@ -308,8 +309,8 @@ class Reproduction:
         message = self._source.of(self.machine.app.decode(timer.message_id, timer.body))
         key = self._key((timer.actor_type, timer.key))
         self._given.append(f"scenario.given_timer({key}, {message})")
-        if timer.deadline_ns != self.entry.time_ns:
-            due = f"due_ns={timer.deadline_ns:_}"
+        if (due_ns := due_ns_of(timer)) != self.entry.time_ns:
+            due = f"due_ns={due_ns:_}"
             self._late_timer = f"scenario.given_timer({key}, {message}, {due})"
         return "scenario.advance()"
 

@@ -102,3 +102,5 @@ def test_system_requests_have_the_same_numbers_in_c():
     assert REQUESTS[lib.WRAPPER_ASK_AS] is operator_requests.AskAs
     assert REQUESTS[lib.WRAPPER_QUERY_AS] is operator_requests.QueryAs
     assert REQUESTS[lib.FINISH_EFFECT_REQUEST] is FinishEffect
+    assert REQUESTS[lib.SHOW_ANSWER_REQUEST] is operator_requests.ShowAnswer
+    assert REQUESTS[lib.SHOW_ANSWER_AS_REQUEST] is operator_requests.ShowAnswerAs

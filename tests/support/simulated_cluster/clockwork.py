@@ -92,8 +92,8 @@ class Errand(Actor[int]):
         is_last = self.count == nights
         if is_last:
             self.context.cancel_timer(self.ticking)
-        then = Errand.audit(savers) if is_last else None
-        self.context.for_each(Saver.earn(self.key, self.count), then=then)
+        then = {"then": Errand.audit(savers)} if is_last else {}
+        self.context.for_each(Saver.earn(self.key, self.count), **then)
 
     @timer
     def audit(self, savers: int) -> None:

@@ -57,10 +57,11 @@ class Chaos:
             await asyncio.sleep(self.rng.expovariate(1 / self.pause_s))
             self.strike()
 
-    def strike(self):
-        """Start an action now, unless it is stopped."""
+    def strike(self, action=None):
+        """Start this action or a random one now, unless it is stopped."""
         if self._tasks:
-            self._tasks.append(self.cluster.spawn(self._try(self.rng.choice(self.actions))))
+            action = action or self.rng.choice(self.actions)
+            self._tasks.append(self.cluster.spawn(self._try(action)))
 
     async def _try(self, action):
         with contextlib.suppress(Refused, OSError):  # An operator's request has failed.

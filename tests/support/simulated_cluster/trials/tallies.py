@@ -14,7 +14,7 @@ from leftfold.runtime.replica.config import KIB, TransportLimits
 from ..clockwork import Clockwork, with_clockwork
 from ..cluster import LIMITS
 from ..deployment import Deployment
-from ..faults import OPERATIONS
+from ..faults import OPERATIONS, upgrade
 from ..loop import SECOND
 from ..promises import Backlog
 from ..workload import BURST_MAX, Workload
@@ -34,7 +34,8 @@ class Tallies(Trial):
     def __init__(self, rng):
         super().__init__(rng)
         limits = rng.choice((TINY_LIMITS, LIMITS, LIMITS, REAL_LIMITS))
-        self.build_with = partial(with_clockwork, wait_s=rng.choice((None, None, 0, 0.3, 60)))
+        self.wait_s = rng.choice((None, None, None, 0, 0.3, 60))
+        self.build_with = partial(with_clockwork, wait_s=self.wait_s)
         self.build = self.build_with(0)
         if limits is not TINY_LIMITS and rng.random() < 0.3:
             self.build = self.build.with_rules(OLDEST_LIVE)
@@ -61,6 +62,9 @@ class Tallies(Trial):
         clockwork = Clockwork(cluster)
         weather.chaos.build_with = self.build_with
         weather.storm()
+        if self.wait_s is not None:  # The first build has the default.
+            cluster.run(rng.uniform(1, 3))
+            weather.chaos.strike(upgrade)
         cluster.run(rng.uniform(5, 14))
         weather.repair_a_majority()
         workload.wait_until_served(cluster.hardware.allow_s(SERVED_WITHIN_S))
