@@ -115,7 +115,7 @@ class Account(Actor[str], indexes=[Index("city", "cents")]):
     def sent(self, mail: Mail, result: str | GaveUp) -> None: ...
     @command
     def leave(self) -> None:
-        self.context.delete()
+        self.context.delete(cancel_effects=True)
 
     @command
     def pop(self, fails: bool) -> None:

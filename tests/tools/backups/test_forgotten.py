@@ -139,7 +139,7 @@ class Seller(Actor[str]):
 
     @command
     def ban(self) -> None:
-        self.context.delete()
+        self.context.delete(cancel_effects=True)
 
     @on_result
     def paid(self, payout: Payout, result: str | GaveUp) -> None:

@@ -59,7 +59,7 @@ class Meter(Actor[str]):
 
     @command(allow="owner")
     def close(self) -> None:
-        self.context.delete()
+        self.context.delete(cancel_effects=True)
 
     @returned(close)
     def came_back(self, command: Any, returned: Returned) -> None: ...
