@@ -167,10 +167,11 @@ class References:
 
 def is_mutable(value: Any, code: AppCode) -> bool:
     """Whether it is a container, an iterator or an object of the app. Loggers are none of these."""
-    cls: type = type(cast(object, value))
-    if issubclass(cls, tuple):
+    cls: Any = type(cast(object, value))
+    if tuple in cls.__mro__:
         return any(is_mutable(item, code) for item in value)
-    if is_record(cls) and is_frozen(cls) and code.is_own(cls):
+    if not code.is_own(cls):
+        return issubclass(cls, (*CONTAINERS, Iterator))
+    if is_record(cls) and is_frozen(cls):
         return any(is_mutable(getattr(value, name, None), code) for name in field_names(cls))
-    is_own_object = code.is_own(cls) and not issubclass(cls, Enum | type)
-    return is_own_object or issubclass(cls, (*CONTAINERS, Iterator))
+    return not issubclass(cls, Enum | type)
