@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Any
 from zlib import crc32
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from ...actors import App
 from ...actors.limits import Limits
@@ -85,7 +85,7 @@ def save(log: Log, directory: Path) -> None:
         record = BuildRecord.read(body) if is_build else None
         if record is None:
             return time_ns, kind, body
-        whole = records[int(record.names or 0)].encode()
+        whole = evolve(records[int(record.names or 0)], rules=record.rules).encode()
         return time_ns, kind, dropping_values(whole) if may_drop_values(body) else whole
 
     entries = [with_sources(*entry) for entry in log.entries]

@@ -6,7 +6,9 @@ import re
 import signal
 import threading
 from contextlib import ExitStack
+from datetime import UTC, datetime, time, timedelta, timezone
 from decimal import Decimal
+from functools import reduce
 from itertools import count
 from random import Random
 
@@ -14,6 +16,7 @@ import psycopg
 import pytest
 from attrs import evolve
 from mirrored import Account
+from msgspec.inspect import type_info
 from paths import APPS
 from processes.cluster import cluster
 from processes.command import leftfold
@@ -24,11 +27,13 @@ from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.config import TransportLimits
 from leftfold.tools.metrics.prometheus import Collector
+from leftfold.tools.mirror.column_types import column_type
 from leftfold.tools.mirror.target import Target
 
 pytestmark = pytest.mark.campaign
 APP = "mirrored:app"
 SMALL_SEGMENTS = evolve(TransportLimits.smallest(), segment_bytes=64 << 10)
+FAR_EAST = timezone(timedelta(hours=23))
 _numbers = count()
 
 
@@ -361,3 +366,59 @@ def test_a_password_is_taken_only_from_the_environment(address, monkeypatch):
     assert "pw" not in str(refusal.value)
     monkeypatch.setenv("SECRET", "pw")
     assert str(Target.parse(address.replace("pw", "$SECRET"), "leftfold")) == "db/x/leftfold"
+
+
+def replace_with(site, header, fields, *options):
+    """Mirror a new cluster, whose one actor has the key 7, over the site's tables."""
+    site.cwd = site.folder / f"app{next(_numbers)}"
+    site.cwd.mkdir()
+    source = RELEASE.format(header=header, name="Wallet", fields="\n    ".join(fields))
+    (site.cwd / "shop.py").write_text(f"from datetime import *\nfrom decimal import *{source}")
+    site.directory = site.cwd / "data"
+    with replica(site.directory, "shop:app", app_directory=str(site.cwd)):
+        opened = leftfold("call", "Wallet", "7", "open", "--dir", site.directory, cwd=site.cwd)
+        assert opened.returncode == 0, opened.stderr
+    if site.sql("SELECT to_regclass('_mirror')") != [(None,)]:
+        options += "--replace", site.sql("SELECT id FROM _mirror")[0][0]
+    return site.once("Wallet", *options)
+
+
+def test_keys_and_columns_change_their_types_in_place(site):
+    replace_with(site, "Wallet(Actor[int])", ["xmin: int = 1", "items: dict[int, int] = {1: 2}"])
+    site.sql("CREATE INDEX mine ON wallet (_xmin); CREATE VIEW v AS SELECT _xmin FROM wallet")
+    fields = ["xmin: str = 'a'", "items: dict[str, int] = {'b': 2}"]
+    assert re.search(r"view \S*v depends", replace_with(site, "Wallet(Actor[str])", fields).stderr)
+    site.sql("DROP VIEW v")
+    assert replace_with(site, "Wallet(Actor[str])", fields).returncode == 0
+    rows = site.sql("SELECT key, _xmin, item_key FROM wallet JOIN wallet_items USING (key)")
+    assert rows == [("7", "a", "b")]
+    assert site.sql("SELECT to_regclass('mine')") == [("mine",)]
+
+
+def test_a_field_that_may_have_replaced_an_omitted_one_is_not_published(site):
+    omit = "--omit", "Wallet.pin"
+    replace_with(site, "Wallet(Actor[str])", ["pin: str = 'x'"], *omit)
+    refusal = replace_with(site, "Wallet(Actor[str])", ["pin_hash: str = 'x'"], *omit)
+    assert "may now be in Wallet.pin_hash" in refusal.stderr
+    assert site.sql("SELECT * FROM wallet") == [("7",)]
+
+
+@pytest.mark.parametrize(
+    ("hint", "fitting", "misfit"),
+    [
+        (int, 1 - 10**1_000, -(10**1_000)),
+        (Decimal, Decimal("9E+131071"), Decimal("1E+131072")),
+        (Decimal, Decimal("1E-16383"), Decimal("0E-16384")),
+        (float, 5e-324, 2**53 + 1),
+        (time, time.max, time(tzinfo=UTC)),
+        (timedelta, timedelta(-2, 7, 1), "another type"),
+        (datetime, datetime(2000, 1, 1, tzinfo=FAR_EAST), datetime.min.replace(tzinfo=FAR_EAST)),
+        (list, ["..."], reduce(lambda inner, _: [inner], range(101), [])),
+    ],
+    ids=lambda value: type(value).__name__,
+)
+def test_a_value_is_stored_exactly_or_is_a_misfit(server, hint, fitting, misfit):
+    column = column_type(type_info(hint))
+    (text, null), misfits = column.texts([fitting, misfit])
+    assert (null, misfits) == (r"\N", [1])
+    assert server.call(f"SELECT '{text}'::{column.name}") == [(fitting,)]

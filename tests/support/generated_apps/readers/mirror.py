@@ -37,9 +37,16 @@ class Mirror:
         with suppress(psycopg.errors.UndefinedTable):
             return self.server.call(f"SELECT {column} FROM {self.schema}._mirror")[0][0]
 
+    def qualified(self, table):
+        return f'{self.schema}."{table.encode().lower().decode()}"'
+
+    def column_names(self, table):
+        with psycopg.connect(self.server.url) as connection:
+            return [name for name, _ in connection.execute(COLUMNS, [self.qualified(table)])]
+
     def rows(self, table):
         """Each is a dict of JSON values, without the escapes."""
-        name = f'{self.schema}."{table.encode().lower().decode()}"'
+        name = self.qualified(table)
         with psycopg.connect(self.server.url, options="-c TimeZone=UTC") as connection:
             columns = connection.execute(COLUMNS, [name]).fetchall()
             cells = [AS_JSON.get(kind, "{}").format(f'"{column}"') for column, kind in columns]
@@ -49,11 +56,14 @@ class Mirror:
         return [dict(zip(dict(columns), row, strict=True)) for row in rows]
 
 
-def _check(mirror, world):
+def _check(mirror, world, new):
+    """A release adds its columns at the end, so they are read in the order of a `new` mirror."""
     actors = world.model.actors
     for number, table in enumerate(tables_of(actors, world.model.state)):
         is_dict = number >= len(actors)  # It begins with an id.
-        rows = [[*row.values()][is_dict:] for row in mirror.rows(table.name)]
+        names = new.column_names(table.name)
+        expect("columns", sorted(mirror.column_names(table.name)), sorted(names))
+        rows = [[row[name] for name in names[is_dict:]] for row in mirror.rows(table.name)]
 
         def check(cells, row):
             expect("number of columns", len(row), len(cells))
@@ -82,11 +92,16 @@ def follow(world):
     has_all = f"cluster = '{cluster}' AND log_index >= {world.indexes[-1]} AND problem IS NULL"
     text = world.mirrors[world.directory].text
     wait_until("the mirror has caught up", lambda: world.mirror.position(has_all), text)
-    _check(world.mirror, world)
+    _check(world.mirror, world, _new_mirror(world) if world.model.version else world.mirror)
+
+
+def _new_mirror(world):
+    mirror = Mirror(world.servers)
+    leftfold(*mirror.arguments(_classes(world), world.directory), "--once")
+    return mirror
 
 
 @reader(NAME, "mirror", in_process=0.05, replicas=0.2, server="postgresql")
 def _once(world):
-    mirror = Mirror(world.servers)
-    leftfold(*mirror.arguments(_classes(world), world.directory), "--once")
-    _check(mirror, world)
+    mirror = _new_mirror(world)
+    _check(mirror, world, mirror)
