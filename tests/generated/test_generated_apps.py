@@ -9,6 +9,7 @@ from generated_apps.pasted import generate
 needs_programs = pytest.mark.skipif(
     not all(map(shutil.which, ("node", "tsc"))), reason="needs Node.js and TypeScript's compiler"
 )
+needs_postgresql = pytest.mark.skipif(not shutil.which("psql"), reason="needs PostgreSQL")
 
 
 def check(seeds, mode, *options, jobs=2):
@@ -22,12 +23,12 @@ def check(seeds, mode, *options, jobs=2):
 
 @pytest.mark.campaign
 def test_a_few_apps_in_process():
-    check("0-5", "in-process", "--without", "TypeScript")
+    check("0-5", "in-process", "--without", "TypeScript|mirror")
 
 
 @pytest.mark.sampled
 @pytest.mark.timeout(3_600)
-@pytest.mark.parametrize("mode", ["releases", "strict"])
+@pytest.mark.parametrize("mode", [pytest.param("releases", marks=needs_postgresql), "strict"])
 def test_histories_of_releases(mode):
     check("0-4" if SHORT else "0-299", mode)
 
@@ -45,6 +46,7 @@ def test_a_prepared_conversion_equals_a_direct_one():
 
 
 @needs_programs
+@needs_postgresql
 @pytest.mark.sampled
 @pytest.mark.timeout(3_600)
 def test_many_apps():
@@ -52,6 +54,7 @@ def test_many_apps():
 
 
 @needs_programs
+@needs_postgresql
 @pytest.mark.long
 @pytest.mark.timeout(16 * 3_600)
 @pytest.mark.parametrize(

@@ -13,7 +13,7 @@ from pathlib import Path
 from random import Random
 from unittest import mock
 
-from attrs import Factory, frozen
+from attrs import frozen
 from samples.releases import FROZEN
 
 from leftfold.actors import testing
@@ -42,9 +42,11 @@ _numbers = count()
 class ReleaseCase:
     seed: int
     mode: str = MODE
-    readers: tuple = Factory(
-        lambda self: (mirror.NAME,) * (self.seed % MIRRORED_SEEDS_STEP == 1), takes_self=True
-    )
+
+    @property
+    def readers(self):
+        is_mirrored = self.mode == MODE and self.seed % MIRRORED_SEEDS_STEP == 1
+        return (mirror.NAME,) if is_mirrored else ()
 
 
 def run_releases(case, servers):
