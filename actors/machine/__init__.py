@@ -61,7 +61,10 @@ guards.c           admits the callers that `allow=` names, and never refuses; se
 named_callers.c    the commands and queries for which a client names a caller
                    repeats `ask_as` in requests/operator_commands.py
                    test_guards_in_c.py
-web_calls.c        those within a web server's requests
+import_calls.c     an imported command that is next in its source
+                   repeats `take` in requests/imports.py
+                   test_imports.py
+web_calls.c        the commands and queries within a web server's requests
                    repeats `run_imported` and `run_query` in execution.py
                    test_guards_in_c.py
 live_queries.c     a live query for one admitted caller, and the report of what it has read

@@ -139,7 +139,7 @@ static inline void set_context_slot(struct transaction *transaction, size_t offs
 }
 
 /* The numbers of the system requests that C recognizes, besides those of for_callers.h. */
-enum { LEASE_EFFECT = 2, FINISH_EFFECT = 3, TRACK_QUERY = 35 };
+enum { LEASE_EFFECT = 2, FINISH_EFFECT = 3, IMPORT_MESSAGE = 11, TRACK_QUERY = 35 };
 
 /* effect_calls.c */
 
@@ -147,8 +147,16 @@ enum { LEFT_TO_PYTHON = -1 };
 /* Like `run`, for a LeaseEffect or a FinishEffect. If it returns LEFT_TO_PYTHON, nothing has changed. */
 int run_worker_request(struct command_loop *self, const struct execution *execution);
 
+/* import_calls.c */
+
+/* The same for an ImportMessage. */
+int run_import(struct command_loop *self, const struct execution *execution);
+
 /* named_callers.c */
 
+struct for_caller;
+/* The target of an encoded message. NULL: there is none, or its keys have another type. */
+struct target *target_of_call(struct command_loop *self, const struct for_caller *call);
 /* Describe the message within a system request, and return its target. NULL: the request is left to Python. */
 struct target *unwrap(struct command_loop *self, const struct execution *wrapper, struct execution *inner, struct command *command);
 /* Like `run` and `answer_execution`. */

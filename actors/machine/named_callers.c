@@ -20,15 +20,23 @@ static int has_key_type(const struct target *target, struct byte_run name)
     return name.length == target->key_type_bytes && are_equal(name.bytes, target->key_type, target->key_type_bytes);
 }
 
+struct target *target_of_call(struct command_loop *self, const struct for_caller *call)
+{
+    if (self->ids_by_name == Py_None)
+        return NULL;
+    struct target *target = target_of(self, call->message_id ? (uint16_t)call->message_id : id_named(self, call->name));
+    return target && has_key_type(target, call->key_type) ? target : NULL;
+}
+
 struct target *unwrap(struct command_loop *self, const struct execution *wrapper, struct execution *inner, struct command *command)
 {
     struct for_caller call = {0};
     int is_query = wrapper->command->type == TYPE_QUERY;
-    if (self->ids_by_name == Py_None || wrapper->command->version != (is_query ? QUERY_AS : ASK_AS) ||
+    if (wrapper->command->version != (is_query ? QUERY_AS : ASK_AS) ||
         !read_for_caller(wrapper->body, wrapper->body_bytes, &call))
         return NULL;
-    struct target *target = target_of(self, call.message_id ? (uint16_t)call.message_id : id_named(self, call.name));
-    if (!target || target->route->is_query != is_query || !has_key_type(target, call.key_type))
+    struct target *target = target_of_call(self, &call);
+    if (!target || target->route->is_query != is_query)
         return NULL;
     *command = *wrapper->command;
     command->tag = target->id;
@@ -83,6 +91,11 @@ int run_system_request(struct command_loop *self, const struct execution *execut
     if ((number == LEASE_EFFECT || number == FINISH_EFFECT) && may_run_inner(self, has_skips) && !self->slow) {
         stopwatch_enter(stopwatch_of(self), ACTIVITY_SYSTEM);
         int done = run_worker_request(self, execution);
+        if (done != LEFT_TO_PYTHON)
+            return done;
+    }
+    if (number == IMPORT_MESSAGE && may_run_inner(self, has_skips) && !self->slow) {
+        int done = run_import(self, execution);
         if (done != LEFT_TO_PYTHON)
             return done;
     }

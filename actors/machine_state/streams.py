@@ -29,8 +29,9 @@ from ..limits import (
 )
 from ..post import Stamp
 from ..protocol.failure import shortened
+from ..protocol.rejection import reason_in
 from ..protocol.rules import Rules
-from ..protocol.slot_layout import EVENT
+from ..protocol.slot_layout import EVENT, Status
 from .retained_events import Position, RetainedEvents
 from .returned_posts import ReturnedPosts
 
@@ -43,6 +44,15 @@ Digest = Annotated[int, Meta(ge=0, le=DIGEST_MAX)]
 def next_digest(digest: int, checksum: int) -> int:
     """The running hash of a source after one more message. import_calls.c repeats this."""
     return (digest * DIGEST_FACTOR + checksum + 1) & DIGEST_MAX
+
+
+def failure_in(answer: tuple[int, int, bytes]) -> str | None:
+    """Why an imported command has failed; None if it was applied."""
+    status, _, text = answer
+    if status in (Status.OK, Status.REPLY_TOO_LARGE):
+        return None
+    reason = reason_in(text)
+    return reason if status == Status.REJECTED else f"{Status(status).name}: {reason}"
 
 
 def sources_max(rules: Rules) -> int:
@@ -130,6 +140,11 @@ class Source:
         self.set_aside += 1
         self.dead_letters.append(DeadLetter(position, shortened(reason)))
         del self.dead_letters[:-DEAD_LETTERS_MAX]
+
+    def add_failure(self, answer: tuple[int, int, bytes]) -> None:
+        """For import_calls.c: the last message has had this answer."""
+        if (reason := failure_in(answer)) is not None:
+            self.add_dead_letter(self.position, reason)
 
 
 @define

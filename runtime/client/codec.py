@@ -196,6 +196,7 @@ class Route(NamedTuple):
 def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = "") -> None:
     """Let C encode the next calls like this one."""
     cls = encoded.message
+    may_lose_fields = "__record_types__" in vars(cls) and message_id(cls) != SYSTEM
     if len(routes) >= ROUTES_MAX:
         routes.clear()
     routes[cls] = Route(
@@ -204,7 +205,7 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         encoded.version,
         encoded.key_type,
         _native_codec(cls),
-        encode_request if "__record_types__" in vars(cls) else encode_body,
+        encode_request if may_lose_fields else encode_body,
         _reply_readers(cls),
         evolve(encoded, key=b"", body=b""),
         _key_encoder(cls, key),

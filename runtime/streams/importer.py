@@ -150,10 +150,24 @@ class Importer:
         name, read, is_tracked = self.name, self.read, self.dead_letter_file is not None
         bytes_max = self.cluster.message_bytes_max
         requests: list[ImportMessage] = []
-        for position, data, _, ordinal in messages:
-            content = read(data, bytes_max)
+        for message in messages:
+            position, data = message.position, message.data
+            command, post, sender, unreadable = read.plain(data, bytes_max), None, "", ""
+            if command is None:
+                command, post, sender, unreadable = read(data, bytes_max)
             requests.append(
-                ImportMessage(name, previous, position, crc32(data), *content, is_tracked, ordinal)
+                ImportMessage(
+                    name,
+                    previous,
+                    position,
+                    crc32(data),
+                    command,
+                    post,
+                    sender,
+                    unreadable,
+                    is_tracked,
+                    message.ordinal,
+                )
             )
             previous = position
         return messages, requests

@@ -306,10 +306,12 @@ class MessageReader:
             )
         return routes[0]
 
-    def __call__(self, data: bytes, bytes_max: int = MESSAGE_BYTES_MAX) -> Content:
+    def plain(self, data: bytes, bytes_max: int) -> EncodedCommand | None:
+        """The command in a message of the usual kind; None if it takes a call of this reader."""
         # No scalar takes four times as many bytes in a command as in JSON.
-        if len(data) < bytes_max // 4 and (command := self._read_plain(data)):
-            return Content(command)
+        return self._read_plain(data) if 4 * len(data) < bytes_max else None
+
+    def __call__(self, data: bytes, bytes_max: int = MESSAGE_BYTES_MAX) -> Content:
         data = data.removeprefix(codecs.BOM_UTF8)
         try:
             if self.parse is None or POST_START.match(data):

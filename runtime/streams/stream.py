@@ -12,6 +12,8 @@ from collections.abc import Awaitable, Callable, Sequence
 from typing import Any, ClassVar, NamedTuple, Protocol, runtime_checkable
 from zlib import crc32
 
+import msgspec
+
 from ...actors.limits import STREAM_NAME_BYTES_MAX
 from ...actors.machine_state.streams import SinkEnd
 from ..client.service_client import RETRY_S, Outage
@@ -86,8 +88,8 @@ class TooShort(ConnectionError):
         )
 
 
-class Message(NamedTuple):
-    """A message of a source."""
+class Message(msgspec.Struct, frozen=True, gc=False):
+    """A message of a source. A Struct is made three times as fast as a named tuple."""
 
     position: str
     data: bytes
@@ -173,8 +175,9 @@ class Source(Stream, Protocol):
         ...
 
 
-def stream_at(address: str, name: str, *, readable: bool = False) -> Any:
-    """The stream of this name at a server's URL, or the file at a path. It is not opened."""
+def stream_at(address: str, name: str, *, readable: bool = False, for_posts: bool = False) -> Any:
+    """The stream of this name at a server's URL, or the file at a path. It is not opened.
+    It is a sink, unless it is to be `readable`. A sink `for_posts` must suit an importer too."""
     address = with_environment(address)
     if "://" not in address and re.search(r"password\s*=|^[^/]*:.*@", address):
         raise OperatorError(
@@ -189,7 +192,7 @@ def stream_at(address: str, name: str, *, readable: bool = False) -> Any:
             f"{scheme if scheme.isalnum() else '...'}:// is not a known kind of stream: write "
             "nats://, redis://, postgresql://, or the path of a file."
         )
-    if readable and kind is POSTGRESQL:
+    if (readable or for_posts) and kind is POSTGRESQL:
         raise OperatorError("Nothing is imported from PostgreSQL: use NATS, Redis or a file.")
     if readable and kind is JSON_LINES:
         kind = LINE_SOURCE

@@ -43,7 +43,7 @@ browsers.py      what a browser costs
 clicks.py        from a click to the other players, against Colyseus and Socket.IO
 fix.py           orders over FIX, against QuickFIX
 mirror.py        the state into PostgreSQL, against COPY
-export.py        events into JetStream, and back
+export.py        events into JetStream, and back; with file_loads.py, `import` and `set --from`
 
 load/      the apps that are measured, and the clients that load them
 crowds/    buyers who do not wait, and what they visit

@@ -1,10 +1,10 @@
-"""Export to JetStream, compared with a bare publisher, and import from it.
+"""Export to JetStream, compared with a bare publisher, and import from it; and loads of files.
 
-    python -m leftfold.tools.benchmarks.export [--events N] [--runs N] [--json]
+    python -m leftfold.tools.benchmarks.export [--events N] [--rows N] [--runs N] [--json]
 
 The exporter reads the events of one replica, converts them to JSON and writes them. The bare
 publisher is nats-py alone, given the same messages and headers in the same prebuilt batches. The
-server syncs each batch.
+server syncs each batch. file_loads.py measures the files.
 """
 # nats-py leaves some parameters without types:
 # pyright: reportUnknownMemberType=false
@@ -33,6 +33,7 @@ from ...runtime.streams.jetstream import POSITION, TIME, JetStream
 from ...runtime.streams.records import EventRecords, MessageReader, Record, position_text
 from ..replicas.child_process import Child, tied_to_parent
 from ..replicas.local_cluster import free_ports
+from .file_loads import measure_loads, show_loads
 from .measure.report import program
 from .replica import LEDGER_APP
 from .rivals import nats_server
@@ -52,7 +53,7 @@ class RecordingStream(JetStream):
         return await super().append(records, after)
 
 
-def run(events: int = 100_000, runs: int = 3) -> dict[str, Any]:
+def run(events: int = 100_000, runs: int = 3, rows: int = 200_000) -> dict[str, Any]:
     """Messages per second in each run."""
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
         (port,) = free_ports("127.0.0.1", 1)
@@ -64,10 +65,11 @@ def run(events: int = 100_000, runs: int = 3) -> dict[str, Any]:
             try:
                 child.start()
                 url, letters = f"nats://127.0.0.1:{port}", DeadLetterFile(Path(scratch) / "letters")
-                return asyncio.run(_measure(child.port, url, letters, events, runs))
+                rates = asyncio.run(_measure(child.port, url, letters, events, runs))
             finally:
                 server.kill()
                 child.kill()
+        return rates | {"files": measure_loads(Path(scratch), rows, runs)}
 
 
 async def _measure(
@@ -140,10 +142,12 @@ async def _publish(url: str, stream: str, batches: list[Batch]) -> None:
 
 def show(results: dict[str, Any]) -> None:
     """Print the medians and the ranges."""
-    for name, rates in results.items():
+    for name in ("exporter", "bare nats-py", "importer"):
+        rates = results[name]
         print(f"{name:14}{median(rates):9,.0f} /s  ({min(rates):,.0f} to {max(rates):,.0f})")
     pairs = zip(results["exporter"], results["bare nats-py"], strict=True)
     print(f"exporter / bare: {median(ours / bare for ours, bare in pairs):.2f}")
+    show_loads(results["files"])
 
 
 main = program(run, show)

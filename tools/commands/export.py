@@ -93,7 +93,7 @@ def export(
         records = EventRecords(loaded, load_function(format, "--format") if format else None)
         default = re.sub(r"\W", "_", f"{loaded.name}_events", flags=re.ASCII)
     refuse_password(to)
-    sink: Sink = stream_at(to, stream or default, readable=bool(posts_to))
+    sink: Sink = stream_at(to, stream or default, for_posts=bool(posts_to))
     sys.set_int_max_str_digits(0)  # An event may hold an integer of any size.
     connect = find_cluster(directory, connect).awaited_address_list()
     with Service(connect, as_json=json, once=once) as service:

@@ -28,13 +28,19 @@ from ...limits import (
 )
 from ...machine_state.pending_effects import EFFECT, NEVER_NS, Outcome, PendingEffect, Phase
 from ...machine_state.state import State
-from ...machine_state.streams import RETRY_MARK, Source, Tracking, next_digest, sources_max
+from ...machine_state.streams import (
+    RETRY_MARK,
+    Source,
+    Tracking,
+    failure_in,
+    next_digest,
+    sources_max,
+)
 from ...machine_state.timers import Timer
 from ...post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
 from ...protocol import wordings
 from ...protocol.failure import Code, describe_error, shortened
 from ...protocol.plain_text import shown
-from ...protocol.rejection import reason_in
 from ...protocol.slot_layout import Status
 from ...schema.routes import encode_body
 from ...system_messages.system_requests import (
@@ -237,11 +243,7 @@ class Imports:
         if route is not None and route.method.internal and route.message not in self.app.imports:
             name = route.message.__name__
             return f"{name} is internal: list it in App(imports=[{name}])"
-        status, _, text = self.executor.run_imported(command, cause)
-        if status in (Status.OK, Status.REPLY_TOO_LARGE):
-            return None
-        reason = reason_in(text)
-        return reason if status == Status.REJECTED else f"{Status(status).name}: {reason}"
+        return failure_in(self.executor.run_imported(command, cause))
 
     def _return_once(
         self, post: Post, cause: object, source: Source, *, is_retry: bool

@@ -11,13 +11,14 @@ from leftfold import App, Folded, Rejected
 from leftfold.actors import ledger
 from leftfold.actors.limits import HOLDS_MAX, SECOND_NS, Limits
 from leftfold.actors.machine_state.state import Quarantine
+from leftfold.actors.machine_state.streams import Origin, next_digest
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.error_texts import explained_dead_letter
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.actors.testing import CommandFailed, carry
-from leftfold.runtime.streams.records import events_of
+from leftfold.runtime.streams.records import MessageReader, events_of
 
 FEW = Limits(events_kept_max=5, events_kept_bytes_max=2_048, message_bytes_max=512)
 
@@ -273,3 +274,26 @@ def test_a_hold_is_not_released_if_a_post_has_arrived_since_its_check(bank):
         bank.east.ask_system(requests.ReleaseHold("posts to west", (0, 0, 0)))
 
     assert bank.east.ask_system(requests.ReleaseHold("posts to west", post.stamp[1:])).changed
+
+
+def test_c_consumes_a_tracked_source_as_python_does():
+    """A strict `Folded` leaves every request to Python."""
+    sources = []
+    for strict in (True, False):
+        fold, digest = Folded(ledger.app, strict=strict), 0
+        fold.ask_system(requests.BeginSource("in", Origin(["here"], "1", 0), 0))
+        for number, cents in enumerate([5, 7, -1, 9], 1):
+            line = b'{"key": "a", "message": "PayIn", "fields": {"cents": %d}}' % cents
+            positions, checksum = (str(number - 1 or ""), str(number)), 0xFFFFFFF0 + number
+            content = MessageReader(ledger.app)(line)
+            request = requests.ImportMessage("in", *positions, checksum, *content, True, number + 1)
+            assert [fold.ask_system(request).changed for _ in range(2)] == [True, False]
+            digest = next_digest(digest, checksum)
+        state = fold.ask_system(requests.ReadSource("in"))
+        assert (state.source.origin.digest, state.source.set_aside) == (digest, 1)
+        sources.append(
+            (state.source, state.tracking.skipped, fold.actor(ledger.Account, "a").cents)
+        )
+        fold.check_replay()
+
+    assert sources[0] == sources[1]
