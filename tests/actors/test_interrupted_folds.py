@@ -8,6 +8,7 @@ from itertools import count
 import pytest
 
 from leftfold import Actor, App, Folded, command, event, timer
+from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.testing import Scenario, StrictViolation
 
 pytestmark = pytest.mark.filterwarnings("ignore::leftfold.testing.AppWarning")
@@ -64,7 +65,8 @@ class Tally(Actor[str]):
             poll()
 
 
-app = App(actors=[Tally])
+with code_of_a_log():  # New code could not read the keyboard.
+    app = App(actors=[Tally])
 
 
 def history(fold):

@@ -4,7 +4,9 @@ import asyncio
 import contextvars
 import gc
 import gzip
+import importlib
 import random
+import sys
 import time
 import weakref
 from contextlib import ExitStack, closing
@@ -21,7 +23,10 @@ from leftfold.runtime.web.http.http_connection import HttpConnection, HttpServer
 from leftfold.runtime.web.http.json_requests import body_of
 from leftfold.runtime.web.http.proxies import TrustedProxies
 from leftfold.runtime.web.wire.http_messages import Problem, Response
-from leftfold.tools.orders.text_file import zstd
+
+zstd = importlib.import_module(
+    "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
+)
 
 CHUNKED = "Transfer-Encoding: chunked"
 HTTP2_OFFER = "Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABk"
