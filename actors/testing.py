@@ -35,7 +35,7 @@ from .access.private_events import decode_audience, is_from_class, sender_in
 from .app import App
 from .clock.instants import datetime_of, instant_ns
 from .codec.message_sizes import outside_bytes_max
-from .codec.subclasses import may_hold_subclasses
+from .codec.subclasses import refuse_subclasses
 from .determinism.address_hashes import ReversedSets
 from .determinism.breakpoints import BREAKPOINTS, always_stop
 from .effect import Cancelled, Effect, GaveUp
@@ -93,7 +93,6 @@ from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released
 from .snapshot.reader import LoadBuild
 from .system_messages import system_requests as requests
 from .system_messages.job_requests import CancelJob, DiscardJob, ResumeJob, RetryJob
-from .transaction.conversion import warn_of_subclasses
 
 A = TypeVar("A")
 K = TypeVar("K")
@@ -474,9 +473,7 @@ class Folded:
     def slot(self, key: Key, command: object, caller: str = "") -> bytes:
         """The padded slot in which a client would send this as its next request."""
         id, body = self.app.encode(command)
-        if may_hold_subclasses(type(command)):
-            with issuing_warnings():
-                warn_of_subclasses(command)
+        refuse_subclasses(command)
         encoded = self.app.route_for(type(command)).actor.encode_key(key)
         type_, request, unanswered = SlotType.COMMAND, self._requests[caller] + 1, 1
         if self.app.is_query(type(command)):

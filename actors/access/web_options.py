@@ -13,7 +13,7 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 
 class Unbounded:
-    """Lets pages and HTTP clients send NaN, infinities and extreme Decimals in a field.
+    """Lets callers send NaN, infinities and extreme Decimals in a field.
 
         from typing import Annotated
 
@@ -24,8 +24,8 @@ class Unbounded:
             def report(self, reading: Annotated[float, Unbounded]) -> None:
                 self.last = reading
 
-    Without `Unbounded`, the web server refuses such numbers, since a check like `if amount <= 0`
-    would miss NaN.
+    Without `Unbounded`, such a request is refused, since a check like `if amount <= 0` would miss
+    NaN. On an actor's field, it lets `leftfold set` write them.
     """
 
 

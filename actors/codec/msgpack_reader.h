@@ -6,6 +6,8 @@
 #pragma once
 #include "message_codec.h"
 
+#include <math.h>
+
 struct reader {
     const uint8_t *at, *end;
 };
@@ -53,6 +55,7 @@ static inline PyObject *read_int(struct reader *reader, uint8_t head)
     return head == 0xcf ? PyLong_FromUnsignedLongLong(number) : PyLong_FromLongLong((int64_t)number);
 }
 
+/* NaN and the infinities are left to Python, which may refuse them (schema/extreme_numbers.py). */
 static inline PyObject *read_float(struct reader *reader)
 {
     uint64_t number;
@@ -60,7 +63,7 @@ static inline PyObject *read_float(struct reader *reader)
     if (!next_number(reader, 8, &number))
         return NULL;
     memcpy(&value, &number, sizeof value);
-    return PyFloat_FromDouble(value);
+    return isfinite(value) ? PyFloat_FromDouble(value) : NULL;
 }
 
 /* Read the length after a head, which has 1, 2 or 4 bytes by its size class, and then that many bytes. */

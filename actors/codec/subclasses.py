@@ -1,12 +1,21 @@
-"""Finds instances of subclasses in a message, which its receiver would decode as the declared class."""
+"""Finds instances of subclasses in a message, which its receiver would decode as the declared class.
+
+For a reply or an event that is meant: it keeps the subclass's fields private. But a method that is
+passed one would lose its fields and its behavior, so arguments are refused.
+"""
 
 from collections import deque
 from collections.abc import Iterator
-from typing import Any, cast
+from functools import lru_cache
+from itertools import repeat
+from typing import Any, cast, get_origin
 
-from ..notices.app_warnings import warn_in_client
+from msgspec import inspect
+
 from .integers import encode
-from .records import field_names, is_record
+from .json_input import alternatives, item_types, type_info
+from .message_codec import CLASSES_MAX
+from .records import HOOKS, field_names, is_record
 from .unions import UNTOUCHED
 
 
@@ -18,10 +27,8 @@ def may_hold_subclasses(cls: type) -> bool:
     return False
 
 
-def subclasses_in(message: object) -> Iterator[tuple[type, type]]:
-    """Each undeclared subclass in a message that can be encoded, with its declared base."""
-    if not may_hold_subclasses(type(message)):
-        return
+def holds_subclass(message: object) -> bool:
+    """Whether a message that can be encoded holds a subclass that none of its fields declares."""
     declared: frozenset[type] = vars(type(message))["__record_types__"]
     waiting: list[Any] = [message]
     while waiting:
@@ -36,32 +43,83 @@ def subclasses_in(message: object) -> Iterator[tuple[type, type]]:
         elif is_record(cls):
             base = next((base for base in cls.__mro__ if base in declared), cls)
             if base is not cls:
-                yield cls, base
+                return True
             waiting += (getattr(value, name, None) for name in field_names(base))
+    return False
 
 
-def describe_subclass(message: object, sent: type, base: type) -> tuple[str, str]:
-    """The problem and the remedy for W103."""
+def refuse_subclasses(message: object, error: type[TypeError] = TypeError) -> None:
+    """Raise if the method that takes this message would get another class than it holds, or an
+    object whose hook has never run."""
+    cls = type(message)
+    if not may_hold_subclasses(cls) and not _holds_hooks(cls):
+        return
+    waiting: list[tuple[Any, inspect.Type]] = [(message, type_info(cls))]
+    while waiting:
+        value, info = waiting.pop()
+        if value.__class__ in UNTOUCHED:
+            continue
+        members = alternatives(info)
+        if is_record(value.__class__):
+            record = _nearest_record(value.__class__, members)
+            if record is None:
+                continue  # The receiver's decoder judges it.
+            if (base := get_origin(record.cls) or record.cls) is not value.__class__:
+                raise error(_describe(cls, value.__class__, base))
+            waiting += ((getattr(value, each.name, None), each.type) for each in record.fields)
+        elif isinstance(value, dict):
+            _refuse_unconstructed(cls, members, error)
+            waiting += _typed_entries(cast(dict[Any, Any], value), members)
+        elif isinstance(value, list | tuple | set | frozenset | deque):
+            waiting += zip(cast(Any, value), item_types(members) or (), strict=False)
+
+
+@lru_cache(CLASSES_MAX)
+def _holds_hooks(cls: type) -> bool:
+    return any(map(_has_hook, vars(cls).get("__record_types__", ())))
+
+
+def _has_hook(cls: object) -> bool:
+    return any(hasattr(cls, name) for name in HOOKS)
+
+
+def _refuse_unconstructed(
+    message: type, members: list[inspect.Type], error: type[TypeError]
+) -> None:
+    """For a dict in the place of a record. A decoder would not let the hook change anything."""
+    for member in members:
+        if isinstance(member, inspect.DataclassType) and _has_hook(member.cls):
+            name = member.cls.__name__
+            raise error(f"a dict in {message.__qualname__} would skip a hook: pass a {name}")
+
+
+def _nearest_record(cls: type, members: list[inspect.Type]) -> inspect.DataclassType | None:
+    records = [member for member in members if isinstance(member, inspect.DataclassType)]
+    by_class = {get_origin(record.cls) or record.cls: record for record in records}
+    return next((by_class[base] for base in cls.__mro__ if base in by_class), None)
+
+
+def _typed_entries(
+    value: dict[Any, Any], members: list[inspect.Type]
+) -> Iterator[tuple[Any, inspect.Type]]:
+    for member in members:
+        if isinstance(member, inspect.DictType):
+            yield from zip(value, repeat(member.key_type))
+            yield from zip(value.values(), repeat(member.value_type))
+        elif isinstance(member, inspect.DataclassType):  # A TypedDict, for example.
+            yield from ((value.get(field.name), field.type) for field in member.fields)
+
+
+def _describe(message: type, sent: type, base: type) -> str:
     lost = ", ".join(name for name in field_names(sent) if name not in field_names(base))
-    union = f"`{base.__name__} | {sent.__name__}`"
-    remedy = (
-        f"Send a {base.__name__}, built from its own fields. Only if every receiver may see {lost}, "
-        f"declare {union}, which reveals {lost}"
-        if lost
-        else f"Send a {base.__name__}, or declare {union}"
-    )
     return (
-        f"A {sent.__name__} in {type(message).__qualname__} arrives as a {base.__name__}"
-        + (lost and f", without {lost}"),
-        remedy,
+        f"a {sent.__name__} in {message.__qualname__} would arrive as a {base.__name__}"
+        f"{lost and f', without {lost}'}: declare `{base.__name__} | {sent.__name__}`, or pass a "
+        f"{base.__name__}"
     )
 
 
 def encode_request(message: object) -> bytes:
-    """Encode a client's command or query, with a warning if fields will be lost on the way."""
-    body = encode(message)
-    if "__record_types__" in vars(type(message)):
-        for sent, base in subclasses_in(message):
-            if not {*field_names(sent)} <= {*field_names(base)}:
-                warn_in_client("W103", *describe_subclass(message, sent, base))
-    return body
+    """Encode a client's command or query. Raises TypeError for an instance of a subclass."""
+    refuse_subclasses(message)
+    return encode(message)

@@ -93,12 +93,15 @@ static void keep_numeral(PyObject *decimal, const uint8_t *text, size_t length)
 
 /* Reading */
 
+/* One that may be extreme is left to Python, which may refuse it (schema/extreme_numbers.py). */
 static int is_numeral(const uint8_t *text, uint64_t length)
 {
+    enum { USUAL_BYTES_MAX = 64 };
+    int has_small_exponent = length > 3 && text[length - 3] == 'E' && memchr("+-", text[length - 2], 2);
     for (uint64_t at = 0; at < length; at++)
-        if ((text[at] < '0' || text[at] > '9') && !memchr(".-+E", text[at], 4))
+        if ((text[at] < '0' || text[at] > '9') && !memchr(".-+", text[at], 3) && !(has_small_exponent && at == length - 3))
             return 0;
-    return 1;
+    return length <= USUAL_BYTES_MAX;
 }
 
 static PyObject *decimal_from(PyTypeObject *type, const uint8_t *text, uint64_t length)

@@ -42,6 +42,7 @@ from .constructors import (
     is_pydantic_field,
     needs_constructors,
 )
+from .hooks import hook_of
 
 T = TypeVar("T")
 ROOT = "$"
@@ -129,7 +130,10 @@ class _Builder:
         if constructor is None:
             fields = self._fields(data, info.fields, path)
             plain = [*fields.values()] if isinstance(info, NamedTupleType) else fields
-            return _located(path, self._convert, plain, info.cls)
+            instance = _located(path, self._convert, plain, info.cls)
+            if hook := hook_of(class_of(info)):  # Decoding lets it change nothing.
+                _located(path, hook.function, instance)
+            return instance
         hints, values = field_hints(info.cls), dict[str, Any]()
         for field in info.fields:
             name = field.name

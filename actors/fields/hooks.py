@@ -1,12 +1,13 @@
 """A class's `__post_init__`, which runs again when an instance is decoded or changed.
 
-From cluster version 7 on, it does not undo what a handler wrote to a field that it merely initializes:
-one with `init=False`, which it assigns without reading. And it does not run on a snapshot of the same
-build, whose objects are restored exactly. transaction/hook_runs.py says when it runs in a command.
+A decoded object was constructed before it was encoded, so the hook only checks it, and fills in the
+fields that its sender lacked. It has its way with what an operator types, and in an upgrade. There it
+does not undo what a handler wrote to a field that it merely initializes: one with `init=False`, which it
+assigns without reading. It does not run on a snapshot of the same build, whose objects are restored
+exactly. transaction/hook_runs.py says when it runs in a command.
 """
 
 import dataclasses
-import dis
 from collections.abc import Callable, Collection, Generator, Iterable, Mapping
 from contextlib import contextmanager
 from enum import Enum, auto
@@ -15,14 +16,13 @@ from types import FunctionType, MemberDescriptorType, MethodType
 from typing import Any, ClassVar, NoReturn, cast
 
 import attrs
+from msgspec import inspect
 
 from .. import _native
 from ..codec.former_names import former_names_of
 from ..codec.integers import decoder, encode
 from ..codec.records import HOOKS, field_names
-from ..notices.app_warnings import warn
 from ..protocol.entry_rules import RUNNING_ENTRY
-from ..protocol.plain_text import shown
 from .default_values import can_change
 
 UNSET: Any = object()
@@ -33,7 +33,8 @@ class DataOrigin(Enum):
 
     SNAPSHOT = auto()  # of the same build
     OTHER_BUILD = auto()
-    CLIENT = auto()  # A client must not get around what the hook computes.
+    CLIENT = auto()  # a request, which may lack the fields that its sender's build lacks
+    OPERATOR = auto()  # typed in, so nobody has constructed it
     OTHER = auto()
 
 
@@ -47,6 +48,8 @@ class Decoding:
     source: ClassVar[DataOrigin] = DataOrigin.OTHER
     stored: ClassVar[Mapping[str, Mapping[str, Collection[str]]]] = {}
     """By name of class, the fields that another build has written, with their former names."""
+    body: ClassVar[Any] = b""
+    """What `decoding_from` is decoding."""
 
 
 @contextmanager
@@ -68,11 +71,12 @@ def decoding_from(source: DataOrigin, decode: Callable[[Any], Any], body: Any) -
     """`decode(body)`, for objects from this source."""
     if Decoding.source is DataOrigin.OTHER_BUILD:
         return decode(body)
-    before, Decoding.source = Decoding.source, source
+    before = Decoding.source, Decoding.body
+    Decoding.source, Decoding.body = source, body
     try:
         return decode(body)
     finally:
-        Decoding.source = before
+        Decoding.source, Decoding.body = before
 
 
 def state_decoder(hint: Any) -> Callable[[Any], Any]:
@@ -103,9 +107,6 @@ class Hook:
         fields = () if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
         self.computed = {field.name: field.default for field in fields if not field.init}
         """The fields with `init=False`, and their defaults."""
-        code = dis.get_instructions(function) if isinstance(function, FunctionType) else ()
-        self.assigned = {each.argval for each in code if each.opname == "STORE_ATTR"}
-        """The attributes that it is known to assign."""
         self.is_needed = (attrs.has(cls) and cls.__dictoffset__ != 0) or _has_other_slots(cls)
         """Whether it may compute attributes that are not fields, which no snapshot holds."""
         self.has_only_fields = cls.__dictoffset__ != 0 and not attrs.has(cls)
@@ -139,7 +140,6 @@ class Hook:
             old = before[name]
             if old is now:
                 continue
-            self.assigned.add(name)
             if old == now:
                 if name in self.computed and can_change(old) and encode(old) == encode(now):
                     object.__setattr__(instance, name, old)  # Other references may lead to it.
@@ -169,14 +169,54 @@ class Hook:
         source, rules = Decoding.source, RUNNING_ENTRY.rules
         if source is _SNAPSHOT and rules.hooks_keep_writes and not self.is_needed:
             return
-        if not self.computed or not rules.hooks_keep_writes:
+        if rules.values_unchanged and source in (DataOrigin.CLIENT, DataOrigin.OTHER):
+            _native.unlogged(self._check_decoded, instance)
+        elif not self.computed or not rules.hooks_keep_writes:
             self.function(instance)
-        elif source is DataOrigin.CLIENT:
-            for name, sent in self.run(instance, lambda _: False).items():
-                if sent is not UNSET and self.computed.get(name, sent) != sent:
-                    self.warn_of_overwriting(instance, name, sent, "a client sent")
+        elif source in (DataOrigin.CLIENT, DataOrigin.OPERATOR):
+            self.run(instance, lambda _: False)
         else:
             self.run(instance, self._is_stored)
+
+    def check_copy(self, instance: object) -> None:
+        """Run it for what it may raise."""
+        self.function(self.decode(encode(instance)))
+
+    def _check_decoded(self, instance: object) -> None:
+        """Run it, and undo what it does to the values that were sent, at any depth."""
+        values = self.values(instance)
+        body = encode(instance) if any(map(can_change, values.values())) else None
+        sent = {name: one for name, one in values.items() if not self._is_open(instance, name, one)}
+        self.function(instance)
+        for name, value in sent.items():
+            object.__setattr__(instance, name, value)
+        if body is not None and encode(instance) != body:
+            original = self.decode(body)
+            for name in sent:
+                object.__setattr__(instance, name, getattr(original, name))
+
+    @cached_property
+    def _defaults(self) -> dict[str, Any]:
+        """By field, what a decoder fills in, unless the app's own factory makes that."""
+        defaults: dict[str, Any] = {}
+        for field in cast(inspect.DataclassType, inspect.type_info(self.cls)).fields:
+            factory: Any = field.default_factory
+            if factory in (list, dict, set, tuple):
+                defaults[field.name] = factory()
+            elif not field.required:
+                defaults[field.name] = getattr(factory, "original", field.default)
+        return defaults
+
+    def _is_open(self, instance: object, name: str, value: object) -> bool:
+        """Whether the hook may fill in a field, since the sender's build may lack it."""
+        if value is UNSET:
+            return True
+        if name not in self._defaults or value != self._defaults[name]:
+            return False
+        if name not in self.computed or not self._initializes(instance, name):
+            return True
+        # A handler may have counted such a field down to its default.
+        return Decoding.source is DataOrigin.CLIENT and name.encode() not in bytes(Decoding.body)
 
     def _is_stored(self, name: str) -> bool:
         """Whether the build that wrote the object had this field, under any name."""
@@ -187,27 +227,6 @@ class Hook:
             return False
         is_renamed = any(former in stored for former in former_names_of(self.cls).get(name, ()))
         return is_renamed or any(name in former_names for former_names in stored.values())
-
-    def warn_of_overwriting(self, instance: object, name: str, old: object, origin: str) -> None:
-        """It has replaced a value that somebody chose."""
-        warn(
-            "W104",
-            f"{self.function.__qualname__} ran again, and replaced the {name} that {origin}, "
-            f"{shown(old)}, with {shown(getattr(instance, name, None))}",
-            "Set a starting value where the object is created, and limit a value where it is written",
-            at=self.function,
-            about=name,
-        )
-
-    def warn_of_removing(self, name: str, count: int) -> None:
-        """It has removed items from a container in place."""
-        warn(
-            "W104",
-            f"{self.function.__qualname__} ran again, and removed {count} of the items in {name}",
-            "Limit a container where it is written, or use a deque with a maxlen",
-            at=self.function,
-            about=name,
-        )
 
 
 def hook_of(cls: type) -> Hook | None:

@@ -15,7 +15,6 @@ from msgspec import inspect
 from ..codec.containers import DequeType, MappingType, NamedTupleType
 from ..codec.field_types import BY_INFO
 from ..codec.unions import expanded
-from ..notices.app_warnings import Listener
 from ..table import Table, table_hint
 from .refusals import refuse
 
@@ -62,8 +61,7 @@ def without_unset_fields(
     try:
         for name, placeholder in placeholders.items():
             object.__setattr__(actor, name, placeholder)
-        with Listener():  # It drops the warnings about placeholders, such as W208 for a lookup.
-            listed = callers() if placeholders else ()
+        listed = callers() if placeholders else ()
         for name, placeholder in placeholders.items():
             if not _is_among(placeholder, listed):
                 object.__delattr__(actor, name)

@@ -22,5 +22,5 @@ plans.py         plans a lookup once for each form
 readers.py       describes a plan to reader.c and reader_ranges.c, which run its usual lookups
 criteria.py      the conditions and the order of a lookup; conditions.c tests the common values
 index_paths.py   the ranges of an index that some conditions select
-domains.py       warns of a lookup by a value that its field cannot hold
+domains.py       fails a lookup by a value that its field cannot hold
 """

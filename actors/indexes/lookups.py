@@ -14,6 +14,7 @@ import attrs
 from attrs import define
 
 from .. import _native
+from ..codec.records import field_names
 from ..errors import ContextMisuse, LimitExceeded
 from ..fields.text_keys import text_of_key
 from ..machine.replay_only.former_shortcuts import FormerShortcuts
@@ -21,7 +22,6 @@ from ..machine_state.state import State
 from ..notices.limit_warnings import near_limit
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType
-from ..transaction.shapes import field_names
 from .advice import advice_for
 from .criteria import (
     AMONG,
@@ -38,6 +38,7 @@ from .criteria import (
     incomparable,
     matcher,
 )
+from .domains import Domain
 from .index_paths import Exhausted, Path, Range, path_of, smallest_of
 from .indexes import KEY, DeclaredIndex, kept
 from .keys import KeyOrder, order_of, rank_of_parts
@@ -231,10 +232,19 @@ class Lookup:
         conditions = list[Condition]()
         for name, value in filters.items():
             conditions.append(test := self._condition(name, value))
-            if domain := self.actor.domains.get(test.field):
+            domain = self._domain(test.field, test.operator)
+            if domain is not None and self.rules.values_unchanged:
                 for choice in test.choices or ():
                     domain.check(choice)
         return conditions
+
+    @property
+    def _scalar_fields(self) -> list[str]:
+        return [name for name, domain in self.actor.domains.items() if not domain.others]
+
+    def _domain(self, field: str, operator: str) -> Domain | None:
+        domain = self.actor.domains.get(field)
+        return domain.items if domain and operator == CONTAINS else domain
 
     def _condition(self, name: str, value: Any) -> Condition:
         if name in self._fields and self.rules.fields_before_operators:
@@ -251,7 +261,7 @@ class Lookup:
         self._check_field(field)
         if suffix and value is None:
             raise ContextMisuse(f"find: {name} needs a value other than None")
-        if suffix == CONTAINS and field in self.actor.domains:
+        if suffix == CONTAINS and field in self._scalar_fields:
             raise ContextMisuse(
                 f"find: {name} looks for an item, and {field} is not a collection. To search a "
                 "text, use __startswith, or keep its words in a frozenset with an index"
@@ -315,7 +325,7 @@ class Lookup:
     def _term(self, name: str) -> Term:
         if name not in KEY_CONDITIONS:
             field, operator, _ = self._condition(name, ())
-            return Term(name, field, operator, self.actor.domains.get(field))
+            return Term(name, field, operator, self._domain(field, operator))
         if KEY_CONDITIONS[name] in ("", IN) or name in self._fields or not self.is_paged:
             raise Unplannable
         return Term(name, KEY, KEY_CONDITIONS[name], None)
@@ -330,7 +340,9 @@ class Lookup:
             limit = min(self.scan_max + 1, COUNT_MAX)
         elif type(limit) is not int or not 0 < limit <= self.scan_max:
             return None
-        former = FormerShortcuts(self._declared, self.indexes, self.actor.domains, self._conditions)
+        former = FormerShortcuts(
+            self._declared, self.indexes, self._scalar_fields, self._conditions
+        )
         keys = former.keys(filters, form[0], limit)
         if keys is None or len(keys) > self.scan_max:
             return None

@@ -45,18 +45,31 @@ PyObject *bound_after(struct lookup *lookup, PyObject *entry) { return joined(lo
 
 /* Values */
 
-/* The `comparable` of a value that C can compare, and that gives no cause for a warning. */
+/* Its class; for a tuple, the classes of its parts. */
+static PyObject *classes_of(struct lookup *lookup, PyObject *value)
+{
+    if (!PyTuple_CheckExact(value))
+        return (PyObject *)Py_TYPE(value);
+    PyObject *classes = keep(lookup, PyTuple_New(Py_SIZE(value)));
+    for (Py_ssize_t at = 0; classes && at < Py_SIZE(value); at++)
+        PyTuple_SetItem(classes, at, Py_NewRef((PyObject *)Py_TYPE(PyTuple_GetItem(value, at))));
+    return classes;
+}
+
+/* The `comparable` of a value that C can compare, and that its field can hold (domains.py). */
 static PyObject *usual_value(struct lookup *lookup, const struct term *term, PyObject *given)
 {
     const struct compared_types *types = &lookup->reader->types;
     PyObject *value = keep(lookup, new_comparable(types, term->members == Py_None ? NULL : term->members, given));
     if (!value || is_plain_value(types, value) <= 0 || is_nan(types, value))
         return NULL;
-    if (term->operation != Py_EQ && term->operation != OPERATION_IN)
-        return value == Py_None ? NULL : value;
-    if (term->classes == Py_None)
+    int is_whole = term->operation == Py_EQ || term->operation == OPERATION_IN;
+    if (!is_whole && value == Py_None)
+        return NULL;
+    if (term->classes == Py_None || !(is_whole || term->operation == OPERATION_CONTAINS))
         return value;
-    int may_be_held = PySet_Contains(term->classes, (PyObject *)Py_TYPE(value));
+    PyObject *classes = classes_of(lookup, value);
+    int may_be_held = classes ? PySet_Contains(term->classes, classes) : -1;
     return (may_be_held ? may_be_held : PySet_Contains(term->choices, value)) > 0 ? value : NULL;
 }
 

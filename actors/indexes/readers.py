@@ -53,7 +53,7 @@ def _term(term: Term, keys: KeyOrder) -> tuple[Any, ...]:
     name, field, operator, domain = term
     if field == KEY:
         return name, KEY, IN_PYTHON, None, None, None, partial(_key_set, keys, operator)
-    values = (domain.classes, domain.choices, domain.members) if domain else (None, None, None)
+    values = (domain.sure_classes(), domain.choices, domain.members) if domain else (None,) * 3
     return name, intern(field), OPERATIONS[operator], *values, None
 
 

@@ -9,6 +9,7 @@ from typing import Any, cast
 
 from .. import _native
 from ..app import App
+from ..codec.records import field_names
 from ..errors import SnapshotRefused
 from ..fields.required_fields import blank_actor
 from ..machine_state.state import Quarantine, State
@@ -18,7 +19,6 @@ from ..protocol.rules import Rules
 from ..schema.routes import ActorType
 from ..snapshot.writer import named
 from ..table import Table
-from ..transaction.shapes import field_names
 from .transaction_context import check_actor
 
 VALUES_DROPPED_MAX = 1_000

@@ -16,7 +16,9 @@ from ..codec.records import field_names
 from ..determinism.advice import CALENDAR_REMEDY, CLOCK
 from ..errors import ContextMisuse
 from ..fields.constraints import members
-from ..protocol.failure import RefusedCall, WrongReply, describe_error
+from ..notices.app_warnings import line_naming, place_of
+from ..protocol.failure import RefusedCall, WrongReply, WrongValue, describe_error
+from ..protocol.file_paths import file_name
 from ..schema.routes import Route
 
 NO_ATTRIBUTE = re.compile(r"'(?:\w+\.)*(\w+)' object has no attribute '(\w+)'")
@@ -40,6 +42,9 @@ def explanation_of(error: BaseException, app: App, route: Route) -> str:
                 f"WrongReply: returned {returned[1]}, but its return annotation is missing or None: "
                 "declare the type of the reply after `->`"
             )
+    if type(error) is WrongValue and error.fields:
+        file, line = place_of(line_naming(route.method.function, error.fields))
+        return f"{text} (at {file_name(file)}:{line})"
     compared = DATE_FOR_DATETIME.search(text) if type(error) is ContextMisuse else None
     if compared and _is_datetime(compared[1], app):
         return (

@@ -23,6 +23,7 @@ from ..machine_state.state import State
 from ..message import message_versions
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import HANDLER_WORDS
+from ..schema.extreme_numbers import may_be_extreme, usual_numbers_only
 from ..schema.known_fields import known_values_only
 from ..schema.routes import ActorType, Decode, Route, known_fields_only
 from ..system_messages.operator_requests import Correct
@@ -175,7 +176,9 @@ class Targets:
 
 
 def from_clients(route: Route, decode: Decode) -> Decode:
-    """Wrap `decode` so that hooks compute their fields, whatever the sender has put there."""
+    """Wrap `decode` so that it refuses extreme numbers, and hooks know that they see a request."""
+    if may_be_extreme(route.message):
+        decode = usual_numbers_only(decode)
     has_computed = vars(route.message).get("__has_computed__")
     return partial(decoding_from, DataOrigin.CLIENT, decode) if has_computed else decode
 

@@ -182,6 +182,10 @@ PyObject *run_route(struct transaction *self, const struct route *route, PyObjec
 
 PyObject *run_checked(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
+    if (!self->call_depth && !self->delivering) {
+        Py_XDECREF(self->log.message);
+        self->log.message = Py_NewRef(message);
+    }
     PyObject *new_reply = run_route(self, route, key, NULL, message);
     if (new_reply && !look_up_class(self, route->replies, (PyObject *)Py_TYPE(new_reply))) {
         call_context(self, WRONG_REPLY, new_reply, NULL, NULL);
@@ -263,7 +267,11 @@ int prepare_commit(struct transaction *self)
         return 0;
     if (self->has_deleted && !check_deletions(self))
         return 0;
+    if (self->log.keeps_values && self->log.has_exposed && !check_exposed_dicts(&self->log))
+        return 0;
     if (!check_state(self))
+        return 0;
+    if (self->log.keeps_values && self->log.has_mutable && !check_single_places(self))
         return 0;
     return self->has_indexes ? prepare_indexes(self) : 1;
 }
@@ -272,6 +280,7 @@ static inline void end_transaction(struct transaction *self)
 {
     drop_visits(&self->sends, 0);
     drop_visits(&self->touched, 0);
+    Py_CLEAR(self->log.message);
     if (self->unsent_count)
         forget_unsent(self);
     while (self->spent_count)
@@ -286,21 +295,6 @@ static int is_whole(const struct transaction *self)
     if (self->is_broken)
         PyErr_SetString(PyExc_MemoryError, "a rollback has failed");
     return !self->is_broken;
-}
-
-/* See second_references.py. */
-static int report_copies(struct transaction *self)
-{
-    PyObject *new_pairs = take_noted_copies();
-    if (!new_pairs)
-        return 1;
-    PyObject *new_touched = list_touched(&self->touched);
-    int done = 0;
-    if (new_touched)
-        done = call_context(self, REPORT_COPIES, new_pairs, new_touched, NULL);
-    Py_DECREF(new_pairs);
-    Py_XDECREF(new_touched);
-    return done ? 1 : ignore_wrong_value();
 }
 
 /* Make the changes final, and tell those who watch the touched actors. */
@@ -323,8 +317,6 @@ int commit_transaction(struct transaction *self)
 {
     active_log = NULL;
     int done = keep_changes(self);
-    if (done && noted_copies)
-        done = report_copies(self);
     if (done && self->has_new_target)
         done = note_new_target(self);
     end_transaction(self);

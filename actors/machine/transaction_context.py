@@ -20,7 +20,7 @@ from attrs import Factory, define, field, setters
 from .. import _native
 from ..app import App
 from ..codec.message_codec import codec_for
-from ..codec.subclasses import may_hold_subclasses, subclasses_in
+from ..codec.subclasses import holds_subclass, may_hold_subclasses, refuse_subclasses
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, NoFinalMethod, Output, SetTimer, hash_of
 from ..determinism.secure_random import secret_uuid
@@ -55,7 +55,6 @@ from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reaso
 from ..protocol.plain_text import shown
 from ..schema.declared_values import may_gain_fields, without_subclasses
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
-from ..transaction.conversion import warn_of_subclasses
 from ..transaction.finalizers import release_locals
 from ..transaction.shapes import message_shape
 from . import lost_writes
@@ -64,7 +63,6 @@ from .jobs.starting import JobStarter
 from .nested_guards import admits, not_allowed_to_call, warn_of_skipped_guard
 from .recording.creation_log import CreationLog
 from .warnings import strict_mode
-from .warnings.second_references import SecondReferences
 
 T = TypeVar("T")
 Touched = list[tuple[ActorType, bytes, Any]]
@@ -112,15 +110,14 @@ class TransactionContext(Context):
     """In strict mode: the bytes of the actors that the transaction has reached, at its start."""
 
     _is_watched: bool = field(default=False, kw_only=True, alias="strict")
-    _second_references: SecondReferences = field(init=False)
 
     _emit, _set_timer = Context.emit, Context.set_timer
 
     def __attrs_post_init__(self) -> None:
         self._has_reserve, self._asking = False, None
-        self._second_references = SecondReferences(is_thorough=self._is_watched)
         if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
-            self._encode_body = _encode_and_warn
+            passed = _passed_classes(self._app) if self._rules.values_unchanged else set[type]()
+            self._encode_body = partial(_encode_records, passed)
         if self._checks_outgoing:
             classes = (cls for cls in _outgoing_classes(self._app) if _may_need_python(cls))
             self._message_shapes = {cls: message_shape(cls) for cls in classes}
@@ -582,13 +579,17 @@ class TransactionContext(Context):
             finally:
                 _native.swap_call_mode(mode)
 
-    def _report_copies(self, copies: list[Any], touched: Touched) -> None:
-        actors = (
-            (_named(actor, key), instance)
-            for actor, key, instance in touched
-            if self._state.actors[actor.id].get(key) is instance
+    def _fail_shared(
+        self, actor: ActorType, key: bytes, found: tuple[object, list[Any], list[Any]]
+    ) -> None:
+        """`found` has an object, and the paths to two of its places."""
+        shared, first, second = found
+        raise _wrong_value_at(
+            [*first, *second],
+            f"{_named(actor, key)}{_path_text(first)} and {_path_text(second)} are one "
+            f"{shared.__class__.__name__}, of which a restart would make two: keep it in one place "
+            "and its key in the other, or store a copy",
         )
-        self._second_references.report(self._handler(), copies, actors)
 
     def _handler(self) -> object:
         """For warnings: the function of the running command, timer or query; else its class."""
@@ -667,16 +668,24 @@ def _may_need_python(cls: type) -> bool:
     return codec is None or codec.has_containers
 
 
-def _encode_and_warn(message: object) -> bytes:
+def _passed_classes(app: App) -> set[type]:
+    """The messages that a method gets, as opposed to replies and events."""
+    routes = (app.commands | app.queries | app.timers).values()
+    return {route.message for route in (*routes, *app.results.values())}
+
+
+def _encode_records(passed: set[type], message: object) -> bytes:
+    """For an app whose messages may hold an instance of a subclass. In those that are not `passed`,
+    it is written as the declared class."""
     body = encode_body(message)
-    if may_hold_subclasses(type(message)):
-        with suppress(RecursionError):  # A warning changes no result.
-            warn_of_subclasses(message)
-        reduced = without_subclasses(message)
-        # Unlike the classes that a process has loaded, the instances are the same on each replica.
-        if reduced is not message and any(subclasses_in(message)):
-            return encode_body(reduced)
-    return body
+    if type(message) in passed:
+        refuse_subclasses(message, WrongValue)
+        return body
+    if not may_hold_subclasses(type(message)):
+        return body
+    reduced = without_subclasses(message)
+    # Unlike the classes that a process has loaded, the instances are the same on each replica.
+    return encode_body(reduced) if reduced is not message and holds_subclass(message) else body
 
 
 def _unboxed(reply: Any) -> Any:
@@ -691,11 +700,22 @@ def check_actor(shape: _native.Shape, name: str, instance: object) -> int:
     except MemoryError:
         raise
     except Exception as error:
-        steps = [f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]]
-        where = "".join(steps[:PATH_STEPS_MAX]) + ("..." if len(steps) > PATH_STEPS_MAX else "")
+        where = name + _path_text(path)
         if len(path) == 1 and getattr(instance, path[0], None) is UNSET:
-            raise WrongValue(f"{name}{where}: {NOT_SET}") from None
-        raise WrongValue(f"{name}{where}: {error}") from error
+            raise WrongValue(f"{where}: {NOT_SET}") from None
+        raise _wrong_value_at(path, f"{where}: {error}") from error
+
+
+def _path_text(path: list[Any]) -> str:
+    """C lists the steps from the inside out: a field's name, or a key or an index in a tuple."""
+    steps = [f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]]
+    return "".join(steps[:PATH_STEPS_MAX]) + ("..." if len(steps) > PATH_STEPS_MAX else "")
+
+
+def _wrong_value_at(path: list[Any], text: str) -> WrongValue:
+    error = WrongValue(text)
+    error.fields = frozenset(step for step in path if type(step) is str)
+    return error
 
 
 def _named(actor: ActorType, key: bytes) -> str:

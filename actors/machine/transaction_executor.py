@@ -138,6 +138,7 @@ class TransactionExecutor(Executor):
             is_watched=self._is_watched,
             covers_all_writes=self._rules.all_writes_undone,
             converts_outputs=self._rules.outgoing_values_declared,
+            keeps_values=self._rules.values_unchanged,
             freezes_buffers=self._rules.indexed_buffers_frozen,
             fails_lost_calls=self._rules.lost_calls_fail,
             hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,

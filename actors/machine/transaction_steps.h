@@ -4,7 +4,7 @@
 
 /* The Python methods that a transaction calls, and the modes of its context. */
 enum { ADMIT, CHECK_ACTORS, WRONG_REPLY, TOO_DEEP, WATCH_ACTOR, COPY_ANSWER, KEEP_FIELDS, RELEASE_LOCALS,
-       REPORT_COPIES, SETTLE, CHECK_QUERY_WRITES, CHECK_DELETIONS, STORE_DEFAULTS, MANY_OUTPUTS, MANY_CHANGES,
+       FAIL_SHARED, SETTLE, BASELINES, CHECK_QUERY_WRITES, CHECK_DELETIONS, STORE_DEFAULTS, MANY_OUTPUTS, MANY_CHANGES,
        DEEP_CALLS, CHECK_QUERY, HANDLER_MODE, QUERY_MODE, NAMES };
 extern PyObject *context_names[NAMES];
 
@@ -52,6 +52,8 @@ static inline void set_read_only(struct transaction *self, int is_read_only)
 PyObject *list_touched(const struct visits *touched);
 /* The objects that were changed from this mark on, with repetitions. */
 PyObject *list_written(const struct undo_log *log, size_t mark);
+/* See transaction/shared_objects.c. */
+int check_single_places(struct transaction *self);
 /* See finalizers.py. The exception stays set. */
 void release_locals(struct transaction *self);
 /* Keep only this many changes and outputs. An exception that is set stays set. */

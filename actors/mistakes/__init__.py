@@ -12,6 +12,7 @@ import_values.py      values that are taken from the clock or from randomness at
 caches.py             cached functions that read the state
 shared_state.py       handlers that keep state in a class or a global
 utc_dates.py          schedules in a time zone that take their date from UTC
+stored_values.py      defaults that storing would change, and `is` with a stored constant
 references.py         what the names in a function refer to, for shared_state.py
 """
 
@@ -24,6 +25,7 @@ from .declarations import refuse_idle_declarations
 from .import_values import refuse_import_values
 from .inheritance import refuse_misleading_inheritance
 from .shared_state import refuse_shared_state
+from .stored_values import refuse_changing_values
 from .utc_dates import refuse_utc_dates
 
 if TYPE_CHECKING:
@@ -39,4 +41,5 @@ def refuse_mistakes(app: "App") -> None:
     refuse_import_values(app, code)
     refuse_cached_state(app, code)
     refuse_shared_state(code)
+    refuse_changing_values(app, code)
     refuse_utc_dates(code)

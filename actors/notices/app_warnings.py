@@ -9,7 +9,6 @@ as in the tools that replay a log, they are dropped.
 import dis
 import inspect
 import sys
-import warnings
 from collections.abc import Container
 from types import CodeType, FrameType
 from typing import Any, ClassVar, NamedTuple, Self
@@ -21,8 +20,6 @@ WARNINGS_MAX = 256
 """A listener ignores whatever follows this many different warnings."""
 MACHINE = __name__.replace("notices.app_warnings", "machine.machine")
 NOT_THE_APP = frozenset({"leftfold", "attr", "attrs", "msgspec", *sys.stdlib_module_names})
-_ISSUED: dict[Any, Any] = {}
-"""Lets Python's default filter show each of a client's warnings once."""
 
 
 class Place(NamedTuple):
@@ -137,12 +134,6 @@ def would_warn(code: str, *, at: object) -> bool:
     if listener is None or len(listener.known) >= WARNINGS_MAX:
         return False
     return (code, at, None) not in listener.known
-
-
-def warn_in_client(code: str, problem: str, remedy: str) -> None:
-    """Issue a Python warning for the caller's line. A client has threads, and so no listener."""
-    warning = _warning(code, f"{problem}. {remedy}.", running_line())
-    warnings.warn_explicit(warning, AppWarning, warning.file, warning.line, registry=_ISSUED)
 
 
 def running_line() -> object:

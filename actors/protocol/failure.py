@@ -46,6 +46,9 @@ class Undecodable(TypeError):
 class WrongValue(TypeError):
     """A handler left a value in the state that no snapshot can hold."""
 
+    fields = frozenset[str]()
+    """The names that lead to it, if it was found after the handler had returned."""
+
 
 class RefusedCall(BaseException):
     """A handler made a nondeterministic call. This is not an `Exception`, which a library might

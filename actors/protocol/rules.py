@@ -497,6 +497,15 @@ class Rules:
     """Every build is judged by what it declares (machine/upgrade/judging/), and one whose upcaster
     retypes a number is refused if stored messages have that change too. Before, only a build with
     `App(strict_releases=True)` was, and such messages kept their numbers."""
+    values_unchanged = Rule(16)
+    """A command fails if a value would not stay what it is: one that is stored as an unequal one or
+    loses its time zone, a mutable object in two places of an actor, an attribute that is no field, a
+    field that a hook changes when it runs again, or a subclass's instance that is passed to a method.
+    So does a lookup by a value that its field cannot hold. Before, each got a warning at most.
+
+    A request or a correction is refused for an extreme number (schema/extreme_numbers.py), a hook
+    changes no decoded message, and a stored constant is a copy. Before, only a web server refused
+    such numbers, a hook ran again in full, and a constant was itself until a restore."""
     unknown_values_refused = Rule(16)
     """A request is refused if its class lacks a query's argument or a nested field, unless that is
     listed in `removed` or marked as omitted (schema/known_fields.py). Before, it was ignored."""

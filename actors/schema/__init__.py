@@ -5,6 +5,7 @@ known_fields.py          refuses a request with a value that its classes lack
 access_rules.py          what `deny_by_default` refuses
 resp_commands.py         the commands that an app offers to Redis clients
 declared_values.py       removes the undeclared fields that hooks and defaults add
+extreme_numbers.py       NaN and the other numbers that no request may hold
 schema.py                builds the schema
 removals.py              the names in `removed=`
 compatibility.py         compares two schemas: messages, actors, versions

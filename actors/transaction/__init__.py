@@ -6,14 +6,16 @@ tracked_list.c, tracked_dict.c, tracked_set.c, tracked_table.c   containers in t
 tracked_deque.c, tracked_collections.py   a deque, a defaultdict and a Counter
 tracked.py         their less common methods, heapq, and `decimal`
 set_pop.py         `pop` of a large set
-instance_dicts.c   the __dict__ of such an object, and attributes that are not fields
+instance_dicts.c   the __dict__ of such an object
+attributes.py      its attributes that are not fields
 finalizers.py, finalizers.c   run the finalizers of a failed handler before its rollback
 savepoint.c        covers containers that are new in this transaction
 dict_iterators.c   lets loops over a dict continue after a rollback to a savepoint
 trial_rollback.c   a rollback without a machine, for the self-test
 shapes.py          an app's declared types, for C; shape.c is their class
 check_value.c      whether a snapshot can hold a written value
-conversion.py      gives a value its declared type, unless that loses something
+conversion.py      gives a value its declared type, unless a later command could tell
+shared_objects.c   finds a mutable object in two places of an actor
 hook_runs.py       runs validators and `__post_init__` on what has changed
 adopt_value.c      makes that value a part of the state
 

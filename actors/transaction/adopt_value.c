@@ -16,71 +16,28 @@ int ignore_wrong_value(void)
     return 1;
 }
 
-enum { NOTED_MAX = 20000 };
+int copies_constants;
 
-int notes_copies;
-PyObject *noted_copies;
-
-static struct hash_table noted_addresses; /* of the copies */
-
-static struct record *find_noted(PyObject *copy, struct key *key)
+int adopt_key(const struct shape *declared, PyObject *key, size_t depth, PyObject **new_key)
 {
-    make_key(key, KEY_INT, &copy, sizeof copy);
-    return hash_table_find(&noted_addresses, key);
+    int copies = copies_constants;
+    copies_constants = 0;
+    int done = adopt_value(declared, key, depth, new_key);
+    copies_constants = copies;
+    return done;
 }
 
-static int note_copy(PyObject *original, PyObject *copy)
+/* `keys` is a list. */
+static int adopt_listed_keys(const struct shape *declared, PyObject *keys, size_t depth)
 {
-    struct key key;
-    if (!noted_copies && !(noted_copies = PyList_New(0)))
-        return 0;
-    if (Py_SIZE(noted_copies) >= NOTED_MAX)
-        return 1;
-    find_noted(copy, &key);
-    if (!hash_table_append(&noted_addresses, &key, 1))
-        return PyErr_NoMemory() != NULL;
-    return PyList_Append(noted_copies, original) == 0 && PyList_Append(noted_copies, copy) == 0;
-}
-
-/* The note of a copy does not count, or each further change to its place would copy it again. */
-static int has_second_reference(PyObject *value)
-{
-    struct key key;
-    return Py_REFCNT(value) > 1 && !(Py_REFCNT(value) == 2 && noted_copies && find_noted(value, &key));
-}
-
-PyObject *take_noted_copies(void)
-{
-    PyObject *new_pairs = noted_copies;
-    noted_copies = NULL;
-    for (Py_ssize_t at = 1; at < Py_SIZE(new_pairs); at += 2) {
-        struct key key;
-        hash_table_remove(&noted_addresses, find_noted(PyList_GetItem(new_pairs, at), &key));
+    for (Py_ssize_t at = 0; at < Py_SIZE(keys); at++) {
+        PyObject *new_key;
+        if (!adopt_key(declared, PyList_GetItem(keys, at), depth, &new_key))
+            return 0;
+        if (new_key)
+            PyList_SetItem(keys, at, new_key);
     }
-    /* Most originals were shared only with the log. Dropping one releases what it holds, even of an earlier pair. */
-    for (int pass = 0; pass < 2; pass++) {
-        Py_ssize_t kept = 0;
-        for (Py_ssize_t at = 0; at + 1 < Py_SIZE(new_pairs); at += 2) {
-            PyObject *new_pair[2];
-            for (int side = 0; side < 2; side++) {
-                new_pair[side] = Py_NewRef(PyList_GetItem(new_pairs, at + side));
-                PyList_SetItem(new_pairs, at + side, Py_NewRef(Py_None));
-            }
-            int is_kept = Py_REFCNT(new_pair[0]) > 1 && Py_REFCNT(new_pair[1]) > 1;
-            for (int side = 0; side < 2; side++) {
-                if (is_kept)
-                    PyList_SetItem(new_pairs, kept++, new_pair[side]);
-                else
-                    Py_DECREF(new_pair[side]);
-            }
-        }
-        if (!kept || PyList_SetSlice(new_pairs, kept, PY_SSIZE_T_MAX, NULL) < 0) {
-            PyErr_Clear();
-            Py_DECREF(new_pairs);
-            return NULL;
-        }
-    }
-    return new_pairs;
+    return 1;
 }
 
 int adopt_field(PyObject *object, const struct part *field, size_t depth)
@@ -125,7 +82,7 @@ int adopt_entry(const struct shape *declared, PyObject *mapping, PyObject *key, 
 static int adopt_keys(const struct shape *shape, PyObject *container, size_t depth)
 {
     PyObject *new_keys = PySequence_List(container), *new_adopted = new_keys ? PySequence_List(new_keys) : NULL;
-    int done = new_adopted && (shape->kind == TABLE || adopt_items(shape->parts[0].shape, new_adopted, 0, PY_SSIZE_T_MAX, depth));
+    int done = new_adopted && (shape->kind == TABLE || adopt_listed_keys(shape->parts[0].shape, new_adopted, depth));
     int differs = 0;
     for (Py_ssize_t at = 0; done && at < Py_SIZE(new_keys); at++) {
         PyObject *key = PyList_GetItem(new_keys, at);
@@ -144,7 +101,7 @@ static int adopt_keys(const struct shape *shape, PyObject *container, size_t dep
 
 static PyObject *copy_object(const struct shape *shape, PyObject *object)
 {
-    PyObject *new_copy = PyObject_CallMethod((PyObject *)&PyBaseObject_Type, "__new__", "O", shape->type);
+    PyObject *new_copy = PyType_GenericAlloc(shape->type, 0);
     for (Py_ssize_t at = 0; new_copy && at < shape->count; at++) {
         PyObject *value = get_field(object, &shape->parts[at]);
         if (value && !set_field(new_copy, &shape->parts[at], Py_NewRef(value)))
@@ -175,7 +132,7 @@ static PyObject *copy_of(const struct shape *shape, PyObject *value)
 static int adopt_frozenset(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
 {
     PyObject *new_members = sorted_members(value);
-    int done = new_members && adopt_items(shape->parts[0].shape, new_members, 0, PY_SSIZE_T_MAX, depth) &&
+    int done = new_members && adopt_listed_keys(shape->parts[0].shape, new_members, depth) &&
                (*new_value = PyFrozenSet_New(new_members));
     Py_XDECREF(new_members);
     return done;
@@ -188,13 +145,14 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
     if (shape->kind == TUPLE && Py_SIZE(tuple) != shape->count)
         return 1;
     int is_shared = Py_REFCNT(tuple) > 1, done = 1;
+    int needs_copy = is_shared && copies_constants && shape->type != &PyTuple_Type;
     for (Py_ssize_t at = 0, filled = 0; done && at < Py_SIZE(tuple); at++) {
         PyObject *new_item, *item = PyTuple_GetItem(tuple, at);
         PyObject *new_second_reference = is_shared ? Py_NewRef(item) : NULL;
         int may_change = Py_REFCNT(item) == 1 && !kind_of(item);
         done = adopt_value(shape->parts[shape->kind == TUPLE ? at : 0].shape, item, depth, &new_item);
         Py_XDECREF(new_second_reference);
-        if (done && !*new_value && (new_item || may_change))
+        if (done && !*new_value && (new_item || may_change || needs_copy))
             done = (*new_value = PyTuple_New(Py_SIZE(tuple))) != NULL;
         for (; done && *new_value && filled <= at; filled++)
             PyTuple_SetItem(*new_value, filled, Py_NewRef(filled == at && new_item ? new_item : PyTuple_GetItem(tuple, filled)));
@@ -284,13 +242,14 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
         return adopt_tuple(shape, value, depth + 1, new_value);
     if (shape->kind == FROZENSET)
         return adopt_frozenset(shape, value, depth + 1, new_value);
-    int may_be_shared = Py_REFCNT(value) > 1 && !(shape->flags & (IS_MUTABLE | IS_RECURSIVE));
+    /* A copy would lack what a hook has put into an open __dict__. */
+    int needs_copy = shape->flags & (IS_MUTABLE | IS_RECURSIVE) || (copies_constants && !(shape->flags & HAS_OPEN_DICT));
+    int may_be_shared = Py_REFCNT(value) > 1 && !needs_copy;
     if (may_be_shared && (may_be_shared = is_adopted(shape, value, depth + 1)))
         return may_be_shared > 0;
-    if (has_second_reference(value) && !(*new_value = copy_of(shape, value)))
+    if (Py_REFCNT(value) > 1 && !(*new_value = copy_of(shape, value)))
         return 0;
-    int is_noted = *new_value && notes_copies && shape->flags & IS_MUTABLE;
-    if ((!is_noted || note_copy(value, *new_value)) && adopt_inside(shape, *new_value ? *new_value : value, depth + 1))
+    if (adopt_inside(shape, *new_value ? *new_value : value, depth + 1))
         return 1;
     Py_CLEAR(*new_value);
     return 0;

@@ -5,6 +5,8 @@
  */
 #include "shape.h"
 
+#include <math.h>
+
 PyObject *unset_value;
 
 static int is_settled_moment(const struct shape *declared, PyObject *value)
@@ -141,7 +143,10 @@ PyObject *convert_value(const struct shape *declared, PyObject *value)
         return Py_NewRef(value);
     if (PyLong_CheckExact(value) && declared->holds & HOLDS_FLOAT && !(declared->holds & HOLDS_INT)) {
         double number = PyLong_AsDouble(value);
-        return number == -1 && PyErr_Occurred() ? NULL : PyFloat_FromDouble(number);
+        if (number == -1 && PyErr_Occurred())
+            return NULL;
+        if (fabs(number) < 0x1p53) /* a larger one may have been rounded */
+            return PyFloat_FromDouble(number);
     }
     return PyObject_Vectorcall(declared->function, &value, 1, NULL);
 }
@@ -269,6 +274,7 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
 {
     if (is_settled(declared, value) || declared->kind == ANYTHING)
         return 1;
+    check->has_mutable |= declared->flags & IS_MUTABLE;
     const struct shape *shape = shape_for(declared, value);
     if (!shape && check->is_new && is_placeholder(value)) {
         PyErr_SetNone(PyExc_TypeError);

@@ -1,16 +1,17 @@
-"""Gives a value its declared type, if it has another, and says what that would lose.
+"""Gives a value its declared type, if it has another, unless a later command could tell.
 
-An `int` in a `float` field or a tuple in a list field loses nothing. An instance of a subclass would
-lose its class, and with it fields, methods or order: from cluster version 7 on, that is a wrong value.
-Smaller differences get a warning.
+An `int` in a `float` field still equals itself. A `str` in a `UUID` field would never be found again,
+and an instance of a subclass would lose its fields and methods, so these are wrong values. The one
+exception is a whole field, where a list, a tuple and a deque may stand for each other.
+
+Older cluster versions convert more (`lossy_values_refused`, `values_unchanged`).
 """
 
 from collections import deque
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, time
-from decimal import Decimal
-from enum import Enum
 from functools import cache
+from itertools import repeat
 from typing import Annotated, Any, Union, cast, get_args, get_origin
 
 import msgspec
@@ -18,8 +19,7 @@ import msgspec
 from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import field_names, is_record
-from ..codec.subclasses import describe_subclass, subclasses_in
-from ..notices.app_warnings import running_handler, warn
+from ..notices.app_warnings import running_handler
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..table import Table
@@ -58,8 +58,11 @@ def _bounded_integers(hint: Any) -> range:
             return range(0)
 
 
-def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
-    """Returns a value as a snapshot would restore it: the value itself, if the two are the same."""
+def converter(
+    hint: Any, is_state: bool = True, *, is_field: bool = True, makes_floats: bool = False
+) -> Callable[[Any], Any]:
+    """Returns a value as a snapshot would restore it: the value itself, if the two are the same.
+    `makes_floats`: the place takes an integer of any size as a float."""
     decode = cache(lambda: decoder(hint))  # Most types never need one.
     moment, is_for_moments = cast(type[datetime], MOMENT), takes_moments(hint)
     integers = _bounded_integers(hint)
@@ -69,9 +72,9 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
             return False
         return not (value.fold and RUNNING_ENTRY.rules.datetime_folds_dropped)
 
-    def convert(value: Any) -> Any:
-        if (type(value) is int and value in integers) or (is_for_moments and is_settled(value)):
-            return value
+    def restored(value: Any) -> Any:
+        if makes_floats and type(value) is int:
+            return float(value)
         try:
             decoded = decode()(encode(value))
         except (msgspec.MsgspecError, TypeError, ValueError, OverflowError) as error:
@@ -82,75 +85,96 @@ def converter(hint: Any, is_state: bool = True) -> Callable[[Any], Any]:
         if type(decoded) is moment:
             if decoded.tzinfo is None:
                 raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")
-            if is_state and _has_changing_offset(value) and running_handler():
-                _warn_of_dropped_zone(value)
             return value if is_settled(value) else decoded.astimezone(UTC)
-        if type(value) in KINDS and not _is_float_as_decimal(value, decoded):
-            return value if type(decoded) is type(value) else decoded
-        if is_state and (creation.actor or running_handler()):  # Else no command is to blame.
-            _judge(value, decoded)
-        return decoded
+        return value if type(value) in KINDS and type(decoded) is type(value) else decoded
+
+    def convert(value: Any) -> Any:
+        if (type(value) is int and value in integers) or (is_for_moments and is_settled(value)):
+            return value
+        stored = restored(value)
+        # Outside of a command, there is nothing to fail.
+        if stored is not value and is_state and (creation.actor or running_handler()):
+            rules = RUNNING_ENTRY.rules
+            if rules.values_unchanged:
+                check_unchanged(value, stored, is_field=is_field)
+            elif rules.lossy_values_refused:
+                _check_lossless(value, stored)
+        return stored
 
     return convert
 
 
-def _has_changing_offset(value: Any) -> bool:
-    """Only a `ZoneInfo` is asked, since another class's method could raise and change the reply."""
-    zone: Any = getattr(value, "tzinfo", None)
-    return zone.__class__.__module__ == "zoneinfo" and zone.utcoffset(None) is None
-
-
-def _warn_of_dropped_zone(value: Any) -> None:
-    warn(
-        "W112",
-        f"A datetime in {value.tzinfo} is stored in UTC, so adding days to it moves its local time "
-        "when the clocks change",
-        "Convert it back to its zone before such arithmetic, and store `value.astimezone(UTC)`",
-    )
-
-
-def _judge(value: Any, decoded: Any) -> None:
-    for before, after in changes(value, decoded):
-        old, new = before.__class__, after.__class__
-        if (loss := loss_of(before, after)) and RUNNING_ENTRY.rules.lossy_values_refused:
+def _check_lossless(value: Any, stored: Any) -> None:
+    for before, after in changes(value, stored):
+        if loss := loss_of(before, after):
             raise TypeError(f"{shown(before)} {loss}")
-        elif loss or _behaves_differently(before, after):
-            warn(
-                "W102",
-                f"{shown(before)}, of type {old.__name__}, is stored as the {new.__name__} "
-                f"{shown(after)}",
-                "Convert it yourself, or declare its type",
-                at=creation.actor,
-                about=(old, new),
+
+
+def check_unchanged(value: Any, stored: Any, *, is_field: bool) -> None:
+    """Raise TypeError, with the remedy, if a later command could tell the two apart."""
+    for before, after, is_whole_field in _pairs(value, stored, is_field):
+        if before.__class__ is after.__class__:
+            if before.__class__ is MOMENT and _has_changing_offset(before):
+                raise TypeError(
+                    f"a datetime in {before.tzinfo} would be stored in UTC, and adding days would "
+                    "then move its local time: store `value.astimezone(UTC)`, and convert it back "
+                    "for such arithmetic"
+                )
+        elif loss := loss_of(before, after):
+            raise TypeError(f"{shown(before)} {loss}")
+        elif not _stands_for(before, after, is_whole_field):
+            raise TypeError(
+                f"{shown(before)}, of type {before.__class__.__name__}, would be stored as the "
+                f"{after.__class__.__name__} {shown(after)}, which does not equal it: convert it "
+                "before you use it, or declare its own type"
             )
 
 
-def warn_of_subclasses(message: object, at: object = None) -> None:
-    """Tell the author if a message's receiver will get other classes than it holds."""
-    for sent, base in subclasses_in(message):
-        warn("W103", *describe_subclass(message, sent, base), at=at, about=(sent, base))
+def _has_changing_offset(value: datetime) -> bool:
+    """A zone with rules has no offset unless it is given a date."""
+    try:
+        return value.tzinfo is not None and value.tzinfo.utcoffset(None) is None
+    except (AttributeError, TypeError):
+        return True
+
+
+def _stands_for(before: Any, after: Any, is_whole_field: bool) -> bool:
+    """For two values of different classes, whose parts are compared on their own."""
+    kinds = (SEQUENCES if is_whole_field else tuple, SETS, MAPPINGS)
+    old, new = before.__class__, after.__class__
+    if any(issubclass(old, kind) and issubclass(new, kind) for kind in kinds):
+        return True
+    if is_record(old) or is_record(new):
+        return False
+    return before == after
 
 
 def changes(value: Any, decoded: Any) -> Iterator[tuple[Any, Any]]:
     """The parts of a value that decoding has given another class, each with what it has become."""
-    waiting = [(value, decoded)]
-    while waiting:
-        before, after = waiting.pop()
-        old, new = before.__class__, after.__class__
-        if old is not new:
+    for before, after, _ in _pairs(value, decoded, True):
+        if before.__class__ is not after.__class__:
             yield before, after
+
+
+def _pairs(value: Any, decoded: Any, is_field: bool) -> Iterator[tuple[Any, Any, bool]]:
+    """Each part of a value, what decoding has made of it, and whether it is a whole field."""
+    waiting: list[tuple[Any, Any, bool]] = [(value, decoded, is_field)]
+    while waiting:
+        yield (pair := waiting.pop())
+        before, after, _ = pair
+        old, new = before.__class__, after.__class__
         if old in KINDS:
             continue
         if isinstance(before, SEQUENCES) and isinstance(after, SEQUENCES):
-            waiting += zip(cast(Any, before), cast(Any, after), strict=False)
+            waiting += zip(cast(Any, before), cast(Any, after), repeat(False))
         elif isinstance(before, SETS) and isinstance(after, SETS):
             members: Any = (before, after)
-            waiting += zip(*(sorted(side, key=encode) for side in members), strict=False)
+            waiting += zip(*(sorted(side, key=encode) for side in members), repeat(False))
         elif (parts := _named_parts(before)) and (others := _named_parts(after)):
             if is_record(old) or is_record(new):
-                waiting += ((parts[name], others[name]) for name in parts if name in others)
+                waiting += ((parts[name], others[name], True) for name in parts if name in others)
             else:
-                waiting += zip(parts.items(), others.items(), strict=False)
+                waiting += zip(parts.items(), others.items(), repeat(False))
 
 
 def _named_parts(value: Any) -> Any:
@@ -177,20 +201,3 @@ def has_own_behavior(value: object) -> bool:
     """Whether it is a container of another class than the plain ones, such as a Counter."""
     is_plain = value.__class__ in PLAIN_CONTAINERS
     return not is_plain and isinstance(value, (*SEQUENCES, *SETS, *MAPPINGS))
-
-
-def _is_float_as_decimal(before: object, after: object) -> bool:
-    """It keeps the rounding errors that a Decimal field is meant to avoid."""
-    return type(before) is float and type(after) is Decimal
-
-
-def _behaves_differently(before: Any, after: Any) -> bool:
-    if (
-        isinstance(before, Enum)
-        or is_record(before.__class__)
-        or _is_float_as_decimal(before, after)
-    ):
-        return True
-    if isinstance(before, (*SEQUENCES, *SETS)):
-        return isinstance(before, SETS) != isinstance(after, SETS)
-    return isinstance(after, str)  # Such as a Decimal, a date or a UUID.

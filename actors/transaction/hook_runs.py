@@ -1,9 +1,11 @@
 """Runs validators and `__post_init__` again on the objects that a command has changed.
 
-From cluster version 7 on, inner objects go first, as on decoding, and what the handler wrote is told
-apart from what a hook computed. For that, each object with a hook gets a baseline when the command
-first touches it. An `init=False` field follows the hook until a handler gives it another value. That
-can be seen from the object alone, so a restored replica decides the same.
+Plain Python runs a hook once, so a rerun may only check: if it changes a value, the command fails. The
+exception is an `init=False` field that a handler has given another value than the hook would. The hook
+only initializes that, and it is kept. This can be seen from the object alone, so a restored replica
+decides the same. For that, each object with a hook gets a baseline when the command first touches it.
+
+Before `values_unchanged`, what a rerun changed was stored, and inner objects went first.
 """
 
 from collections.abc import Callable
@@ -16,10 +18,12 @@ from msgspec import Raw
 from .. import _native
 from ..codec.integers import encode
 from ..codec.message_codec import KINDS
-from ..codec.records import HOOKS, field_names
+from ..codec.records import HOOKS, field_names, is_record
 from ..fields.hooks import Hook, hook_of
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.plain_text import shown
+from .conversion import MAPPINGS, SEQUENCES
 
 PASSES_MAX = 8
 """Hooks that depend on each other in another order than that of nesting need more than one."""
@@ -35,15 +39,15 @@ class Baseline:
         """By field: its value if that is plain, and otherwise its encoding."""
         self.body = _fingerprint(instance) if hook.computed else None
         self.is_settled = False
-        self.rebase(hook.names)
+        self.rebase([*hook.computed])
 
     def rebase(self, names: list[str]) -> None:
-        """Note these fields as they are. Containers that the hook leaves alone may be large."""
-        for name in names:
+        """Note these fields as they are, if they have `init=False`."""
+        for name in filter(self.hook.computed.__contains__, names):
             value = getattr(self.instance, name, None)
             if type(value) in KINDS:
                 self.noted[name] = value
-            elif name in self.hook.computed or name in self.hook.assigned:
+            else:
                 body = _fingerprint(value)
                 self.noted[name] = UNENCODABLE if body is None else Raw(body)
 
@@ -80,25 +84,26 @@ class HookRuns:
     """The hooks of the running command."""
 
     def __init__(self) -> None:
-        self._baselines: dict[int, Baseline] = {}
+        self.baselines: dict[int, Baseline] = {}
+        """By the `id` of their objects. shared_objects.c discounts these references."""
         self.running: set[int] = set()
         """The objects whose hooks are running."""
 
     def touch(self, instance: object) -> None:
         """The object, or something inside it, may be about to change."""
         identity = id(instance)
-        if identity not in self._baselines and identity not in self.running:
+        if identity not in self.baselines and identity not in self.running:
             self._note(instance)
 
     def _note(self, instance: object) -> None:
         if (hook := hook_of(type(instance))) is not None:
             identity = id(instance)
-            if identity not in self._baselines:
+            if identity not in self.baselines:
                 _native.on_rollback(self._forget, identity, True)
-            self._baselines[identity] = _native.unlogged(partial(Baseline, hook), instance)
+            self.baselines[identity] = _native.unlogged(partial(Baseline, hook), instance)
 
     def _forget(self, identity: int) -> None:
-        self._baselines.pop(identity, None)
+        self.baselines.pop(identity, None)
 
     def construct(self, instance: object, hook: Callable[[], object]) -> object:
         """Run the hook for `__init__`. What it leaves is the object's baseline."""
@@ -115,7 +120,7 @@ class HookRuns:
     def settle(self) -> None:
         """Run the hooks of all touched objects, before the commit checks them. An object is reached
         through its holder, so the inner ones were touched last."""
-        baselines = [*reversed(self._baselines.values())]
+        baselines = [*reversed(self.baselines.values())]
         for _ in range(PASSES_MAX):
             has_changed = False
             for baseline in baselines:
@@ -131,19 +136,92 @@ class HookRuns:
                 return
 
     def rerun(self, hook: Hook, instance: object) -> bool:
-        """Run a hook until it changes nothing. Returns whether it has changed something."""
+        """Run a hook again. Returns whether it has changed something."""
         identity = id(instance)
-        baseline = self._baselines.get(identity)
+        baseline = self.baselines.get(identity)
         if baseline is not None and baseline.is_settled:
             return False
         self.running.add(identity)
         try:
-            return _rerun(hook, instance, baseline)
+            if not RUNNING_ENTRY.rules.values_unchanged:
+                return _rerun(hook, instance, baseline)
+            _check_rerun(hook, instance, baseline)
+            return False
         finally:
             self.running.discard(identity)
 
 
+def _check_rerun(hook: Hook, instance: object, baseline: Baseline | None) -> None:
+    """Run a hook. If that fails or changes a value, undo it, so that the next run fails alike."""
+    mark = _native.mark_log()
+    try:
+        changed = _run_once(hook, instance, baseline)
+        inner = {id(each): each for each in _native.written_since(mark) if each is not instance}
+        if inner and not changed:
+            after = _native.unlogged(_fingerprints, inner)
+            _native.undo_since(mark)
+            changed = _changes_in_place(instance, inner, after)
+            _run_once(hook, instance, baseline)  # It may compute attributes that are not fields.
+        if changed:
+            raise TypeError(
+                f"{hook.function.__qualname__} runs again after each command, and would change "
+                f"{changed}. If that is meant, make the change in the handler too; otherwise move "
+                "it to where the object is created"
+            )
+    except Exception:
+        _native.undo_since(mark)
+        raise
+
+
+def _run_once(hook: Hook, instance: object, baseline: Baseline | None) -> str:
+    """Describes the first field to which the hook has assigned another value, if there is one."""
+    before = hook.values(instance)
+    hook.function(instance)
+    changed = hook.changes(instance, before, partial(_is_kept, baseline, before))
+    _check_attributes(hook, instance)
+    for name, old in changed.items():
+        new = getattr(instance, name, None)
+        if not _native.unlogged(partial(_is_same, old), new):
+            return f"{name} from {shown(old)} to {shown(new)}"
+    return ""
+
+
+def _is_same(old: object, new: object) -> bool:
+    """For unequal values, such as two NaNs, or records that do not compare their fields."""
+    is_alike = old.__class__ is new.__class__ or all(isinstance(v, SEQUENCES) for v in (old, new))
+    return is_alike and _fingerprint(old) == _fingerprint(new)
+
+
+def _fingerprints(objects: dict[int, object]) -> dict[int, bytes | None]:
+    return {identity: _fingerprint(each) for identity, each in objects.items()}
+
+
+def _changes_in_place(
+    instance: object, inner: dict[int, object], after: dict[int, bytes | None]
+) -> str:
+    """Names the first field that differs, now that the hook's writes to `inner` are undone."""
+    before = _native.unlogged(_fingerprints, inner)
+    differing = {identity for identity in inner if before[identity] != after[identity]}
+    for name in field_names(type(instance)) if differing else ():
+        if _native.unlogged(partial(_holds_any, differing), getattr(instance, name, None)):
+            return name
+    return ""  # It has written only to objects of its own.
+
+
+def _holds_any(identities: set[int], value: Any) -> bool:
+    if id(value) in identities:
+        return True
+    if is_record(value.__class__):
+        parts = [getattr(value, name, None) for name in field_names(value.__class__)]
+    elif isinstance(value, MAPPINGS):
+        parts = cast(Any, value).values()
+    else:
+        parts = cast(Any, value) if isinstance(value, SEQUENCES) else ()
+    return any(_holds_any(identities, part) for part in parts)
+
+
 def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
+    """Run a hook until it changes nothing, and keep its changes."""
     for is_repeated in (False, True):
         before = hook.values(instance)
         sizes = _sizes(before)
@@ -151,15 +229,8 @@ def _rerun(hook: Hook, instance: object, baseline: Baseline | None) -> bool:
         changed = hook.changes(instance, before, partial(_is_kept, baseline, before))
         _check_attributes(hook, instance)
         if baseline is not None and changed:
-            for name, old in changed.items():
-                if baseline.was_written(name, old) and not _is_reordered(old, instance, name):
-                    hook.warn_of_overwriting(instance, name, old, "the handler wrote")
             _native.unlogged(baseline.rebase, [*changed])
-        sizes_after = sizes and _sizes(before)
-        for name, size in sizes.items():
-            if sizes_after[name] < size:
-                hook.warn_of_removing(name, size - sizes_after[name])
-        if not changed and sizes == sizes_after:
+        if not changed and sizes == (sizes and _sizes(before)):
             return is_repeated
     raise _never_settles(hook)
 
@@ -177,21 +248,6 @@ def _sizes(values: dict[str, Any]) -> dict[str, int]:
         if type(value) not in KINDS and hasattr(value.__class__, "__len__"):
             sizes[name] = len(value)
     return sizes
-
-
-def _is_reordered(old: Any, instance: object, name: str) -> bool:
-    """Whether a hook has only sorted the items."""
-
-    def items(value: Any) -> list[bytes]:
-        return sorted(map(encode, value.items() if hasattr(value, "items") else value))
-
-    try:
-        new = getattr(instance, name)
-        return not isinstance(old, str | bytes) and _native.unlogged(items, old) == (
-            _native.unlogged(items, new)
-        )
-    except Exception:  # noqa: BLE001 (it is no container, or holds a wrong value)
-        return False
 
 
 def _check_attributes(hook: Hook, instance: object) -> None:
@@ -236,9 +292,9 @@ def _is_own_code(validator: Any) -> bool:
     return any(_is_own_code(getattr(validator, name)) for name in inner)
 
 
-def validator(cls: type) -> Callable[[Any], None] | None:
-    """Runs the code that decoding an instance would run. A hook may compute fields from others, and
-    then a second run must change nothing."""
+def validator(cls: type, is_state: bool) -> Callable[[Any], None] | None:
+    """Runs the code that decoding an instance would run. A reply is sent as it is, so its hook
+    gets a copy."""
     if not any(is_validated(cls, name) for name in field_names(cls)):
         return None
     hook = hook_of(cls)
@@ -251,6 +307,8 @@ def validator(cls: type) -> Callable[[Any], None] | None:
             return
         if not RUNNING_ENTRY.rules.hooks_keep_writes:
             _rerun_up_to_version_6(hook, instance)
+        elif not is_state and RUNNING_ENTRY.rules.values_unchanged:
+            _native.unlogged(hook.check_copy, instance)
         elif (runs := _native.hook_runs()) is not None:
             runs.rerun(hook, instance)
         else:

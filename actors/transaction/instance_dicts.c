@@ -46,6 +46,7 @@ static int log_exposure(PyObject *object)
         if ((done = change != NULL)) {
             change->old = new_copy;
             set_pending(change, object);
+            log->has_exposed = 1;
         } else {
             Py_XDECREF(new_copy);
         }
@@ -64,7 +65,27 @@ static int set_dict(PyObject *object, PyObject *dict, void *unused)
     return log_exposure(object) ? PyObject_GenericSetDict(object, dict, unused) : -1;
 }
 
-static PyObject *report_undeclared; /* shapes.py sets it */
+static PyObject *report_undeclared, *check_attributes; /* of attributes.py */
+
+int check_exposed_dicts(struct undo_log *log)
+{
+    for (size_t at = 0; at < log->count; at++) {
+        const struct change *change = &log->changes[at];
+        if (change->kind != &dict_exposed)
+            continue;
+        PyObject *new_dict = PyObject_GenericGetDict(change->owner, NULL);
+        if (!new_dict)
+            return 0;
+        int has_others = PyDict_Size(new_dict) > class_shape(log, Py_TYPE(change->owner))->count;
+        PyObject *new_none = has_others ? PyObject_CallFunctionObjArgs(check_attributes, change->owner, new_dict, change->old, NULL)
+                                        : Py_NewRef(Py_None);
+        Py_DECREF(new_dict);
+        if (!new_none)
+            return 0;
+        Py_DECREF(new_none);
+    }
+    return 1;
+}
 
 static int is_undeclared(struct undo_log *log, PyObject *object, PyObject *name)
 {
@@ -93,9 +114,11 @@ static PyObject *track_instance_dicts(PyObject *module, PyObject *arguments)
     static PyGetSetDef dict = {"__dict__", get_dict, set_dict, NULL, NULL};
     static PyMethodDef setter = {"__setattr__", (PyCFunction)(void (*)(void))set_attribute, METH_FASTCALL, NULL};
     PyTypeObject *class;
-    PyObject *report;
-    if (!PyArg_ParseTuple(arguments, "O!O", &PyType_Type, &class, &report))
+    PyObject *report, *check;
+    if (!PyArg_ParseTuple(arguments, "O!OO", &PyType_Type, &class, &report, &check))
         return NULL;
+    Py_XDECREF(check_attributes);
+    check_attributes = Py_NewRef(check);
     Py_XDECREF(report_undeclared);
     report_undeclared = Py_NewRef(report);
     /* `setattr` cannot give a class this one attribute, since it names the class's own namespace too. */
@@ -111,8 +134,8 @@ int add_instance_dicts(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"track_instance_dicts", track_instance_dicts, METH_VARARGS,
-         "(class, function): log whenever its instances hand out their __dict__. Returns a __setattr__ for the class, which "
-         "asks the function whether (instance, name) is an undeclared attribute."},
+         "(class, `is_undeclared`, `check_attributes`): log whenever its instances hand out their __dict__. Returns a "
+         "__setattr__ for the class."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

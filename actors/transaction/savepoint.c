@@ -8,12 +8,14 @@
  * arrives past the log. Such a method holds a reference. A container with one is therefore visited again.
  */
 #include "tracked.h"
+#include "transaction_steps.h"
 
 enum { SMALL_MAX = 1024 };
 
 /* Their shapes by class; shapes.py sets them. Each class has one, and a Table's is apart since it has subclasses. */
 enum { PROVISIONAL_MAX = 6 };
 static struct shape *provisional[PROVISIONAL_MAX + 1], *provisional_table;
+PyTypeObject *deque_type;
 
 /* Under older rules, a deque, a defaultdict or a Counter keeps the writes of a failed call. */
 static struct shape *provisional_shape(const struct undo_log *log, PyObject *value)
@@ -136,6 +138,32 @@ int track_new_containers(struct undo_log *log)
     return 1;
 }
 
+/* For the trial of a hook (hook_runs.py), which calls no handler. */
+
+static PyObject *mark_log(PyObject *module, PyObject *unused)
+{
+    (void)module, (void)unused;
+    if (!active_transaction() || !track_new_containers(active_log))
+        return NULL;
+    active_log->floor = active_log->count;
+    return PyLong_FromSize_t(active_log->count);
+}
+
+static PyObject *written_since(PyObject *module, PyObject *mark)
+{
+    (void)module;
+    return active_transaction() ? list_written(active_log, PyLong_AsSize_t(mark)) : NULL;
+}
+
+static PyObject *undo_since(PyObject *module, PyObject *mark)
+{
+    (void)module;
+    struct transaction *transaction = active_transaction();
+    if (!transaction || !roll_back(transaction, PyLong_AsSize_t(mark), Py_SIZE(transaction->outputs)))
+        return NULL;
+    Py_RETURN_NONE;
+}
+
 static PyObject *set_provisional_shape(PyObject *module, PyObject *shape)
 {
     (void)module;
@@ -144,6 +172,8 @@ static PyObject *set_provisional_shape(PyObject *module, PyObject *shape)
         place++;
     if (!given || (given->kind != TABLE && (!given->tracked || place == provisional + PROVISIONAL_MAX)))
         return PyErr_Format(PyExc_TypeError, "it takes the shape of a mutable container");
+    if (given->kind == DEQUE)
+        deque_type = given->type;
     *(given->kind == TABLE ? &provisional_table : place) = (struct shape *)Py_NewRef(shape);
     Py_RETURN_NONE;
 }
@@ -161,6 +191,9 @@ int add_savepoint_functions(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"set_provisional_shape", set_provisional_shape, METH_O, "The shape of new containers of its class."},
+        {"mark_log", mark_log, METH_NOARGS, "The position in the undo log, to which it can be rolled back."},
+        {"written_since", written_since, METH_O, "(mark): the objects that were changed since, with repetitions."},
+        {"undo_since", undo_since, METH_O, "(mark): undo the changes since."},
         {"track_table", track_table, METH_O, "Log the writes to a Table of the machine's own, and check none."},
         {NULL, NULL, 0, NULL},
     };

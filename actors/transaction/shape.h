@@ -4,7 +4,7 @@
  * `adopt_value` then makes it what a snapshot would give back: it converts values whose type differs from the declared
  * one, copies what is mutable and has a second reference, and makes lists, dicts, sets and Tables tracked.
  *
- * A copy is invisible to a deterministic program, so it does not matter that replicas may count references differently.
+ * A command that would notice a copy fails before (shared_objects.c), so replicas may count references differently.
  */
 #pragma once
 #include "message_codec.h"
@@ -27,13 +27,15 @@ enum {
     IS_RECURSIVE = 4,   /* it contains a recursive class, so its depth is unbounded */
     HAS_RECORDS = 8,    /* it or something inside is an object or a TypedDict */
     HAS_OPEN_DICT = 16, /* it is an object, and an encoder writes whatever is in its __dict__ */
+    IS_FROZEN = 32,     /* it is an object whose own fields cannot change */
+    /* Each class of objects has one of the higher bits, which it may share with others: it or something inside is one. */
 };
 
 struct shape {
     PyObject_HEAD
     enum shape_kind kind;
     unsigned int flags;
-    unsigned int holds;    /* of a PLACE: the plain values that need no further check (message_codec.h) */
+    unsigned int holds;    /* of a PLACE: the plain values that need no further check (message_codec.h). OBJECT: its flag */
     PyTypeObject *type;    /* the class of the values, as a snapshot gives them back. PLACE: datetime, or NULL */
     PyTypeObject *tracked; /* the class of a list, dict or set while it is in the state */
     PyObject *function;    /* PLACE: converts a value, or raises. LEAF: the allowed values. Others: validates one */
@@ -164,15 +166,14 @@ PyObject *convert_value(const struct shape *declared, PyObject *value);
 
 /* adopt_value.c */
 
-/* While `notes_copies` is set, `noted_copies` gets each mutable value that is copied, and then its copy. */
-extern int notes_copies;
-extern PyObject *noted_copies; /* a list, or NULL if it would be empty */
-/* Empty it. Returns those pairs that may be in two places; NULL, without an exception: there are none. */
-PyObject *take_noted_copies(void);
+/* Whether a shared frozen record or NamedTuple is copied too, so that `is` says the same as after a restore. */
+extern int copies_constants;
 /* Clear the exception, unless it concerns the process and not the value. */
 int ignore_wrong_value(void);
 /* `value` is borrowed from its place. Sets `*new_value` if that is to replace it. A wrong value stays as it is. */
 int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value);
+/* The same for a key or the member of a set. It stays shared if it can, since replacing it may cost O(n). */
+int adopt_key(const struct shape *declared, PyObject *key, size_t depth, PyObject **new_key);
 int adopt_field(PyObject *object, const struct part *field, size_t depth);
 int adopt_items(const struct shape *declared, PyObject *list, Py_ssize_t start, Py_ssize_t end, size_t depth);
 /* What a dict or a Table has under this key, if anything. */

@@ -9,7 +9,6 @@ from collections.abc import Iterable
 from decimal import Decimal
 from enum import IntEnum
 from functools import cache, lru_cache
-from inspect import getattr_static
 from sys import intern, maxsize
 from types import MemberDescriptorType, UnionType
 from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
@@ -23,16 +22,16 @@ from .._native import Shape
 from ..codec.containers import DequeType, MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import class_of_values, scalar_class
 from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
-from ..codec.records import field_names, is_frozen
+from ..codec.records import is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
 from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, members
 from ..fields.default_values import DefaultValue, defaults_of
 from ..fields.hooks import hook_of
-from ..notices.app_warnings import warn
 from ..protocol.plain_text import shown
 from ..table import Table, table_hint
 from . import tracked
+from .attributes import check_attributes, is_undeclared
 from .conversion import converter, has_own_behavior, takes_moments
 from .hook_runs import is_validated, may_be_validated_by_others, validator
 
@@ -41,7 +40,8 @@ Kind = IntEnum(
 )
 Reads = IntEnum("Reads", "NEVER ALWAYS WITH_HOOK_RUNS", start=0)
 """When the reads of a field are logged; see tracked_fields.c."""
-IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE, HAS_RECORDS, HAS_OPEN_DICT = 1, 2, 4, 8, 16
+IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE, HAS_RECORDS, HAS_OPEN_DICT, IS_FROZEN = 1, 2, 4, 8, 16, 32
+CLASS_FLAGS = [1 << bit for bit in range(8, 32)]
 CONTAINERS: dict[type, Kind] = {
     list: Kind.LIST,
     dict: Kind.DICT,
@@ -70,6 +70,7 @@ class Shapes:
         self._inside: dict[Shape, list[Shape]] = {}
         self._flags: dict[Shape, int] = {}
         self._fields: dict[type, list[Part]] = {}
+        self._class_flags: dict[type, int] = {}
         classes = list(classes)
         self._is_state = not any("__boxed__" in vars(cls) for cls in classes)
         for info in inspect.multi_type_info(classes):
@@ -151,15 +152,16 @@ class Shapes:
                     reads = Reads.WITH_HOOK_RUNS
                 track_field(cls, name, owner, reads)
             if cls.__dictoffset__:
-                setter = _native.track_instance_dicts(cls, _is_undeclared)
+                setter = _native.track_instance_dicts(cls, is_undeclared, check_attributes)
                 if cls.__setattr__ is object.__setattr__:
                     cls.__setattr__ = setter
 
-    def _declared(self, info: inspect.Type) -> Shape:
+    def _declared(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
         hint = hint_of(info)
-        if (Kind.PLACE, hint) in self._known:
-            return self._known[Kind.PLACE, hint]
-        declared = self._known[Kind.PLACE, hint] = Shape()
+        key = Kind.PLACE, hint, is_field
+        if key in self._known:
+            return self._known[key]
+        declared = self._known[key] = Shape()
         holds, values = 0, list[Shape]()
         choices = members(info)
         if any(constraints.tests for choice in choices for constraints in choice.constraints):
@@ -180,9 +182,11 @@ class Shapes:
                 values.append(self._value(member, choice))
         parts: list[Part] = [(value, "", None) for value in values]
         moment = MOMENT if takes_moments(hint) else None
-        return self._define(
-            declared, Kind.PLACE, moment, parts, holds, converter(hint, self._is_state)
+        takes_floats = holds & KINDS[float] and not holds & KINDS[int]
+        convert = converter(
+            hint, self._is_state, is_field=is_field, makes_floats=bool(takes_floats)
         )
+        return self._define(declared, Kind.PLACE, moment, parts, holds, convert)
 
     def _value(self, info: inspect.Type, choice: Member | None = None) -> Shape:
         is_container = class_of_values(info) in CONTAINERS
@@ -198,11 +202,7 @@ class Shapes:
         if isinstance(info, inspect.DataclassType):
             cls = get_origin(info.cls) or info.cls
             self.classes[cls] = shape
-            fields = self._fields[cls] = [
-                (self._declared(field.type), intern(field.name), slot_owner(cls, field.name))
-                for field in info.fields
-            ]
-            return self._define(shape, Kind.OBJECT, cls, fields, function=validator(cls))
+            return self._record(shape, cls, info)
         if cls := info.cls if isinstance(info, inspect.EnumType) else scalar_class(info):
             # `holds` says here whether equal values are indistinguishable.
             return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
@@ -216,6 +216,25 @@ class Shapes:
         collection = info.collection if isinstance(info, DequeType | MappingType) else None
         check = collection.check if collection and collection.is_state else None
         return self._define(shape, kind, cls, parts, function=check, lengths=lengths)
+
+    def _record(self, shape: Shape, cls: type, info: inspect.DataclassType) -> Shape:
+        flag = CLASS_FLAGS[len(self._class_flags) % len(CLASS_FLAGS)]
+        flag = self._class_flags.setdefault(cls, flag)
+        fields = self._fields[cls] = [
+            (
+                self._declared(each.type, is_field=True),
+                intern(each.name),
+                slot_owner(cls, each.name),
+            )
+            for each in info.fields
+        ]
+        self._define(
+            shape, Kind.OBJECT, cls, fields, holds=flag, function=validator(cls, self._is_state)
+        )
+        self._flags[shape] = flag | HAS_RECORDS | (IS_FROZEN if is_frozen(cls) else IS_MUTABLE)
+        if cls.__dictoffset__ and attrs.has(cls):
+            self._flags[shape] |= HAS_OPEN_DICT
+        return shape
 
     def _typed_dict(self, shape: Shape, info: TypedDictType) -> Shape:
         """See `value_place` in shape.h."""
@@ -253,16 +272,10 @@ class Shapes:
         _define(shape, kind, cls, parts, holds, function, lengths)
         self._inside[shape] = [part for part, _, _ in parts]
         self._flags[shape] = IS_MUTABLE | HAS_CONTAINERS if cls in CONTAINERS else 0
-        if kind is Kind.OBJECT and cls is not None and not is_frozen(cls):
-            self._flags[shape] = IS_MUTABLE
-        if kind is Kind.OBJECT:
-            self._flags[shape] |= HAS_RECORDS
-        if kind is Kind.OBJECT and cls is not None and cls.__dictoffset__ and attrs.has(cls):
-            self._flags[shape] |= HAS_OPEN_DICT
         return shape
 
     def _spread_flags(self) -> None:
-        """A shape has the flags of everything inside it, except HAS_OPEN_DICT."""
+        """A shape has the flags of everything inside it, except HAS_OPEN_DICT and IS_FROZEN."""
         below = {shape: self._below(shape) for shape in self._inside}
         own = {
             shape: flags | (IS_RECURSIVE if shape in below[shape] else 0)
@@ -270,7 +283,7 @@ class Shapes:
         }
         for shape, others in below.items():
             for other in (shape, *others):
-                self._flags[shape] |= own[other] & ~HAS_OPEN_DICT
+                self._flags[shape] |= own[other] & ~(HAS_OPEN_DICT | IS_FROZEN)
             shape.set_flags(self._flags[shape])
 
     def _below(self, shape: Shape) -> set[Shape]:
@@ -400,18 +413,6 @@ def hint_of(info: inspect.Type) -> Any:
         hint = cast(Any, cls)[arguments]
     limits = _limits(info)
     return Annotated[hint, msgspec.Meta(**limits)] if limits else hint
-
-
-def _is_undeclared(instance: object, name: str) -> bool:
-    """Whether a handler is assigning to an attribute that no snapshot keeps; if so, it is told."""
-    cls, runs = type(instance), _native.hook_runs()
-    member = cast(object, getattr_static(cls, name, None))
-    if hasattr(type(member), "__set__") or name in field_names(cls):
-        return False
-    if runs is None or id(instance) not in runs.running:  # A hook computes it again.
-        problem = f"{cls.__qualname__}.{name} is not a field, so a restart loses it"
-        warn("W105", problem, "Declare it", about=(cls, name))
-    return True
 
 
 def slot_owner(cls: type, name: str) -> type | None:

@@ -69,10 +69,13 @@ int add_tracked_fields(PyObject *module);
 /* instance_dicts.c */
 
 extern const struct change_kind dict_exposed;
+/* Fail if an object whose __dict__ was handed out has got an attribute that is not a field. */
+int check_exposed_dicts(struct undo_log *log);
 int add_instance_dicts(PyObject *module);
 
 /* savepoint.c */
 
+extern PyTypeObject *deque_type;
 /* Track the containers that have entered the state in this transaction, so that a rollback to here covers them. */
 int track_new_containers(struct undo_log *log);
 int add_savepoint_functions(PyObject *module);

@@ -183,7 +183,7 @@ static int adopt_written(struct undo_log *log, struct change *change)
     const struct shape *shape = shape_of(change->owner);
     PyObject *new_key = NULL;
     int done = adopt_entry(value_place(shape, change->key), change->owner, change->key, 0) &&
-               (!change->added || adopt_value(shape->parts[0].shape, change->key, 0, &new_key));
+               (!change->added || adopt_key(shape->parts[0].shape, change->key, 0, &new_key));
     if (done && new_key && PyDict_Contains(change->owner, change->key) == 1)
         done = replace_key(change->owner, change->key, new_key);
     Py_XDECREF(new_key);

@@ -78,7 +78,7 @@ static int adopt_member(struct undo_log *log, struct change *change)
 {
     (void)log;
     PyObject *set = change->owner, *new_member = NULL;
-    int done = !change->added || !is_tracked(set) || adopt_value(shape_of(set)->parts[0].shape, change->key, 0, &new_member);
+    int done = !change->added || !is_tracked(set) || adopt_key(shape_of(set)->parts[0].shape, change->key, 0, &new_member);
     int was_present = new_member ? PySet_Discard(set, change->key) : 0;
     done = done && was_present >= 0 && (!was_present || add_member(set, new_member));
     Py_XDECREF(new_member);

@@ -46,7 +46,7 @@ static inline void release(struct change *change)
 static void reset(struct undo_log *log)
 {
     log->count = log->floor = log->covered = log->uncounted = log->indexed = log->held_count = 0;
-    log->has_shifts = log->has_unindexed = log->has_touched = 0;
+    log->has_shifts = log->has_unindexed = log->has_touched = log->has_mutable = log->has_exposed = 0;
     if (log->capacity > CAPACITY_KEPT) {
         free(log->changes);
         log->changes = NULL;
@@ -110,6 +110,7 @@ int check_changes(struct undo_log *log, size_t *height)
         int is_valid = change.kind->check(&check, &change);
         log->changes[at].is_pending = change.is_pending;
         *height += check.height;
+        log->has_mutable |= check.has_mutable || !is_valid; /* the later changes stay unchecked */
         if (!is_valid)
             return 0;
     }
@@ -135,7 +136,7 @@ int commit_changes(struct undo_log *log)
             release(change);
         }
     }
-    notes_copies = 1;
+    copies_constants = log->keeps_values;
     for (size_t at = 0; pending; at++) {
         INVARIANT(at < log->count);
         struct change *change = &log->changes[at];
@@ -146,7 +147,7 @@ int commit_changes(struct undo_log *log)
             release(change);
         }
     }
-    notes_copies = 0;
+    copies_constants = 0;
     reset(log);
     return done;
 }

@@ -22,6 +22,7 @@ struct check {
     int validates;   /* whether validators and hooks run */
     int is_whole;    /* whether it also looks into containers that were in the state already */
     int is_new;      /* whether its actor is being created, so that an unset field is expected, and needs no message */
+    int has_mutable; /* whether it has met a place for mutable values */
     size_t height;   /* the deepest level that it has reached */
     PyObject *path;  /* a list that receives the path to an invalid value, innermost step first; or NULL */
 };
@@ -55,7 +56,11 @@ struct undo_log {
     int (*after_rollback)(void); /* set by a change that leaves work until all are undone */
     int covers_all_writes;       /* the rule `all_writes_undone` */
     int freezes_buffers;         /* the rule `indexed_buffers_frozen` */
+    int keeps_values;            /* the rule `values_unchanged` */
+    int has_mutable;             /* something mutable may have been written; known after `check_changes` */
+    int has_exposed;             /* a handler has got hold of an object's __dict__ */
     int has_touched;             /* `hook_runs` has work for the commit */
+    PyObject *message;           /* a reference to the command's, if its caller holds it until the end; else NULL */
     PyObject *hook_runs;         /* see hook_runs.py; None under older rules */
     /* New containers that a handler may still write to past the log (savepoint.c), oldest first. */
     size_t held_count;

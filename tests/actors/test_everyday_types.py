@@ -4,6 +4,7 @@ import json
 import operator
 import subprocess
 from collections.abc import Callable, Mapping
+from copy import deepcopy
 from datetime import UTC, date, datetime, timedelta, timezone
 from pathlib import Path
 from typing import Any
@@ -198,11 +199,10 @@ def test_other_apps_and_other_code_keep_pythons_set_order() -> None:
     assert fold.actor(Plain, "a").seen == list({8, 7}) == [8, 7]
 
 
-@pytest.mark.filterwarnings("ignore:W101")
 def test_large_fields_keep_their_tags() -> None:
     def fill(order: Order, _: Context) -> None:
-        order.history = [Cash(1), Voucher()] * 2_100
-        order.by_number.update(enumerate(order.history))
+        order.history = [each for _ in range(2_100) for each in (Cash(1), Voucher())]
+        order.by_number.update(enumerate(map(deepcopy, order.history)))
 
     fold = run_action(fill, Folded(app, strict=False))
     fold.check_replay(every=3)
@@ -220,7 +220,6 @@ def test_a_class_outside_of_the_union_is_refused() -> None:
         run_action(lambda order, _: order.history.append(Split()))
 
 
-@pytest.mark.filterwarnings("ignore:W105")
 def test_an_attribute_that_is_not_a_field_is_reported() -> None:
     fold = run_action(lambda order, _: order.history.append(Cash(1)))
     with pytest.raises(ActorFailed, match="note is not a field"):

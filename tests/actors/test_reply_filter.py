@@ -8,7 +8,6 @@ from leftfold.actors.replies import reply_filter
 
 # ruff: noqa: F811 (tests take that fixture)
 
-pytestmark = pytest.mark.filterwarnings("ignore:W103")
 
 APP = """
 import attrs

@@ -28,7 +28,7 @@ from leftfold.runtime.web.http.json_requests import parameter_forms
 from leftfold.runtime.web.wire.browser_protocol import EVENTS_HEAD, LIVE
 from leftfold.tools.replicas.operator_client import operator_client
 
-pytestmark = [pytest.mark.campaign, pytest.mark.filterwarnings("ignore:W103")]
+pytestmark = pytest.mark.campaign
 APP, KEY, REFUSED = "imperfect:app", "k", "refused"
 
 

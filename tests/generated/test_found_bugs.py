@@ -3,13 +3,25 @@
 from dataclasses import dataclass
 from decimal import Decimal
 from math import isnan, nan
-from typing import TypedDict
+from typing import Annotated, TypedDict
 from uuid import UUID
 
 import pytest
 from msgspec.inspect import type_info
 
-from leftfold import Actor, App, Effect, Folded, GaveUp, command, effect, event, on_result, state
+from leftfold import (
+    Actor,
+    App,
+    Effect,
+    Folded,
+    GaveUp,
+    Unbounded,
+    command,
+    effect,
+    event,
+    on_result,
+    state,
+)
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.codec.json_input import from_plain
 from leftfold.actors.codec.unions import expanded
@@ -59,7 +71,7 @@ class Probe(Actor[UUID]):
         return self.blank
 
     @command
-    def measure(self, guess: float) -> None:
+    def measure(self, guess: Annotated[float, Unbounded]) -> None:
         self.context.start(Measure(guess))
 
     @on_result

@@ -10,6 +10,7 @@ from typing import Any, cast
 from attrs import define
 
 from ...app import App
+from ...codec.records import is_record
 from ...errors import Rejected
 from ...machine_state.state import State
 from ...machine_state.streams import Source
@@ -19,6 +20,7 @@ from ...protocol import wordings
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.rejection import reason_in
 from ...protocol.slot_layout import Status
+from ...schema.extreme_numbers import REMEDY, is_extreme_for
 from ...schema.routes import Route, encode_body
 from ...system_messages import operator_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
@@ -156,10 +158,14 @@ def _checked(instance: object, change: requests.Change) -> tuple[list[Place], An
         if change.value is None:
             return path, MISSING
         (value,) = scalar.decode(change.value) if scalar else [path[-1].decode(change.value)]
-        return path, value
     except MemoryError:
         raise
     except places.NoSuchPlace:
         raise Rejected("the value has changed in the meantime, so nothing was set") from None
     except Exception:  # noqa: BLE001 (a validator may raise anything)
         raise Rejected(wordings.WRONG_CORRECTION.text(RUNNING_ENTRY.rules)) from None
+    steps = ((each.holder.__class__, each.label) for each in path)
+    fields = [(cls, name) for cls, name in steps if is_record(cls)]
+    if RUNNING_ENTRY.rules.values_unchanged and is_extreme_for(value, fields):
+        raise Rejected(f"{fields[-1][1]} takes no NaN, infinity or extreme Decimal: {REMEDY}")
+    return path, value

@@ -33,6 +33,7 @@ from ...codec.unknown_fields import unknown_field
 from ...errors import Rejected
 from ...fields.arguments import built_from_plain
 from ...fields.constructors import constructor_of, needs_constructors
+from ...fields.hooks import DataOrigin, decoding_from
 from ...limits import ANSWER_BYTES_MAX
 from ...machine_state.state import State
 from ...message import is_boxed
@@ -243,7 +244,8 @@ def first_fitting(
     try:
         for plain, is_strict in readings:
             try:
-                (value,) = read([plain], hint, strict=is_strict, is_typed=True)
+                decode = partial(read, cls=hint, strict=is_strict, is_typed=True)
+                (value,) = decoding_from(DataOrigin.OPERATOR, decode, [plain])
             except Exception as error:  # noqa: BLE001 (a validator may raise anything)
                 errors.append(str(error).replace(" - at `$[0]`", "").replace("`$[0]", f"`{name}"))
                 continue

@@ -22,6 +22,7 @@ from ....actors.limits import MESSAGE_BYTES_MAX
 from ....actors.machine_state.receipts import UNIT_BYTES
 from ....actors.post import EncodedCommand
 from ....actors.protocol.slot_layout import Status
+from ....actors.schema.extreme_numbers import extreme_number, may_be_extreme
 from ....actors.schema.routes import Route, encode_body
 from ....actors.system_messages.web_requests import KEY_REUSED, NO_KEYS_LEFT, Outcome, RunOnce
 from ...client import tracing
@@ -37,7 +38,6 @@ from ..cluster.cluster_calls import ClusterCalls, TooLarge, system_reply
 from ..config import WebConfig
 from ..load.dense_bodies import DenseBodies, is_dense, is_dense_query
 from ..load.overload import Overload
-from ..messages.extreme_numbers import extreme_number, may_be_extreme
 from ..wire.http_messages import Problem, Request, bad_request, too_many
 from .http_access import refused
 from .idempotency_keys import IdempotencyKeys

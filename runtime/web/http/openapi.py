@@ -21,11 +21,11 @@ from ....actors.fields.constraints import members
 from ....actors.fields.constructors import class_of, constructor_of, field_hints
 from ....actors.message import is_boxed
 from ....actors.replies.rejections import boxes_of
+from ....actors.schema.extreme_numbers import is_unbounded
 from ....actors.schema.routes import ActorType, Route
 from ....actors.transaction.shapes import hint_of
 from ..config import WebConfig
 from ..messages.exposure import Exposure
-from ..messages.extreme_numbers import is_unbounded
 from .json_requests import is_json, parameter_forms
 from .openapi_constraints import add_constraints, field_constraints, plain_defaults
 from .openapi_requests import describe_numbers, merge_components, name_of

@@ -7,7 +7,7 @@ what it has received. Requests add a second, stricter schema to it with `allOf`.
 
 from typing import Any
 
-from ..messages.extreme_numbers import EXPONENT_MAX
+from ....actors.schema.extreme_numbers import EXPONENT_MAX
 
 Schema = dict[str, Any]
 

@@ -3,5 +3,4 @@
 exposure.py         the part of a build that browsers may use
 web_schema.py       describes it
 replies.py          what clients may see of a failure, and replies that a build cannot decode
-extreme_numbers.py  NaN and other numbers that a stranger may not send
 """

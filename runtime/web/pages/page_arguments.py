@@ -24,10 +24,10 @@ from ....actors.limits import OUTSIDE_BYTES_MAX, Limits
 from ....actors.protocol.failure import describe_error, encoded_text
 from ....actors.protocol.slot_layout import COMMAND, Status
 from ....actors.replies.rejections import encode_rejection
+from ....actors.schema.extreme_numbers import extreme_number, may_be_extreme
 from ....actors.schema.routes import Route
 from ....actors.system_messages.web_requests import Outcome
 from ...client.default_marks import with_omissions_marked
-from ..messages.extreme_numbers import extreme_number, may_be_extreme
 from ..wire.browser_protocol import Frame
 
 REASON_BYTES_MAX = Limits().reason_bytes_max

@@ -104,7 +104,7 @@ def holder(hint):
 
 NOON = datetime(2026, 1, 2, 12, tzinfo=UTC)
 LINE = Line(Decimal("1.50"), Color.RED)
-NUMERALS = ["0", "-0", "-0.00", "19.95", "1E+999999999999999999", "1E-999999999999999999", "9" * 40]
+NUMERALS = ["0", "-0", "-0.00", "19.95", "1E+9", "1E-9", "9" * 40]
 MOMENTS = [NOON, NOON.replace(microsecond=1), NOON.replace(year=1), NOON.replace(year=9999)]
 USUAL = {
     Decimal: [Decimal(text) for text in NUMERALS],
@@ -167,7 +167,22 @@ ANY: list[Any] = [
         {NOON: (1, "")},
     ),
     *(Counter("aab"), OrderedDict(a=1), (1,), (1, 2, 3), (1, "2"), (True, 1), {1, 2}, Pair(1, 2)),
-    *(True, 1, 1.0, b"red", "red", "1", "", "-", "1e3", " 1", "1_0", "1E+" + "9" * 30, "\ud800"),
+    *(
+        True,
+        1,
+        1.0,
+        b"red",
+        "red",
+        "1",
+        "",
+        "-",
+        "1e3",
+        "1E+999999999999999999",
+        " 1",
+        "1_0",
+        "1E+" + "9" * 30,
+        "\ud800",
+    ),
 ]
 
 

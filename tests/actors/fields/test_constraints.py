@@ -16,7 +16,19 @@ import pytest
 from annotated_types import Ge, Gt, MaxLen
 from pydantic import Field, PositiveInt
 
-from leftfold import Actor, ActorFailed, App, Folded, Rejected, Table, command, event, index, query
+from leftfold import (
+    Actor,
+    ActorFailed,
+    App,
+    Folded,
+    Rejected,
+    Table,
+    Unbounded,
+    command,
+    event,
+    index,
+    query,
+)
 from leftfold.actors.codec.message_codec import codec_for
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -73,7 +85,7 @@ def test_arguments_calls_and_writes_agree_with_pydantic(hint, values):
         content: list[hint] = field(default_factory=list)
 
         @command
-        def take(self, value: hint) -> None: ...
+        def take(self, value: Annotated[hint, Unbounded]) -> None: ...
 
         @command
         def call(self, number: int) -> None:

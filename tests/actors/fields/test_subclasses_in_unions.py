@@ -6,8 +6,6 @@ import pytest
 
 from leftfold import Actor, ActorFailed, App, Folded, command, event, query
 
-pytestmark = pytest.mark.filterwarnings("ignore:W103")
-
 
 @dataclass
 class Card:

@@ -4,10 +4,22 @@ import sqlite3
 from contextlib import closing, suppress
 from decimal import Decimal
 from random import Random
+from typing import Annotated
 
 import pytest
 
-from leftfold import Actor, ActorFailed, App, Folded, Index, Rejected, command, index, query
+from leftfold import (
+    Actor,
+    ActorFailed,
+    App,
+    Folded,
+    Index,
+    Rejected,
+    Unbounded,
+    command,
+    index,
+    query,
+)
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.indexes import index_paths, lookups
 from leftfold.actors.machine.machine import Machine
@@ -146,7 +158,7 @@ def wagers(indexes):
         score: float = 0.0
 
         @command
-        def place(self, market: str, placed: int, score: float = 0.0) -> None:
+        def place(self, market: str, placed: int, score: Annotated[float, Unbounded] = 0.0) -> None:
             self.market, self.placed, self.score = market, placed, score
 
         @query

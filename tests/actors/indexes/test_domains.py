@@ -1,5 +1,6 @@
-"""A lookup by a value that its field cannot hold gets a warning, with or without an index."""
+"""A lookup by a value that its field cannot hold fails, with or without an index."""
 
+from datetime import UTC, datetime
 from decimal import Decimal
 from enum import Enum, IntFlag
 from typing import Literal
@@ -7,8 +8,7 @@ from uuid import UUID
 
 import pytest
 
-from leftfold import Actor, App, Folded, command, index
-from leftfold.testing import AppWarning
+from leftfold import Actor, ActorFailed, App, Folded, command, index
 
 
 class Status(Enum):
@@ -29,6 +29,10 @@ class Rental(Actor[str]):
     hours: int = 1
     price: Decimal = index(Decimal("1.5"), ordered=True)
     extras: Extras = Extras.LOCK
+    riders: tuple[UUID, ...] = index(())
+    tags: frozenset[str] = frozenset()
+    spot: tuple[str, int] = ("a", 1)
+    since: datetime = datetime(2027, 1, 1, tzinfo=UTC)
 
     @command
     def look_up(self, call: str, conditions: str) -> int:
@@ -49,13 +53,22 @@ pytestmark = pytest.mark.parametrize("call", ["find", "count"])
         ("size='M'", 0),
         ("user=str(UUID(int=1))", 0),
         ("hours='1'", 0),
+        ("size=self", 0),
+        ("hours=[1]", 0),
+        ("riders__contains=str(UUID(int=1))", 0),
+        ("tags__contains=1", 0),
+        ("spot=['a', 1]", 0),
+        ("spot=('a', '1')", 0),
+        ("since=datetime(2027, 1, 1)", 0),
+        ("since=self.since.date()", 0),
+        ("price=0.1", 0),
     ],
 )
-def test_an_impossible_value_gets_one_warning(call, conditions, count):
-    with pytest.warns(AppWarning, match=r"W208 A lookup compares Rental\.\w+ with '") as caught:
-        assert Folded(app).at(Rental, "r").look_up(call, conditions) == count
-
-    assert len(caught) == 1
+def test_an_impossible_value_fails_the_command(call, conditions, count):
+    with pytest.raises(ActorFailed, match=r"find: .*Rental\.\w+ never equals .*: pass "):
+        Folded(app).at(Rental, "r").look_up(call, conditions)
+    if "riders" not in conditions:  # An index converts the text.
+        assert Folded(app, rules=15).at(Rental, "r").look_up(call, conditions) == count
 
 
 @pytest.mark.parametrize(
@@ -66,9 +79,15 @@ def test_an_impossible_value_gets_one_warning(call, conditions, count):
         ("former=None", 1),
         ("former=Decimal('sNaN')", 0),
         ("hours=1.0", 1),
+        ("user=None", 0),
+        ("price=1.5", 1),
+        ("riders__contains=UUID(int=1)", 0),
+        ("tags=set()", 1),
+        ("spot=('a', 1)", 1),
+        ("since=self.since", 1),
         ("price__lte=1.5", 1),
         ("extras__in=[Extras.LOCK | Extras.BELL]", 0),
     ],
 )
-def test_other_values_get_none(call, conditions, count):
+def test_other_values_are_looked_up(call, conditions, count):
     assert Folded(app).at(Rental, "r").look_up(call, conditions) == count

@@ -8,13 +8,14 @@ from datetime import UTC, date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from random import Random
+from typing import Annotated
 from uuid import UUID
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, index, query
+from leftfold import Actor, ActorFailed, App, Folded, Rejected, Unbounded, command, index, query
 from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.indexes import lookups
 from leftfold.actors.indexes.sortable import ENCODERS
@@ -105,7 +106,7 @@ class Item(Actor[int]):
                 raise Rejected("on purpose")
 
     @command
-    def set_price(self, price: float) -> None:
+    def set_price(self, price: Annotated[float, Unbounded]) -> None:
         self.price = price
 
     @query

@@ -20,8 +20,6 @@ from leftfold.actors.indexes.index_paths import RANGES_MAX
 from leftfold.actors.indexes.indexes import kept
 from leftfold.actors.protocol.rules import NEWEST, Rules
 
-pytestmark = pytest.mark.filterwarnings("ignore:W208")
-
 START = datetime(2030, 1, 1, tzinfo=UTC)
 ROWS, NAN = 400, float("nan")
 Color = Enum("Color", {"RED": "red", "BLUE": "blue", "GREY": "grey"})

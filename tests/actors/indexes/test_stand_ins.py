@@ -110,7 +110,7 @@ def test_a_mutable_item_is_refused_before_the_cluster_version_rises():
 
 
 def test_any_other_mutable_value_is_refused():
-    with pytest.raises(ActorFailed, match="does not convert a value of type Raw"):
+    with pytest.raises(ActorFailed, match="of type Raw"):
         new_file().put_raw()
 
 
@@ -135,6 +135,8 @@ def test_a_number_in_a_tuple_compares_as_in_a_scan():
                 Seat.at(key).place = place
             numbers = 1.0, 1.5, Decimal(2), True, inf, -inf
             for number, rest, name in product(numbers, [(), ("x",), ("y",)], tests):
+                if not name and not rest:
+                    continue  # No place equals a shorter tuple.
                 value = "a", number, *rest
                 expected = [place for place in places if tests[name](place, value)]
                 assert [seat.place for seat in Seat.find(**{f"place{name}": value})] == expected

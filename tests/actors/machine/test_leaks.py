@@ -137,6 +137,10 @@ class Shelf(Actor[str]):
         setattr(self, name, {"small": NUMBER, "notes": [TEXT], "table": PRICE}.get(name, TEXT))
 
     @command
+    def share(self) -> None:
+        self.notes = [self.note, self.note]
+
+    @command
     def break_a_hook(self) -> None:
         self.checked.number = -NUMBER
 
@@ -166,8 +170,8 @@ class Shelf(Actor[str]):
         self.ratio = NUMBER
 
     def _copies(self):
-        self.notes = [self.note, self.note]
-        self.totals["notes"] = self.notes
+        self.notes = [Note(TEXT), Note(TEXT, [TEXT])]
+        Shelf.at(UUID(int=2)).totals["notes"] = self.notes
 
     def _sequences(self):
         self.notes.insert(0, Note(TEXT))
@@ -322,6 +326,7 @@ def test_a_write_leaks_nothing_however_its_command_ends(step):
         *map(Shelf.spoil, ["number", "small", "note", "notes", "table"]),
         *(Shelf.refuse(), Shelf.break_a_hook(), Shelf.read_the_clock(), Shelf.recurse()),
         Shelf.run("duplicate", ""),
+        Shelf.share(),
         Shelf.echo(Order(Delivery.EXPRESS, PRICE, NUMBER, NOON), Note(TEXT), timedelta(1), TEXT),
     ],
     ids=lambda message: repr(message)[:40],

@@ -65,6 +65,7 @@ def load(tmp_path: Path):
 # Types
 
 RECORDS = """
+from copy import deepcopy
 @dataclass(frozen=True)
 class Cash:
     cents: int
@@ -241,7 +242,7 @@ class Shop(Actor[str]):
 
     @command
     def add(self, line: Line, more: tuple[Line, ...] = ()) -> Early | Added:
-        self.last = self.paid = line
+        self.last, self.paid = deepcopy(line), deepcopy(line)
         self.lines[self.key] = [line, *more]
         self.context.start(Notify(line))
         return Added(line)
@@ -286,7 +287,6 @@ class Notify(Effect["Line"]):
 
 
 @pytest.mark.parametrize("first", since({"strings": (11, FUTURE), "deferred": (14, "")}))
-@pytest.mark.filterwarnings("ignore:W101")
 def test_an_annotation_may_name_a_class_that_is_defined_later(load, first):
     expected = load(RECORDS + EARLIER + LATER, FUTURE).app.schema()
     shop = load(RECORDS + EARLIER + LATER, first)

@@ -29,7 +29,6 @@ from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.schema.routes import encode_body
-from leftfold.testing import AppWarning
 
 
 @message(id=1)
@@ -141,23 +140,10 @@ def test_only_final_values_are_checked():
 
 def test_a_value_is_stored_as_it_would_be_decoded():
     fold = filled()
-    fold.ask("a", Run("self.ratio = 2; self.rows[50] = (1, 2)"))
-    fold.ask("a", Run("self.rows[50].append(3)"))
+    fold.ask("a", Run("self.ratio = 2; self.rows = ([1, 2],)"))
+    fold.ask("a", Run("self.rows[0].append(3)"))
 
-    assert repr((store(fold).ratio, store(fold).rows[50])) == "(2.0, [1, 2, 3])"
-    fold.check_replay()
-
-
-@pytest.mark.parametrize(
-    "code", ["self.rows[1] = self.rows[0]", "row = [0]; self.rows[:2] = row, row"]
-)
-def test_a_second_reference_becomes_a_copy(code):
-    fold = filled()
-    with pytest.warns(AppWarning, match=r"W101 .*rows\[0\] and .*rows\[1\]"):
-        fold.ask("a", Run(code))
-    fold.ask("a", Run("self.rows[1].append(1)"))
-
-    assert store(fold).rows[:2] == [[0], [0, 1]]
+    assert repr((store(fold).ratio, store(fold).rows[0])) == "(2.0, [1, 2, 3])"
     fold.check_replay()
 
 

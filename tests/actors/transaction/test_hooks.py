@@ -8,8 +8,9 @@ import pytest
 from samples.releases import frozen_verdicts  # noqa: F401 (a fixture)
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query, state
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.testing import AppWarning, Scenario, UpgradeRefused
+from leftfold.testing import Scenario, UpgradeRefused
 
 
 @dataclass
@@ -82,6 +83,14 @@ class Desk(Actor[str]):
 app = App(actors=[Desk])
 
 
+def in_version_15(*codes):
+    fold = Folded(app, rules=15)
+    for code in codes:
+        fold.at(Desk, "d").run(code)
+    fold.check_replay()
+    return fold.actor(Desk, "d")
+
+
 def after(*codes):
     """The actor after these commands, which is the same if a restart follows each."""
     steady, restarted = Folded(app, strict=False), Scenario(app)
@@ -106,51 +115,66 @@ def test_an_initialized_field_keeps_what_a_handler_wrote(first, last):
     assert (order.left, order.fills) == (0, [5, 5])
 
 
-def test_a_computed_field_follows_its_inputs_from_the_inside_out():
+def test_in_version_15_a_computed_field_follows_its_inputs_from_the_inside_out():
     add = "self.invoice.lines[0].amounts.append(2)"
-    desk = after(f"self.invoice = Invoice([Line([1])]); {add}", add, add)
+    desk = in_version_15(f"self.invoice = Invoice([Line([1])]); {add}", add, add)
 
     assert desk.invoice.lines[0].total == desk.invoice.total == 7
 
 
 def test_a_write_that_was_rolled_back_does_not_count():
     attempt = "try: self.run('self.invoice.lines[0].total = 9; raise Rejected()')\nexcept Rejected:"
-    desk = after(
-        "self.invoice = Invoice([Line([1])])", f"{attempt} self.invoice.lines[0].amounts.append(2)"
-    )
+    add = f"{attempt} self.invoice.lines[0].amounts.append(2)"
+    desk = in_version_15("self.invoice = Invoice([Line([1])])", add)
 
     assert desk.invoice.total == 3
 
 
-def test_a_reply_keeps_it_and_a_client_cannot_forge_it():
-    desk, forged = Folded(app).at(Desk, "d"), Order(10)
-    forged.left = 99
-    with pytest.warns(AppWarning, match="W104 .* the left that a client sent, 99, with 10"):
-        desk.place(forged)
+@pytest.mark.parametrize(("rules", "left"), [(15, 10), (NEWEST, 0)])
+def test_an_argument_and_a_reply_keep_it(rules, left):
+    desk, filled = Folded(app, rules=rules).at(Desk, "d"), Order(10)
+    filled.left = 0
+    desk.place(filled)
     desk.run(FILL)
 
-    assert desk.first().left == 5
-
-
-def test_sorting_is_silent():
-    assert after("self.board.names += 'ba'").board.names == ["a", "b"]
+    assert desk.first().left == left - 5
 
 
 @pytest.mark.parametrize("strict", [True, False])
-def test_any_other_overwritten_write_gets_a_warning(strict):
+@pytest.mark.parametrize(
+    ("code", "change"),
+    [
+        ("self.board.names += 'ba'", r"names from \['b', 'a'\] to \['a', 'b'\]"),
+        ("self.board.health -= 5", "health from -5 to 0"),
+        ("self.invoice.total = 5", "total from 5 to 1"),
+        ("self.invoice.lines[0].amounts.append(2)", "total from 1 to 3"),
+        ("self.orders[0].quantity = 20", "left from 10 to 20"),
+        ("self.diary = Diary()", "lines"),
+    ],
+)
+def test_a_rerun_that_would_change_a_value_fails_the_command(code, change, strict):
     fold = Folded(app, strict=strict)
-    fold.at(Desk, "d").run("self.invoice = Invoice([]); self.board.health = 3")
-    with pytest.warns(AppWarning, match="W104 Board.__post_init__ .* health .* -2, with 0"):
-        fold.at(Desk, "d").run("self.board.health -= 5")
-    with pytest.warns(AppWarning, match="W104 Invoice.__post_init__ .* total .* 5, with 0"):
-        fold.at(Desk, "d").run("self.invoice.total = 5")
+    fold.at(Desk, "d").run(f"{PLACE}; self.invoice = Invoice([Line([1])])")
+    before = repr(fold.actor(Desk, "d"))
+    with pytest.raises(ActorFailed, match=f"A111 .*would change {change}. .* in the handler too"):
+        fold.at(Desk, "d").run(code)
 
-    assert fold.actor(Desk, "d").board.health == fold.actor(Desk, "d").invoice.total == 0
+    assert repr(fold.actor(Desk, "d")) == before
 
 
-def test_a_hook_that_adds_at_each_run_fails_the_command():
+def test_a_total_that_the_handler_assigns_too_is_stored():
+    add = "line = self.invoice.lines[0]; line.amounts.append(2); line.total += 2"
+    desk = after("self.invoice = Invoice([Line([1])])", f"{add}; self.invoice.total += 2")
+
+    assert desk.invoice.lines[0].total == desk.invoice.total == 3
+
+
+def test_version_15_stores_what_a_rerun_changes():
+    board = in_version_15("self.board.names += 'ba'; self.board.health -= 5").board
+
+    assert (board.names, board.health) == (["a", "b"], 0)
     with pytest.raises(ActorFailed, match="changes the object each time"):
-        after("self.diary = Diary()")
+        in_version_15("self.diary = Diary()")
 
 
 def test_version_6_runs_the_hook_as_it_did():
@@ -225,6 +249,7 @@ class Recent:
 
     def __post_init__(self) -> None:
         del self.items[:-2]
+        self.items.sort()
 
 
 def holds_the_guests(table, _, seats):
@@ -259,11 +284,13 @@ def test_a_restore_computes_a_slot_that_is_not_a_field():
     assert scenario.actor(Room, "r").floor.area == 16
 
 
-def test_a_hook_that_removes_items_in_place_gets_a_warning():
+def test_a_hook_may_write_in_place_only_what_is_there():
     room = Folded(rooms).at(Room, "r")
     room.run("self.recent.items += [1, 2]")
-    with pytest.warns(AppWarning, match="W104 Recent.__post_init__ .* removed 1 of the items"):
-        room.run("self.recent.items.append(3)")
+    for items in ("[1, 2, 3]", "[2, 1]"):
+        for code in (f"self.recent.items[:] = {items}", f"self.recent.items = {items}"):
+            with pytest.raises(ActorFailed, match=r"Recent.__post_init__ .* would change items"):
+                room.run(code)
 
 
 def test_a_validator_sees_a_change_inside_another_field():

@@ -162,13 +162,6 @@ def test_an_answer_that_was_built_with_vars_is_not_rolled_back():
     shelf.look("assert self.profile.email == 'new'")
 
 
-def test_an_undeclared_attribute_is_reported_and_rolled_back():
-    shelf, _ = shelf_in(strict=False)
-    with pytest.warns(AppWarning, match="W105 Profile.extra is not a field"):
-        shelf.attempt("self.profile.extra = 1")
-    shelf.look("assert not hasattr(self.profile, 'extra')")
-
-
 class Member(Actor[str]):
     profile: Profile | None = None
 

@@ -1,5 +1,5 @@
 """Generated handlers do on the machine what they do on plain Python objects, through rollbacks and
-restores. Wherever the two differ, the author has been told, and is told of nothing else."""
+restores. Wherever the two would differ, the command fails, and it fails for nothing else."""
 
 import re
 import warnings
@@ -12,7 +12,6 @@ from generated_handlers import Desk, Twin, app, mutable_objects, picture, source
 
 from leftfold import ActorFailed, Folded, Rejected
 from leftfold.actors.machine.machine import Machine
-from leftfold.testing import StrictViolation
 
 DEPTH = 2
 
@@ -24,8 +23,6 @@ def outcome(run, seed):
         told = set()
         try:
             result = run(seed, DEPTH)
-        except StrictViolation:
-            result, told = None, {"strict"}
         except ActorFailed as failure:
             result, told = type(failure.__cause__), {"A111"} & {failure.text[:4]}
         except (Rejected, LookupError, ValueError, TypeError, AttributeError) as error:
@@ -39,9 +36,13 @@ def is_shared(twin):
 
 
 def has_wrong_value(twin):
-    """Whether it has a float, a subclass, or a special container where none is declared."""
-    special = r"0\.5|LimitOrder|Counter|OrderedDict|Leg|deque\w+|defaultdict\[1?\]"
+    """Whether it has a float, a set, a subclass, or a special container where none is declared."""
+    special = r"0\.5|LimitOrder|Counter|OrderedDict|Leg|'\{|'set\(|deque\w+|defaultdict\[1?\]"
     return re.findall(special, str(picture(twin))) != re.findall(special, str(picture(Desk())))
+
+
+def would_change(twin):
+    return twin.gauge.level < 0 or is_shared(twin) or has_wrong_value(twin)
 
 
 def restored(machine, **options):
@@ -60,17 +61,11 @@ def compare(seed, count):
         except KeyError:  # Its creation was rolled back.
             desk = Desk()
         where = f"seed {seed}, told {told}:\n{source(number, DEPTH)}"
-        if "strict" in told:  # It has changed the state, and ends a test.
-            assert "reminders" in str(picture(twin)), where
-            return totals
         is_same = (result, picture(desk)) == (expected, picture(twin))
         if "A111" in told:
-            assert has_wrong_value(twin), where
+            assert would_change(twin), where
         else:
-            assert not has_wrong_value(twin), where
-            assert is_same or told & {"W102", "W104", "W105"}, where
-            assert ("W101" in told) == is_shared(twin) or "W102" in told, where
-            assert not is_same or not told & {"W102", "W104"}, where
+            assert is_same and not would_change(twin), where
         totals.update(told or [result if isinstance(result, type) else "same"])
         # The fast path gives the same outputs, whenever either machine has been restored.
         for index, entry in enumerate(fold.log[entries:], entries + 1):
@@ -87,10 +82,10 @@ def compare(seed, count):
 
 
 @pytest.mark.campaign
-def test_every_difference_is_one_that_the_author_was_told_about():
+def test_a_command_fails_exactly_where_it_would_differ():
     totals = sum((compare(seed, 40) for seed in range(8)), Counter())
 
-    assert totals["same"] > 50 and all(totals[kind] for kind in (Rejected, "A111", "W101"))
+    assert totals["same"] > 50 and all(totals[kind] for kind in (Rejected, "A111"))
 
 
 @pytest.mark.long

@@ -17,7 +17,7 @@ from leftfold.actors.schema.routes import NO_KEY, encode_body
 from leftfold.actors.testing import slots_of
 
 # The handlers share objects, reject timers and lose writes on purpose.
-pytestmark = pytest.mark.filterwarnings("ignore:W101", "ignore:W202")
+pytestmark = pytest.mark.filterwarnings("ignore:W202")
 
 
 def actors_of(machine):

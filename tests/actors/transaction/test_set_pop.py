@@ -7,10 +7,11 @@ from dataclasses import dataclass, field
 from decimal import Decimal
 from enum import Enum
 from random import Random
+from typing import Annotated
 
 import pytest
 
-from leftfold import Actor, App, Folded, Rejected, command, query
+from leftfold import Actor, App, Folded, Rejected, Unbounded, command, query
 from leftfold.actors import _native
 from leftfold.actors.codec import set_order
 
@@ -67,7 +68,7 @@ class Pool(Actor[str]):
         raise Rejected("on purpose")
 
     @command
-    def fail_after_adding(self, price: Decimal) -> None:
+    def fail_after_adding(self, price: Annotated[Decimal, Unbounded]) -> None:
         self.numbers.add(price)
         raise Rejected("on purpose")
 

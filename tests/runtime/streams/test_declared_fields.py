@@ -13,7 +13,6 @@ from leftfold.runtime.streams.records import EventRecords
 from leftfold.runtime.web.messages.exposure import Exposure
 
 # ruff: noqa: F811 (tests take that fixture)
-pytestmark = pytest.mark.filterwarnings("ignore:W103")
 
 SOURCE = """
 import collections, typing

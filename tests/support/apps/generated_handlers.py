@@ -155,7 +155,7 @@ def mutable_objects(root):
 def picture(value):
     """All that a handler can tell about a value, except for which objects are the same."""
     if (parts := parts_of(value)) is None:
-        return repr(value)
+        return repr(value.value if isinstance(value, Side) else value)
     name = value.__class__.__name__
     name = {"Twin": "Desk", "Table": "dict"}.get(name, name)
     if isinstance(value, deque | defaultdict):
@@ -243,7 +243,7 @@ GRAMMAR = {
     "risky statement": [
         *("self.counts = Counter('aab')", "self.counts = OrderedDict(self.counts)"),
         *("self.named = defaultdict(list)", "self.label = Side.BUY", "self.gauge.level -= 5"),
-        *("self.numbers = {<digit>}", "<order>.reminders = 1"),
+        "self.numbers = {<digit>}",
         *(
             "self.counts = self.tally",
             "self.recent = deque([1], maxlen=2)",

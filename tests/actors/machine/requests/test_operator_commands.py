@@ -119,7 +119,7 @@ def test_places_of_every_shape_are_set_in_one_transaction(fold):
         *("cents=7", "born=2001-02-03", "photo=1234", "name=007", "notes[0]=a=b"),
         *("address.room.keys=9", "address.city=Oslo", "contact.phone=2", "bills[b1].count=3"),
         *("visits.3[0]=2026-05-06", 'slots[[1,"a"]]=4', "recent[1]=5", 'doses["a.b"]=2'),
-        *("counts.x=3", 'tags=["b","a"]', "payment.amount=2.50"),
+        *("counts.x=3", "bills[b1].total=15", 'tags=["b","a"]', "payment.amount=2.50"),
     )
     assert rows[0] == ("cents", "100", "7") and ('doses["a.b"]', None, "2") in rows
     patient = ann(fold)
@@ -167,6 +167,12 @@ def test_constraints_and_unique_indexes_hold_and_nothing_is_set_in_part(fold):
     with pytest.raises((Rejected, ActorFailed), match="0"):
         correct(fold, "Patient", "ann", "name=Ann", "cents=-1")
     assert (ann(fold).name, ann(fold).email, ann(fold).cents) == ("", None, 100)
+
+
+@pytest.mark.parametrize("number", ["NaN", "Infinity"])
+def test_no_extreme_number_is_set(fold, number):
+    with pytest.raises(Rejected, match="payment takes no NaN"):
+        correct(fold, "Patient", "ann", f'payment={{"$type": "Cash", "amount": "{number}"}}')
 
 
 def test_nothing_is_set_if_the_value_has_changed_in_the_meantime(fold):

@@ -1,6 +1,5 @@
 """Obvious code that reveals too much gets a warning, and the correct code beside it gets none."""
 
-from dataclasses import dataclass
 from uuid import UUID
 
 import pytest
@@ -107,27 +106,3 @@ def test_a_broken_guard_still_gets_a_warning():
         read_document(lambda doc: Org.at(len(doc.org)).members, exists=True)
     with pytest.warns(AppWarning, match="W207 .*not bool"):
         read_document(lambda doc: doc.org == "acme", exists=False)
-
-
-# Advice
-
-
-@dataclass
-class PublicQuestion:
-    text: str
-
-
-@dataclass
-class Question(PublicQuestion):
-    answer: str
-
-
-def test_the_advice_for_a_subclass_keeps_its_fields_private_first():
-    class Exam(Actor[str]):
-        @command
-        def open(self) -> PublicQuestion:
-            return Question("6 * 7?", "42")
-
-    advice = r"W103 .*\. Send a PublicQuestion.* may see answer, declare .* which reveals"
-    with pytest.warns(AppWarning, match=advice):
-        assert Folded(App(actors=[Exam])).at(Exam, "a").open() == PublicQuestion("6 * 7?")

@@ -6,6 +6,7 @@ from enum import Flag
 import pytest
 
 from leftfold import Actor, App, command, event
+from leftfold.actors.schema.extreme_numbers import extreme_number
 from leftfold.runtime.protocol.client_frames import BEFORE_ALL, EventFrame
 from leftfold.runtime.replica.token_file import Token, read_token_file, unnamed
 from leftfold.runtime.web.access.logins import EXPIRED, LoginRequest, Logins, LoginWatch
@@ -15,7 +16,6 @@ from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.events.event_feed import EventFeed
 from leftfold.runtime.web.events.event_stream import Cursor
 from leftfold.runtime.web.messages.exposure import Exposure
-from leftfold.runtime.web.messages.extreme_numbers import extreme_number
 
 
 class Days(Flag):

@@ -11,11 +11,11 @@ from jsonschema import Draft202012Validator
 
 from leftfold import Actor, App, Unbounded, command
 from leftfold.actors.codec.json_input import from_plain
+from leftfold.actors.schema.extreme_numbers import EXPONENT_MAX, extreme_number
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http.json_requests import Problem, message_of_body
 from leftfold.runtime.web.http.openapi import openapi
 from leftfold.runtime.web.messages.exposure import Exposure
-from leftfold.runtime.web.messages.extreme_numbers import EXPONENT_MAX, extreme_number
 
 
 @dataclass

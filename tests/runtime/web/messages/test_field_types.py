@@ -25,13 +25,13 @@ from leftfold import Actor, App, Command, Context, Unbounded, Was, actor, handle
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json
 from leftfold.actors.protocol.slot_layout import RawEvent
+from leftfold.actors.schema.extreme_numbers import extreme_number
 from leftfold.runtime.streams.records import EventRecords, MessageReader
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http.json_requests import Problem, message_of_parameters
 from leftfold.runtime.web.http.openapi import openapi
 from leftfold.runtime.web.messages import web_schema
 from leftfold.runtime.web.messages.exposure import Exposure
-from leftfold.runtime.web.messages.extreme_numbers import extreme_number
 from leftfold.runtime.web.script import FOLDER
 from leftfold.tools.commands.types import Declarations
 from leftfold.tools.console import values

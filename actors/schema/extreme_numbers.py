@@ -1,12 +1,15 @@
-"""Finds the numbers that a stranger may not send: NaN, infinities and absurd Decimals.
+"""Finds the numbers that no request may hold: NaN, infinities and absurd Decimals.
 
 NaN fails every comparison, so it passes a handler's checks, and arithmetic on 1E+999999 can stall a
 replica. A field accepts them if its annotation has `Unbounded`, or if the value is its default.
+
+A replica applies this to every request and correction, so its verdicts and words are replicated state.
+The codec in C leaves such numbers to Python. A web server asks too, to keep them out of the log.
 """
 
 import dataclasses
 import math
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from decimal import Decimal
 from enum import Flag
 from functools import lru_cache
@@ -15,24 +18,53 @@ from types import UnionType
 from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
 
 import attrs
+import msgspec
 
-from ....actors.access.web_options import Unbounded
-from ....actors.codec.containers import is_collection, is_typed_dict
-from ....actors.codec.message_codec import CLASSES_MAX
-from ....actors.codec.records import field_names, is_record
-from ....actors.codec.unions import is_tagged_union
-from ....actors.table import Table
+from ..access.web_options import Unbounded
+from ..codec.containers import is_collection, is_typed_dict
+from ..codec.field_types import has_only_scalars, scalar_class
+from ..codec.json_input import type_info
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.records import field_names, is_record
+from ..codec.unions import is_tagged_union
+from ..fields.constraints import all_members
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..table import Table
 
 EXPONENT_MAX = 100
 """A Decimal has at most about this many digits on each side of its point."""
+REMEDY = "to accept it, declare its type as Annotated[..., Unbounded]"
 FRACTIONAL = float, Decimal
 PLAIN = frozenset((int, str, bytes, bool, type(None)))
 KEY_QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
 
 
+@lru_cache(CLASSES_MAX)
 def may_be_extreme(cls: type) -> bool:
     """Whether messages of this class need the check."""
-    return bool(_checked_fields(cls))
+    if has_only_scalars(cls):  # msgspec takes long to describe a class.
+        return any(field.type in FRACTIONAL for field in attrs.fields(cls))
+    infos = (member.info for member in all_members(type_info(cls)))
+    return any(scalar_class(info) in FRACTIONAL for info in infos) and bool(_checked_fields(cls))
+
+
+def usual_numbers_only(decode: Callable[[bytes], Any]) -> Callable[[bytes], Any]:
+    """Wrap the decoder of a request, so that it raises for an extreme number."""
+
+    def decode_usual(body: bytes) -> Any:
+        message = decode(body)
+        if RUNNING_ENTRY.rules.values_unchanged and (reason := extreme_number(message)):
+            raise msgspec.ValidationError(f"{reason}: {REMEDY}")
+        return message
+
+    return decode_usual
+
+
+def is_extreme_for(value: object, fields: Sequence[tuple[type, str]]) -> bool:
+    """Whether a value may not be written inside these fields, each with its class, outermost first."""
+    if any(name not in _checked_fields(cls) for cls, name in fields):
+        return False
+    return _find(value) is not None and not _is_same(value, _default(*fields[-1]))
 
 
 def is_unbounded(hint: Any) -> bool:

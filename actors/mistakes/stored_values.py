@@ -1,0 +1,105 @@
+"""Refuses code that relies on more of a value than storing it keeps: its class or its identity."""
+
+import ast
+import dis
+from enum import Enum
+from inspect import getattr_static
+from types import FunctionType
+from typing import TYPE_CHECKING, Any, get_type_hints
+
+import attrs
+
+from ..access.function_source import variables_of
+from ..codec.field_types import SCALARS
+from ..codec.records import field_names
+from ..fields.default_values import defaults_of
+from ..fields.refusals import refuse_new_code
+from ..notices.app_warnings import Place
+from ..transaction.conversion import check_unchanged, converter, has_own_behavior
+from .app_code import AppCode, place_of_field, syntax_of
+from .references import References
+
+if TYPE_CHECKING:
+    from ..app import App
+
+WITHOUT_IDENTITY = (tuple, frozenset, *(row.cls for row in SCALARS.values() if row.cls))
+"""A restore makes new instances of these, and of records."""
+
+
+def refuse_changing_values(app: "App", code: AppCode) -> None:
+    """Check the actors' defaults, and the app's uses of `is`."""
+    for actor in app.actor_types.values():
+        _check_defaults(actor.cls)
+    fields = {name for cls in app.shapes.classes for name in field_names(cls)}
+    kinds = (*WITHOUT_IDENTITY, *app.shapes.classes)
+    for function in code.functions:
+        if _may_test_identity(function, fields):
+            _check_identity_tests(function, code, fields, kinds)
+
+
+def _check_defaults(cls: type) -> None:
+    """As `status: Status = "open"`."""
+    for field in attrs.fields(cls):
+        default = defaults_of(cls).get(field.name, field.default)
+        is_made_later = default is attrs.NOTHING or hasattr(type(default), "factory")
+        is_plain = default is None or (type(default) is field.type and type(default) in (int, str))
+        if is_made_later or is_plain or has_own_behavior(default):
+            continue
+        hint = get_type_hints(cls, include_extras=True)[field.name]
+        try:
+            stored = converter(hint, is_state=False)(default)
+        except TypeError:
+            continue  # `Shapes.check_defaults` reports it.
+        try:
+            check_unchanged(default, stored, is_field=True)
+        except TypeError as error:
+            refuse_new_code(
+                f"The default of {cls.__qualname__}.{field.name} would change: {error}",
+                "Write a default of the declared type",
+                at=place_of_field(cls, field.name),
+            )
+
+
+def _may_test_identity(function: FunctionType, fields: set[str]) -> bool:
+    """This saves parsing most functions."""
+    code = function.__code__
+    codes = [code, *(each for each in code.co_consts if isinstance(each, type(code)))]
+    has_test = any(dis.opmap["IS_OP"] in each.co_code[::2] for each in codes)
+    return has_test and any(fields.intersection(each.co_names) for each in codes)
+
+
+def _check_identity_tests(
+    function: FunctionType, code: AppCode, fields: set[str], kinds: tuple[type, ...]
+) -> None:
+    """As `self.tier is GOLD`."""
+    if (definition := syntax_of(function)) is None:
+        return
+    references = References(function, definition, code)
+
+    def constant(node: ast.expr) -> Any:
+        match node:
+            case ast.Name(id=name) if name not in function.__code__.co_varnames:
+                return variables_of(function).get(name)
+            case ast.Attribute(value=inner, attr=name) if owner := references.namespace(inner):
+                return getattr_static(owner, name, None)
+            case _:
+                return None
+
+    for node in ast.walk(definition):
+        match node:
+            case ast.Compare(left=left, ops=[ast.Is() | ast.IsNot()], comparators=[right]):
+                for stored, other in ((left, right), (right, left)):
+                    is_field = getattr(references.origin(stored), "attr", None) in fields
+                    if is_field and _loses_identity(constant(other), kinds):
+                        refuse_new_code(
+                            f"`{ast.unparse(node)}` compares identities, and a field holds a copy "
+                            f"of {ast.unparse(other)}",
+                            "Compare with `==`, or use an enum",
+                            at=Place(function.__code__.co_filename, node.lineno),
+                        )
+            case _:
+                pass
+
+
+def _loses_identity(value: object, kinds: tuple[type, ...]) -> bool:
+    return isinstance(value, kinds) and not isinstance(value, Enum | bool | None)
