@@ -171,7 +171,7 @@ class Shelf(Actor[str]):
 
     def _copies(self):
         self.notes = [Note(TEXT), Note(TEXT, [TEXT])]
-        Shelf.at(UUID(int=2)).totals["notes"] = self.notes
+        Shelf.at("other").totals["notes"] = self.notes
 
     def _sequences(self):
         self.notes.insert(0, Note(TEXT))
