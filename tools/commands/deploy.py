@@ -195,13 +195,7 @@ def deploy(
     if not backup:
         warnings.append(_warning_about_local_backups(platform))
     if platform != "systemd":
-        spare_hosts = names[INITIAL_REPLICAS:]
-        deployment = evolve(
-            deployment,
-            spare_hosts=spare_hosts,
-            wheels=wheels_folder(),
-            data_files=tuple(data_files_of(app)),
-        )
+        deployment = _in_containers(deployment, spare_hosts=names[INITIAL_REPLICAS:])
         warnings += filter(None, [obstacle_to_installing()])
     if worker is not False:
         found = worker_for(
@@ -220,6 +214,14 @@ def deploy(
         print("\n".join(f"# ==> {path} <==\n{text}" for path, text in files.items()), end="")
     else:
         _print_next_steps(to, files, deployment, platform)
+
+
+def _in_containers(deployment: Deployment, spare_hosts: tuple[str, ...]) -> Deployment:
+    """With what only an image and its containers need."""
+    data_files = tuple(data_files_of(deployment.app))
+    return evolve(
+        deployment, spare_hosts=spare_hosts, wheels=wheels_folder(), data_files=data_files
+    )
 
 
 def _files(

@@ -361,7 +361,7 @@ def test_the_sum_is_exact_through_kills_a_failover_and_a_trimmed_log(site, tmp_p
 
 @pytest.mark.parametrize("address", ["postgresql://ann:pw@db/x", "postgresql://db/x?password=pw"])
 def test_a_password_is_taken_only_from_the_environment(address, monkeypatch):
-    with pytest.raises(OperatorError, match="PGPASSWORD") as refusal:
+    with pytest.raises(OperatorError, match="has a password") as refusal:
         Target.parse(address, "leftfold")
     assert "pw" not in str(refusal.value)
     monkeypatch.setenv("SECRET", "pw")
