@@ -47,6 +47,7 @@ if TYPE_CHECKING:
     from ..gateway.python_sockets import PythonSockets
     from ..gateway.resp.command_table import CommandTable
     from ..gateway.tls_renewal import Certificates
+    from ..gateway.tokens import Tokens
 
 EXIT_OPERATOR = 65
 
@@ -176,10 +177,6 @@ def _run_gateway(context: ProcessContext) -> int:
     from ..gateway.listeners import listen, require_certificates
     from ..gateway.local_users import is_own_user
     from ..gateway.python_sockets import PythonSockets
-    from ..gateway.tokens import Tokens
-    from ..protocol.member_proof import MemberKeys
-    from ..replica.member_key_file import load_member_keys
-    from ..replica.token_file import unnamed
 
     config, identity = context.config, context.identity
     limits = Limits(**identity.limits)
@@ -193,7 +190,6 @@ def _run_gateway(context: ProcessContext) -> int:
         from ..gateway.peers.origin import require_origin_ended
 
         require_origin_ended(config, identity, certificates and certificates.peers)
-    reloads_tokens = config.reloads_tokens or os.path.isfile(config.token_file)
     listener = listen(config.host, context.port)
     resp = _resp(context)
     attachment, counters = _attach(context, GATEWAY)
@@ -223,14 +219,7 @@ def _run_gateway(context: ProcessContext) -> int:
         certificates=certificates,
         descriptors=descriptors,
         protocols=() if resp is None else (resp,),
-        tokens=Tokens(
-            unnamed(config.tokens),
-            config.file_tokens,
-            Path(config.token_file) if reloads_tokens else None,
-            context.report,
-            MemberKeys.decode(load_member_keys(config.directory)),
-            keep=lambda tokens: context.report({"file_tokens": list(map(asdict, tokens))}),
-        ),
+        tokens=_tokens(context),
         trusts=trusts,
         warn=lambda message: context.report({"warning": message}),
         heartbeat=context.running_command().set_gateway_turns,
@@ -243,6 +232,24 @@ def _run_gateway(context: ProcessContext) -> int:
     process.close()
     attachment.close()
     return status
+
+
+def _tokens(context: ProcessContext) -> "Tokens":
+    from ..gateway.tokens import Tokens
+    from ..protocol.member_proof import MemberKeys
+    from ..replica.member_key_file import load_member_keys
+    from ..replica.token_file import unnamed
+
+    config = context.config
+    reloads_tokens = config.reloads_tokens or os.path.isfile(config.token_file)
+    return Tokens(
+        unnamed(config.tokens),
+        config.file_tokens,
+        Path(config.token_file) if reloads_tokens else None,
+        context.report,
+        MemberKeys.decode(load_member_keys(config.directory)),
+        keep=lambda tokens: context.report({"file_tokens": list(map(asdict, tokens))}),
+    )
 
 
 def _resp(context: ProcessContext) -> "tuple[socket.socket, CommandTable] | None":
