@@ -109,11 +109,12 @@ enum form_of_value { SCALAR, RECORD, FIXED_ITEMS, CONTAINER };
 
 static enum form_of_value form_of(struct walk *walk, PyObject *value)
 {
-    if (!value || !(PyType_GetFlags(Py_TYPE(value)) & Py_TPFLAGS_HAVE_GC))
+    unsigned long flags = value && !kind_of(value) ? PyType_GetFlags(Py_TYPE(value)) : 0;
+    if (!(flags & Py_TPFLAGS_HAVE_GC))
         return SCALAR;
-    if (PyTuple_Check(value))
+    if (flags & Py_TPFLAGS_TUPLE_SUBCLASS)
         return FIXED_ITEMS;
-    if (PyList_Check(value) || PyDict_Check(value))
+    if (flags & (Py_TPFLAGS_LIST_SUBCLASS | Py_TPFLAGS_DICT_SUBCLASS))
         return CONTAINER;
     const struct shape *record = class_shape(&walk->transaction->log, Py_TYPE(value));
     if (record)
@@ -217,6 +218,8 @@ static int visit_deque(struct walk *walk, PyObject *deque, visitor visit)
 /* Keys and the members of sets are immutable, and so are left out. */
 static int visit_items(struct walk *walk, PyObject *container, visitor visit)
 {
+    if (PyList_CheckExact(container) || PyTuple_CheckExact(container))
+        return visit_sequence(walk, container, visit);
     const struct shape *shape = shape_in_state(container);
     int may_hold = !shape;
     for (Py_ssize_t at = 0; shape && at < shape->count; at++)
@@ -264,7 +267,8 @@ static int release_parts(PyObject *object, uintptr_t depth)
 /* Count as if a reference were dropped. As for any `visitproc`, -1 is a failure. */
 static int release(PyObject *object, void *depth)
 {
-    if (!object || PyType_Check(object) || !(PyType_GetFlags(Py_TYPE(object)) & Py_TPFLAGS_HAVE_GC))
+    unsigned long flags = object && !kind_of(object) ? PyType_GetFlags(Py_TYPE(object)) : 0;
+    if (!(flags & Py_TPFLAGS_HAVE_GC) || flags & Py_TPFLAGS_TYPE_SUBCLASS)
         return 0;
     if (Py_REFCNT(object) > 1) {
         struct note *note = note_for(object);
@@ -315,7 +319,7 @@ static int find_suspects(struct walk *walk, PyObject *value)
     if (form == SCALAR)
         return 0;
     Py_ssize_t passing = walk->passing, others = Py_REFCNT(value) - passing;
-    int was_in_state = form == CONTAINER && shape_in_state(value);
+    int was_in_state = form == CONTAINER && !PyList_CheckExact(value) && shape_in_state(value);
     if (others > 1) {
         if (!can_change(walk, value))
             return 0;
