@@ -26,6 +26,8 @@ from .dead_letter_file import DeadLetterFile, Letter
 from .records import Content, MessageReader
 from .stream import BATCH_MAX
 
+WINDOW_MAX = 10_000
+"""The messages that are sent at once. After each window, an importer waits for a round trip."""
 LOST = "the source had lost this message before it could be stored"
 
 
@@ -38,7 +40,7 @@ def unstored(state: SourceState) -> list[tuple[int, DeadLetter]]:
 
 def next_window(sent: int, failed: int) -> int:
     """How many messages to send next, so that the cluster is unlikely to refuse the last of them."""
-    return max(DEAD_LETTERS_MAX, min(BATCH_MAX, sent * DEAD_LETTERS_MAX // (1 + 2 * failed)))
+    return max(DEAD_LETTERS_MAX, min(WINDOW_MAX, sent * DEAD_LETTERS_MAX // (1 + 2 * failed)))
 
 
 async def store(
@@ -141,7 +143,9 @@ class Retrier:
             failed = sum(_retried_number(dead) > done for dead in state.source.dead_letters)
             retried = sum(reply.changed for reply in replies)
             self.retried, self.failed = self.retried + retried, self.failed + failed
-            window, done = next_window(retried, failed), state.tracking.retried
+            # Unlike an importer's batches, these are not limited in bytes.
+            window = min(BATCH_MAX, next_window(retried, failed))
+            done = state.tracking.retried
             batch = [letter for letter in batch if letter.number > done]
         if done < start.stored:
             raise self._missing(done + 1, start.stored)

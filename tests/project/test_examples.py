@@ -387,8 +387,8 @@ def test_repairs(reader: Reader):
     for job in json.loads(reader.run("leftfold jobs --json"))["jobs"]:
         reader.run(f"leftfold jobs --wait {job['id']}")
 
-    (applied,) = STEPS["corrections"]
-    rows = json.loads(reader.run(f"leftfold sql {shlex.quote(applied.text)} --json"))
+    applied = "select key, fields from commands where via = 'operator' and status = 'OK'"
+    rows = json.loads(reader.run(f"leftfold sql {shlex.quote(applied)} --json"))
     assert {"cents_before": 1234} in [row["fields"] for row in rows if row["key"] == "ann"]
     ann, bob = (state(reader, "Wallet", key) for key in ("ann", "bob"))
     assert (ann["cents"], bob["cents"]) == (1034, 7)

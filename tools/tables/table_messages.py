@@ -26,6 +26,7 @@ from ...actors.limits import OUTSIDE_BYTES_MAX
 from ...actors.machine.requests.cell_values import cell_readings, kind_of
 from ...actors.machine.requests.places import list_hint_of
 from ...actors.machine.requests.terminal_queries import first_fitting, key_of
+from ...actors.schema.extreme_numbers import REMEDY, is_extreme_for
 from ...actors.schema.routes import Route, decode_key
 from ...actors.system_messages.operator_requests import CellKind
 from ...runtime.errors import OperatorError
@@ -254,6 +255,8 @@ class TableMessages:
             text = cell if takes_text else cell or None
             readings = cell_readings(text, argument.type, is_json=False)
             typed = first_fitting(readings, argument.type, name, built_from_plain)
+            if is_extreme_for(typed, [(self.route.message, name)]):
+                raise Rejected(f"{name} takes no NaN, infinity or extreme Decimal: {REMEDY}")
             return msgspec.Raw(encode_json(typed))
 
         return [*self._each(batch, at, value)]

@@ -21,6 +21,7 @@ from ...codec.records import field_names, is_record
 from ...errors import Rejected
 from ...machine_state.state import State
 from ...protocol.failure import shortened
+from ...schema.extreme_numbers import REMEDY, is_extreme_for
 from ...schema.routes import ActorType
 from ...system_messages.operator_requests import (
     Cell,
@@ -106,6 +107,7 @@ class RowQueries:
             value = _read(cell.value, place, cell.place, request)
             outcome = _outcome(cell, place, value, request)
             if outcome is CellOutcome.SET:
+                _check_usual(value, found, cell.place)
                 _check_keeps_dicts(place.value, value, cell.place)
                 edits.put(path, found, value)
             outcomes.append(outcome)
@@ -129,6 +131,8 @@ def _scalar_changes(instance: object, cells: list[Cell], request: PrepareRows) -
         else:
             is_expected = request.overwrites or current == _default_of(cls, name)
         if value is None or value == current or not is_expected:
+            return []
+        if isinstance(value, Decimal) and is_extreme_for(value, [(cls, name)]):
             return []
         changes[name] = Change([name], digest_of(current), encode([value]))
     return [*changes.values()]
@@ -163,6 +167,13 @@ def _outcome(cell: Cell, place: Place, value: object, request: PrepareRows) -> C
         default = default_of(place.holder.__class__, place.label)
         is_expected = default is not NO_DEFAULT and _is_same(current, default)
     return CellOutcome.SET if is_expected else CellOutcome.LEFT_ALONE
+
+
+def _check_usual(value: object, path: list[Place], name: str) -> None:
+    """The correction would be refused, but only after the rows before it were applied."""
+    steps = ((place.holder.__class__, place.label) for place in path)
+    if is_extreme_for(value, [(cls, label) for cls, label in steps if is_record(cls)]):
+        raise Rejected(f"{name} takes no NaN, infinity or extreme Decimal: {REMEDY}")
 
 
 def _check_keeps_dicts(current: object, value: object, name: str) -> None:

@@ -33,6 +33,7 @@ class Parcel(Actor[str]):
     tracking: str | None = index(None, unique=True)
     note: str = ""
     grams: int = 0
+    volume: float = 0.0
     route: Route = Route()
 
     @command
@@ -152,6 +153,7 @@ def test_strings_arrive_as_they_are_in_each_form_of_a_file(fold, plan, content):
     ("content", "message"),
     [
         ("key,grams\na,1\nb,heavy\n", "line 3: grams takes int"),
+        ("key,volume\na,1.5\nb,NaN\n", "line 3: volume takes no NaN"),
         ("key,grams\na,\n", "line 2: grams takes int"),
         ("key,gram\na,1\n", "'gram' is no field; there are tracking"),
         ("key,note\na,x\na,y\n", "line 3: note of this actor is given twice"),

@@ -89,6 +89,8 @@ def test_quotes_keep_spaces_line_breaks_and_empty_strings(read):
         (f"{HEADER}a;1;1;31/01/65", "lacks its century"),
         (f"{HEADER}a;1;1,5;2026-01-01\nb;1;1.5;2026-01-01", "line 3, column rate: a number with"),
         (f"{HEADER}a;1.5;1;2026-01-01", "line 2, column cents: cents takes int"),
+        (f"{HEADER}a;1;NaN;2026-01-01", "line 2, column rate: rate takes no NaN"),
+        (f"{HEADER}a;1;-Infinity;2026-01-01", "line 2, column rate: rate takes no NaN"),
         (f"{HEADER}a;;1;2026-01-01", "line 2, column cents: the cell is empty"),
         (f"{HEADER};1;1;2026-01-01", "line 2, column key: the key is missing"),
         (f"{CLEAN}cat,1", "line 4: it has 2 cells, but the header has 4"),
