@@ -45,7 +45,7 @@ def read(tmp_path):
     ("content", "options"),
     [
         (CLEAN, {}),
-        (gzip.compress(f"\ufeff{CLEAN}".replace("\n", "\r\n").encode()), {}),
+        (gzip.compress(f"\ufeff{CLEAN}".replace("\n", "\r\n").encode(), mtime=0), {}),
         (CLEAN.replace("\n", "\r").replace(",", "\t"), {}),
         (CLEAN.replace(",", " , "), {}),
         (re.sub(r"[^,\n]+", r'"\g<0>"', CLEAN), {}),
