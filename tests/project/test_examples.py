@@ -70,7 +70,6 @@ ELSEWHERE = {
     r"backup-restore: (age-keygen|leftfold \w+ .*\.tar\.age)": (
         "tools/backups/test_encryption.py::test_the_example_of_the_manual"
     ),
-    r"corrections: select": "project/test_examples.py::test_repairs",
     r"repairs: leftfold (diff|.* Shipment)": "tools/commands/test_kept.py::test_the_values_go_back",
     (
         r"making-a-release: (cp|systemctl|leftfold upgrade( --back)?$)"
