@@ -3,6 +3,8 @@
 import asyncio
 from collections import Counter
 from contextlib import suppress
+from functools import partial
+from types import SimpleNamespace
 
 import pytest
 from simulated_cluster import MS, SECOND, Cluster, build_of
@@ -155,3 +157,28 @@ def test_results_do_not_pile_up_behind_slow_handlers():
 
         handled = len(cluster.leader().machine.instance(WAITING.Account, 0).outcomes)
         assert 15 < handled <= len(calls) <= handled + 3 * 4
+
+
+def test_a_worker_that_is_stopping_stays_for_the_results_that_wait():
+    async def charge(effect, key):
+        await asyncio.sleep(0.2)
+        return 1
+
+    async def work_briefly(stopped):
+        running = asyncio.create_task(stopped.run())
+        await asyncio.sleep(1.5)
+        running.cancel()
+        await asyncio.wait([running])
+        ends.append(stopped.finished)
+
+    def stopping_worker(client):
+        stopped = Worker(WAITING.app, {WAITING.app.id_of(WAITING.Charge): charge}, client, 4)
+        return SimpleNamespace(run=partial(work_briefly, stopped))
+
+    ends = []
+    with Cluster(WAITING, size=1) as cluster, service(cluster, stopping_worker):
+        cluster.ask(0, WAITING.Account.charge(4, timers=800))
+
+        cluster.run_until(lambda: ends, "the worker has stopped", within_s=20)
+
+        assert ends[0] == 4

@@ -67,6 +67,9 @@ class FoldedCluster(ServiceClient):
     def message_bytes_max(self):
         return outside_bytes_max(self.fold.machine.active_rules)
 
+    def with_own_session(self):
+        return contextlib.nullcontext(self)
+
     async def _send(self, request, *, is_query):
         await asyncio.sleep(0)
         return self.fold.ask_system(request)
