@@ -48,7 +48,7 @@ from .protocol.assigned_ids import ACTOR, Claim, assign
 from .protocol.entry_rules import RUNNING_ENTRY
 from .protocol.rules import Definitions, Rules
 from .replies.rejections import name_of
-from .schema.access_rules import check_all_have_rules, check_event_guards
+from .schema.access_rules import check_event_guards, has_rule_for_event
 from .schema.removals import check_are_gone, listed_names, removed_from
 from .schema.resp_commands import RespCommand, resp_commands_of
 from .schema.routes import (
@@ -120,7 +120,7 @@ class App:
         strict_releases: bool | None = None,
         removed: str | Iterable[str] = (),
         past_migrations: str | Iterable[str] = (),
-        deny_by_default: bool = False,
+        deny_by_default: bool | None = None,
         packages: str | Iterable[str] = (),
         wait_for_timers_s: float | None = None,
     ) -> None:
@@ -128,8 +128,6 @@ class App:
 
         - `resp`: the commands and queries that Redis clients may send, by name. Each needs an `id`.
         - `web`: the commands and queries that browsers may send, and the events that they may see.
-        - `deny_by_default`: require an access rule, such as `allow=`, on everything exposed to
-          browsers. Otherwise, anything without a rule is open to every page.
         - `imports`: the internal commands that streams and other clusters may send.
         - `functions`: standalone commands, queries and migrations defined outside the actors'
           modules.
@@ -164,11 +162,11 @@ class App:
         self.build = build
         self.wait_for_timers_s = _checked_wait(wait_for_timers_s)
         self.corrections = corrections
-        self.deny_by_default = deny_by_default
         self.packages = listed_names(packages, "App(packages=...)")
         declare_own(self.packages)
         self._written: App | None = None
         with all_at_once():
+            self._declare_access(deny_by_default)
             self._contents = Contents(actors, functions, self.namespace)
             if not self._contents.actors:
                 raise DefinitionError(f"App {name!r} has no actors")
@@ -184,6 +182,21 @@ class App:
             self._check_web()
             self._declare_releases(strict_releases, removed, past_migrations)
             self._check_imports()
+
+    def _declare_access(self, deny_by_default: bool | None) -> None:
+        self.guards_by_default = Definitions.rules.access_offered
+        """False for a build that was written for version 15 or earlier, which keeps its defaults."""
+        self.deny_by_default = self.guards_by_default or bool(deny_by_default)
+        """Whether pages get no event that lacks a rule."""
+        if deny_by_default is not None and not deny_by_default:
+            refuse_new_code(
+                "App(deny_by_default=False) has no effect, since all that pages use needs a guard",
+                'Remove the option, and give what is public `allow="anyone"`',
+            )
+
+    def lacks_receivers(self, actor: ActorType, event: type) -> bool:
+        """Whether this is an event for pages that none would get without `to=`."""
+        return self.guards_by_default and event in self.web and not has_rule_for_event(actor, event)
 
     def _check_classes(self) -> None:
         for cls in (*(cls for cls, _ in self._contents.actors), *self._contents.messages):
@@ -538,8 +551,6 @@ class App:
                 )
             if names.setdefault(cls.__name__, cls) is not cls:
                 raise DefinitionError(f"App(web=...): two classes are named {name}; rename one")
-        if self.deny_by_default:
-            check_all_have_rules({*self.web}, self._routes.values(), self.actor_types.values())
 
     def _add_actor(self, cls: type, declared: Declaration) -> None:
         id = self.ids[ACTOR + declared.names[0]] if declared.names else declared.id or 0

@@ -311,7 +311,7 @@ class Context:
     _message_shapes: dict[type, _native.Shape | None] = attrs.field(
         factory=dict[type, Any], init=False, repr=False
     )
-    # In tests, whether a nested query runs for a client, who might not pass its guard.
+    # Whether a nested query is checked against its guard: in a client's query, and in tests to warn.
     _checks_queries: bool = attrs.field(default=False, init=False, repr=False)
     _read_time: ReadTime = attrs.field(factory=ReadTime, init=False, repr=False)
 
@@ -373,9 +373,21 @@ class Context:
 
     @property
     def rng(self) -> Random:
-        """Deterministic random numbers, seeded by the log position. They are not secret."""
+        """Random numbers that clients cannot predict, also for secrets and games of chance. They are
+        still deterministic: a secret key in the replicated state seeds them."""
         if self._mode == "query":
             self._check_handler("rng")
+        if not self._rules.access_offered:
+            return self._public_rng()
+        origin = self._index, self._position[1], 0
+        if self._secure_rng is None or self._secure_rng.origin != origin:
+            # Each leader refreshes the key of UUIDs. Only a test's machine has none.
+            key = self._state.uuid_key or self._state.random_key or b"seed %d" % self._seed
+            self._secure_rng = SecureRandom(key, origin)
+        return self._secure_rng
+
+    def _public_rng(self) -> Random:
+        """Numbers that follow from the log position, for older entries and for UUIDs in tests."""
         position = self._index, self._position[1]
         if self._rng is None or self._rng_position != position:
             self._rng = seeded(self._seed << 96 | self._index << 32 | position[1])
@@ -387,9 +399,10 @@ class Context:
 
     @property
     def secure_rng(self) -> Random:
-        """Random numbers that clients cannot predict, for secrets and games of chance. They are
-        still deterministic: a secret key in the replicated state seeds them."""
+        """Another name for `rng`."""
         self._check_handler("secure_rng")
+        if self._rules.access_offered:
+            return self.rng
         origin = (*self.position, self.time_ns)
         if self._secure_rng is None or self._secure_rng.origin != origin:
             self._secure_rng = SecureRandom(self._state.random_key or self._state.uuid_key, origin)
@@ -397,8 +410,10 @@ class Context:
 
     def uuid(self) -> UUID:
         """A version 4 UUID that clients cannot guess. Restoring a backup does not cause UUIDs to
-        repeat. In `Folded`, and before cluster version 13, UUIDs come from `rng` instead."""
-        return UUID(int=self.rng.getrandbits(128), version=4)
+        repeat. In `Folded`, and before cluster version 13, UUIDs follow from the log position."""
+        if self._mode == "query":
+            self._check_handler("rng")
+        return UUID(int=self._public_rng().getrandbits(128), version=4)
 
     def send(self, key: Key, message: object) -> None:
         """Send a message to the actor with this key. The message determines the actor's class.
@@ -439,9 +454,9 @@ class Context:
     def query(self, key: Any, query: Any = None, *, guarded: bool | None = None) -> Any:
         """Run a query on the actor with this key. Raises `Rejected` if there is no such actor.
 
-        With `guarded=True`, it raises `Forbidden` unless the query's guard admits `caller`. Otherwise
-        the guard is skipped, and tests warn if it would have refused. `guarded=False` says that this
-        is intended, also for the calls that the query makes.
+        With `guarded=True`, it raises `Forbidden` unless the query's guard admits `caller`. That is the
+        default in a client's query. A command skips the guard by default, and tests warn if it would
+        have refused. `guarded=False` skips it, also for the calls that the query makes.
         """
         raise NotImplementedError
 
@@ -514,6 +529,11 @@ class Context:
             self._check_room()
         callers = named_receivers(event, to)
         if callers is None and actor.audience_of(id).callers is None:
+            if self._rules.access_offered and self._app.lacks_receivers(actor, type(event)):
+                raise ContextMisuse(
+                    f"no page would receive this {type(event).__qualname__}: give it `allow=`, or "
+                    "name the receivers in `to=`"
+                )
             self._outputs.append((actor.id, self._key, id, body))
         else:
             self._emit_to(event, (actor.id, self._key, id, body), callers)

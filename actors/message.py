@@ -131,12 +131,12 @@ def event(
         class Sold:
             cents: int
 
-    - `web`: lets browsers subscribe to the event. If the emitting class has `allow=` or an
-      @audience method, the event still reaches only the permitted callers.
+    - `web`: lets browsers subscribe to the event. It reaches the callers whom the emitting class
+      admits, by its `allow=` or its @audience method.
     - `allow`: who receives it, in place of that rule of its class. It works as for `Actor`, so a
       function gets the actor that emits the event. Only `to=` overrides it.
-    - `needs_key`: whether a browser must specify an actor's key to subscribe. By default, a browser
-      can subscribe to a whole actor class and see the keys. Pass `True` if the keys are secret.
+    - `needs_key`: whether a browser must specify an actor's key to subscribe. With False, it can
+      subscribe to a whole actor class and see the keys. An event for all users must set this.
 
     The other options are those of `@message`.
     """

@@ -87,7 +87,6 @@ from .protocol.slot_layout import (
 )
 from .protocol.time_bodies import Paced, encode_batch
 from .replies.rejections import decode_rejection
-from .schema.access_rules import warn_if_withheld
 from .schema.routes import encode_body, key_and_message, reply_types
 from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released name)
 from .snapshot.reader import LoadBuild
@@ -703,11 +702,7 @@ class Folded:
                 self.posts.append(decode_post(_body(slot, EVENT.size)))
             else:
                 with suppress(msgspec.ValidationError):  # Older rules commit a wrong value.
-                    self.events.append(event := self._event(slot))
-                    if self.app.deny_by_default and event.to is None:
-                        warn_if_withheld(
-                            self.app.web, self.app.actor_type(event.actor), event.message
-                        )
+                    self.events.append(self._event(slot))
         self.log.append(LoggedEntry(self.time_ns, kind, body, egress))
         return egress
 

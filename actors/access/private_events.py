@@ -34,7 +34,6 @@ from attrs import frozen
 
 from ..app_modules.class_scope import signature_of
 from ..errors import ContextMisuse, DefinitionError
-from ..notices.app_warnings import warn
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from . import NAMES, OWNER, Admits, Guard, admitted_by, class_guard
@@ -88,7 +87,7 @@ class UsualAudience:
             def say(self, text: str, whisper_to: str = "") -> None:
                 self.context.emit(Said(text), to=[whisper_to] if whisper_to else UsualAudience)
 
-    `to=None` does the same, but gets a warning, since None is often a lookup that found nobody.
+    `to=None` fails the command, since None is often a lookup that found nobody.
     """
 
 
@@ -98,12 +97,10 @@ Receivers = Iterable[str | None] | type[UsualAudience] | None
 
 def named_receivers(event: object, to: Receivers) -> Iterable[str | None] | None:
     """The callers that `to=` names; None for the usual audience."""
-    if to is None:
-        warn(
-            "W212",
-            f"A {type(event).__qualname__} with to=None goes to everyone who would get it without "
-            "`to=`",
-            "If None means nobody, pass `to=[]`. To send it to all of them, pass `to=UsualAudience`",
+    if to is None and RUNNING_ENTRY.rules.access_offered:
+        raise ContextMisuse(
+            f"{type(event).__qualname__} was emitted with to=None: pass `to=[]` for nobody, or "
+            "`to=UsualAudience` for everyone who would get it without `to=`"
         )
     return None if to is UsualAudience else cast(Iterable[str | None] | None, to)
 

@@ -11,7 +11,7 @@ import math
 import operator
 import re
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Sized
 from contextlib import contextmanager
 from decimal import Decimal
 from functools import lru_cache
@@ -98,7 +98,15 @@ class Constraint(NamedTuple):
 
     def complaint(self, value: object) -> str:
         """What is wrong with a value that fails the test, as the end of a sentence."""
-        return f" must {self.demand()}, and is {shown(value)}"
+        if not RUNNING_ENTRY.rules.access_offered:
+            return f" must {self.demand()}, and is {shown(value)}"
+        # The value may be a password, and this text reaches logs and `leftfold status`.
+        if isinstance(value, (str, bytes, *ARRAYS, *MAPPINGS)):
+            sized = cast(Sized, value)
+            return (
+                f" must {self.demand()}, and is a {sized.__class__.__name__} of length {len(sized)}"
+            )
+        return f" must {self.demand()}"
 
     def demand(self) -> str:
         """What a value must do, as in "be at least 1"."""
@@ -417,7 +425,10 @@ def _for_items(info: inspect.Type, checks: list[Check | None]) -> Check:
     def check_items(container: Any) -> str | None:
         if issubclass(container.__class__, MAPPINGS):
             for key, item in [*container.items()]:
-                if problem := (check_key and check_key(key)) or (check_value and check_value(item)):
+                problem = check_key and check_key(key)
+                if problem and RUNNING_ENTRY.rules.access_offered:
+                    return f"[a key]{problem}"
+                if problem := problem or (check_value and check_value(item)):
                     return f"[{shown(key)}]{problem}"
         elif hasattr(container, "__len__"):
             for number, item, check in zip(range(len(container)), container, in_turn):  # noqa: B905 - A keyword is slow.

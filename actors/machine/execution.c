@@ -473,7 +473,9 @@ PyObject *run_query(struct command_loop *self, struct target *target, const stru
     }
     PyObject **asking = context_slot(transaction, transaction->asking_at), *previous = *asking;
     *asking = new_caller;
+    set_context_slot(transaction, transaction->checks_queries_at, Py_True);
     PyObject *new_result = run_route(transaction, target->route, self->context_key, instance, new_message), *new_answer;
+    set_context_slot(transaction, transaction->checks_queries_at, Py_False);
     struct encoded encoded;
     encoded.length = 0;
     encoded.new_text = NULL;

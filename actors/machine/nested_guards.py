@@ -1,7 +1,8 @@
-"""Runs a method's guard for a call between actors, which normally skips it.
+"""Runs a method's guard for a call between actors.
 
-A handler asks for that with `guarded=True`, and tests do it for each nested query, to warn. The verdict
-is the one that a client would get in the present state. Whatever the guard writes is rolled back.
+A client's query does that for each nested query, and any handler may ask for it with `guarded=True`.
+Tests do it for a command's nested queries, to warn. The verdict is the one that a client would get in
+the present state. Whatever the guard writes is rolled back.
 """
 
 from collections.abc import Mapping

@@ -96,6 +96,11 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
     return self->defaults && !self->is_read_only ? store_defaults(self, new_reply) : new_reply;
 }
 
+int is_guard_checked(struct transaction *self, const struct route *route)
+{
+    return route->is_guarded && *context_slot(self, self->checks_queries_at) == Py_True;
+}
+
 int check_nested_query(struct transaction *self, const struct route *route, PyObject *key, PyObject *message_class)
 {
     /* An actor that another has called is already past its guards, so it may use its own queries. */
@@ -103,15 +108,16 @@ int check_nested_query(struct transaction *self, const struct route *route, PyOb
         return 1;
     if (call_context(self, CHECK_QUERY, message_class, key, NULL))
         return 1;
-    if (!PyErr_ExceptionMatches(PyExc_RecursionError))
+    int is_clients_query = *context_slot(self, self->asking_at) != Py_None;
+    if (is_clients_query || !PyErr_ExceptionMatches(PyExc_RecursionError))
         return 0;
-    PyErr_Clear(); /* A full stack only costs the warning. */
+    PyErr_Clear(); /* In a command, a full stack only costs the warning. */
     return 1;
 }
 
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)
 {
-    if (self->is_watched && route->is_query && !check_nested_query(self, route, key, (PyObject *)Py_TYPE(message)))
+    if (is_guard_checked(self, route) && !check_nested_query(self, route, key, (PyObject *)Py_TYPE(message)))
         return NULL;
     struct savepoint savepoint;
     if (!begin_call(self, &savepoint, route->actors, key, route->is_query))

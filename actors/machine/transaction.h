@@ -46,6 +46,7 @@ struct route {
     size_t row;
     int is_query, is_command, is_boxed; /* is_boxed: its reply is the one field of a message */
     int creates;
+    int is_guarded; /* a query whose guard the context may check before a nested call */
 };
 
 /* An actor that the transaction has reached, or a message that it has yet to deliver. */
@@ -137,7 +138,7 @@ struct transaction {
     Py_ssize_t routes_count, outputs_max, message_bytes_max, key_bytes_max;
     int send_depth_max, is_watched; /* sizes and this depth are half of their limits: Python handles the rest */
     enum integers output_integers; /* in events, timers and effects: the rule `outgoing_values_declared` */
-    size_t actor_at, key_at, mode_at, asking_at, reads_at, changes_at, on_change_at; /* slots of the context */
+    size_t actor_at, key_at, mode_at, asking_at, checks_queries_at, reads_at, changes_at, on_change_at; /* slots of the context */
     struct timer_calls timers;
     struct effect_calls effects;
     struct lifetime_calls lifetimes;
@@ -275,7 +276,9 @@ PyObject *end_call(struct transaction *self, struct savepoint *savepoint, PyObje
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message);
 /* Whether this is the actor whose handler runs. */
 int is_running_actor(const struct transaction *self, const struct actors *actors, PyObject *key);
-/* In strict mode, before a nested query: let the context warn if its guard would refuse the caller. */
+/* Whether a nested call of this route needs `check_nested_query`. */
+int is_guard_checked(struct transaction *self, const struct route *route);
+/* Let the context refuse the caller of a client's query, or warn in strict mode. */
 int check_nested_query(struct transaction *self, const struct route *route, PyObject *key, PyObject *message_class);
 
 /* indexes/index_updates.c: bring the indexes up to date, and check those that are unique. */

@@ -147,9 +147,9 @@ class TransactionContext(Context):
             number = self._given_uuids.pop().int
         elif count or has_rng or (number := _native.first_uuid(self._seed, index, ordinal)) is None:
             return Context.uuid(self)
-        # Whatever its source, a UUID uses up 128 bits of `rng`: now, or when that is created.
+        # Whatever its source, a UUID uses up 128 bits of `_rng`: now, or when that is created.
         if has_rng:
-            self.rng.getrandbits(128)
+            self._public_rng().getrandbits(128)
         self._uuid_position = position
         self._uuid_count = count + 1
         # The constructor would take several times as long.
@@ -165,6 +165,8 @@ class TransactionContext(Context):
         key, query = key_and_message(key, query)
         route, encoded, copy = self._prepare_call("query", key, query)
         if not route.actor.is_keyless and not self._exists(route.actor.cls, key):
+            if self._applies_guards() and not route.method.internal:
+                self._apply_guard(route, encoded)  # A refusal hides whether the actor exists.
             raise Rejected(f"there is no {route.actor.name} {key!r}")
         return _unboxed(_native.call_actor(encoded, copy))
 
@@ -289,9 +291,12 @@ class TransactionContext(Context):
         route = self._app.route_for(type(message))
         if route.method.internal:
             raise ContextMisuse(f"{route.method.name} is internal, so it has no guard to apply")
-        if not self._admits_caller(route, self._encode_key(route.actor, key)):
-            raise Forbidden(not_allowed_to_call(route, self._read_time))
+        self._apply_guard(route, self._encode_key(route.actor, key))
         return call(key, message)
+
+    def _apply_guard(self, route: Route, key: bytes) -> None:
+        if not self._admits_caller(route, key):
+            raise Forbidden(not_allowed_to_call(route, self._read_time))
 
     def _admits_caller(self, route: Route, key: bytes) -> bool:
         self._note_read(route.actor, key)
@@ -455,10 +460,19 @@ class TransactionContext(Context):
             raise Rejected(f"there is no {_named(actor, key)}")
 
     def _check_query(self, message: type, key: bytes) -> None:
-        """In strict mode, before a nested query: warn if its guard would refuse the caller."""
+        """Before a nested query that has a guard. A client's query applies that. Elsewhere, strict
+        mode warns if it would refuse the caller."""
         route = self._app.route_for(message)
-        if not self._checks_queries or route.method.internal or route.guard is None:
-            return
+        if self._applies_guards():
+            self._apply_guard(route, key)
+        elif self._is_watched:
+            self._warn_unless_admitted(route, key)
+
+    def _applies_guards(self) -> bool:
+        is_default = self._rules.access_offered and self._app.guards_by_default
+        return is_default and self._checks_queries and self._asking is not None
+
+    def _warn_unless_admitted(self, route: Route, key: bytes) -> None:
         # No replica runs this guard here, so a refused call in it must not fail the handler.
         mode = _native.swap_call_mode(self._call_mode & ~_native.CHECKED_CALLS)
         try:

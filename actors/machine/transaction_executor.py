@@ -181,6 +181,7 @@ class TransactionExecutor(Executor):
             cls: (id, None if checker(cls) else codec_for(cls))
             for cls, id in actor.emits.items()
             if id not in actor.event_audiences  # C knows only the class's rule.
+            and not self._app.lacks_receivers(actor, cls)
         }
         timers = {
             route.message: (id, None if checker(route.message) else codec_for(route.message))
@@ -512,7 +513,7 @@ class TransactionExecutor(Executor):
             reply_id = target.replies[type(reply)]
             return reply_id, self._with_stack(self.encode, reply) if reply_id else b""
 
-        self.context._checks_queries = self._is_watched
+        self.context._checks_queries = True
         try:
             reply_id, body = self._read(run, target.route.method.name)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
@@ -583,6 +584,7 @@ def _describe_route(target: Target, actors_number: int) -> dict[str, Any]:
         "is_command": kind == "handler",
         "is_boxed": any(map(is_boxed, route.replies)),
         "creates": route.method.creates,
+        "is_guarded": kind == "query" and route.guard is not None and not route.method.internal,
     }
 
 

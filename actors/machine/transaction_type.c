@@ -102,7 +102,7 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
                                 "create", "has_text_keys", "posts", "has_audience", "emits_to_owner",
                                 "field_names", "key_parts", "encode_json", NULL};
     static char *of_route[] = {"actors",   "call",       "replies",  "codec",   "row",
-                               "is_query", "is_command", "is_boxed", "creates", NULL};
+                               "is_query", "is_command", "is_boxed", "creates", "is_guarded", NULL};
     Py_ssize_t actors_count = PyTuple_Size(all_actors);
     self->routes_count = PyTuple_Size(routes);
     self->all_actors = calloc((size_t)actors_count + 1, sizeof *self->all_actors);
@@ -127,9 +127,9 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
         struct route *route = &self->routes[at];
         Py_ssize_t actors;
         PyObject *codec;
-        if (!parse_named(PyTuple_GetItem(routes, at), "nOO!Onpppp", of_route, &actors, &route->call, &PyDict_Type,
+        if (!parse_named(PyTuple_GetItem(routes, at), "nOO!Onppppp", of_route, &actors, &route->call, &PyDict_Type,
                          &route->replies, &codec, &route->row, &route->is_query, &route->is_command, &route->is_boxed,
-                         &route->creates))
+                         &route->creates, &route->is_guarded))
             return 0;
         if (actors < 0 || actors >= actors_count || !has_handler_row(self->command_times, route->row)) {
             PyErr_SetString(PyExc_ValueError, "a route names actors or a row that are not there");
@@ -153,6 +153,7 @@ static int find_slots(struct transaction *self, PyTypeObject *base)
         {base, "_key", &self->key_at},
         {base, "_mode", &self->mode_at},
         {base, "_asking", &self->asking_at},
+        {base, "_checks_queries", &self->checks_queries_at},
         {own, "_reads", &self->reads_at},
         {own, "_changes", &self->changes_at},
         {own, "_on_change", &self->on_change_at},

@@ -13,6 +13,8 @@ caches.py             cached functions that read the state
 shared_state.py       handlers that keep state in a class or a global
 utc_dates.py          schedules in a time zone that take their date from UTC
 stored_values.py      defaults that storing would change, and `is` with a stored constant
+open_access.py        what pages would get although no guard has offered it
+keyword_guards.py     guard functions that return a keyword, such as "owner"
 references.py         what the names in a function refer to, for shared_state.py
 """
 
@@ -24,6 +26,8 @@ from .constants import refuse_stored_constants
 from .declarations import refuse_idle_declarations
 from .import_values import refuse_import_values
 from .inheritance import refuse_misleading_inheritance
+from .keyword_guards import refuse_keyword_guards
+from .open_access import refuse_open_access
 from .shared_state import refuse_shared_state
 from .stored_values import refuse_changing_values
 from .utc_dates import refuse_utc_dates
@@ -43,3 +47,5 @@ def refuse_mistakes(app: "App") -> None:
     refuse_shared_state(code)
     refuse_changing_values(app, code)
     refuse_utc_dates(code)
+    refuse_open_access(app, code)
+    refuse_keyword_guards(app)

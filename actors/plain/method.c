@@ -63,7 +63,7 @@ static PyObject *call_method(PyObject *object, PyObject *const *arguments, size_
     PyObject *key = key_of_actor(transaction, arguments[0]);
     if (route && route->creates && !is_running_actor(transaction, actors, key)) /* through `self`, it is a regular method */
         return PyObject_CallMethod(transaction->context, "_exists_already", "OO", actors->actor, key);
-    int is_checked = transaction->is_watched && self->is_query && route && route->actors == actors;
+    int is_checked = route && route->actors == actors && is_guard_checked(transaction, route);
     if (is_checked && !check_nested_query(transaction, route, key, self->message))
         return NULL;
     struct savepoint savepoint;

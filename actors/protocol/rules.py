@@ -513,6 +513,10 @@ class Rules:
     """A source has an origin, by which tools recognize it, and a correction can consume the row of a
     file (machine/requests/origins.py). There may be 16,384 sources, and an imported message that holds
     nothing is skipped. Before, there were at most 64, and such a message became a dead letter."""
+    access_offered = Rule(16)
+    """`to=None` fails, `context.rng` is secret, and a violated constraint does not quote the value. In
+    a build that was written for this version, a client's query applies the guards of nested queries,
+    and a function's web event needs receivers. Before, each gave away more than a guard had offered."""
 
 
 def __getattr__(name: str) -> int:

@@ -2,7 +2,7 @@
 
 routes.py                which method handles a message, and how keys are encoded
 known_fields.py          refuses a request with a value that its classes lack
-access_rules.py          what `deny_by_default` refuses
+access_rules.py          what the rules for events need of their actors
 resp_commands.py         the commands that an app offers to Redis clients
 declared_values.py       removes the undeclared fields that hooks and defaults add
 extreme_numbers.py       NaN and the other numbers that no request may hold

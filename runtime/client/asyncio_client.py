@@ -34,6 +34,7 @@ from ...actors.message import Command
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import OLDEST_RETAINED, Position
 from .batch import Item
+from .callers import OWN_CALLER, other_caller
 from .cluster_client import ClusterClient
 from .codec import Event, EventFilter, M, position_of
 from .errors import ClientClosed, NotApplied, Unknown
@@ -169,11 +170,15 @@ class Client(ClusterClient):
         command: Command[Reply],
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Reply: ...
     @overload
     async def ask(
-        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+        self,
+        key: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Reply: ...
     async def ask(
         self,
@@ -181,7 +186,7 @@ class Client(ClusterClient):
         command: Any = None,
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Any:
         """Execute the command exactly once on the actor with this key, and return its reply:
         `cents = await client.ask("alice", Account.deposit(100))`. Pass `caller` to this or any call
@@ -200,7 +205,7 @@ class Client(ClusterClient):
         pairs: Iterable[Item[Reply]] | AsyncIterable[Item[Reply]],
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Replies[Reply]:
         """Send many commands, pipelined. The replies come in order; a failed command's reply is its
         exception.
@@ -233,11 +238,15 @@ class Client(ClusterClient):
         query: Command[Reply],
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Reply: ...
     @overload
     async def query(
-        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+        self,
+        key: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Reply: ...
     async def query(
         self,
@@ -245,7 +254,7 @@ class Client(ClusterClient):
         query: Any = None,
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Any:
         """Run a linearizable query, which sees every command acknowledged before it:
         `cents = await client.query("alice", Account.balance())`."""
@@ -265,11 +274,15 @@ class Client(ClusterClient):
         query: Command[Reply],
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> tuple[Reply, ClusterPosition]: ...
     @overload
     async def query_with_position(
-        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+        self,
+        key: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> tuple[Reply, ClusterPosition]: ...
     async def query_with_position(
         self,
@@ -277,7 +290,7 @@ class Client(ClusterClient):
         query: Any = None,
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> tuple[Any, ClusterPosition]:
         """Like `query`, but also return the log position of the answer.
 
@@ -292,15 +305,13 @@ class Client(ClusterClient):
         message: Command[Any],
         is_query: bool,
         deadline_s: float | None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Request:
         loop = asyncio.get_running_loop()
         if loop is not self._loop or not self._flushing:  # It looks for a fork once per write.
             self._running_loop()
-        if caller is None or caller == self.caller:
-            caller, routes = None, self._codec.routes
-        else:
-            routes = self._codec.routes_for_callers
+        caller = None if caller is OWN_CALLER else other_caller(caller, self.caller)
+        routes = self._codec.routes if caller is None else self._codec.routes_for_callers
         request = (  # The common case of `_request`, without the cost of two calls.
             not self._is_observed and encode_request(routes, key, message, is_query, caller)
         ) or self._request(key, message, is_query, True, caller)

@@ -32,6 +32,7 @@ from ...actors.plain.proxy import ActorType, proxy
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import OLDEST_RETAINED, Position
 from .batch import CHUNK, Item
+from .callers import OWN_CALLER, other_caller
 from .cluster_client import ClusterClient, Link
 from .codec import ATTEMPT_S, Event, EventFilter, M, position_of
 from .errors import ClientClosed, NotApplied, TimedOut, Unknown
@@ -168,10 +169,10 @@ class BlockingClient(ClusterClient):
 
     # Asking
 
-    def at(self, actor: ActorType[K, A], key: K, *, caller: str | None = None) -> A:
+    def at(self, actor: ActorType[K, A], key: K, *, caller: str | None = OWN_CALLER) -> A:
         """Return a proxy for a plain actor, which sends each method call to the cluster:
         `client.at(Account, "alice").deposit(100)`."""
-        if caller is None:
+        if other_caller(caller, self.caller) is None:
             return proxy(actor, key, self.ask, self.query)
         ask, query = cast(Any, (self.ask, self.query))
         return proxy(actor, key, partial(ask, caller=caller), partial(query, caller=caller))
@@ -183,11 +184,15 @@ class BlockingClient(ClusterClient):
         command: Command[Reply],
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Reply: ...
     @overload
     def ask(
-        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+        self,
+        key: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Reply: ...
     def ask(
         self,
@@ -195,7 +200,7 @@ class BlockingClient(ClusterClient):
         command: Any = None,
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Any:
         """Execute the command exactly once on the actor with this key, and return its reply:
         `cents = client.ask("alice", Account.deposit(100))`. Pass `caller` to this or any call to
@@ -207,7 +212,7 @@ class BlockingClient(ClusterClient):
         pairs: Iterable[Item[Reply]],
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> list[Reply | Exception]:
         """Send many commands, pipelined. Return their replies in order, or exceptions for failures:
         `replies = client.ask_many((name, Account.deposit(1)) for name in names)`. If an
@@ -249,11 +254,15 @@ class BlockingClient(ClusterClient):
         query: Command[Reply],
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Reply: ...
     @overload
     def query(
-        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+        self,
+        key: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Reply: ...
     def query(
         self,
@@ -261,7 +270,7 @@ class BlockingClient(ClusterClient):
         query: Any = None,
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Any:
         """Run a linearizable query, which sees every command acknowledged before it:
         `cents = client.query("alice", Account.balance())`."""
@@ -274,11 +283,15 @@ class BlockingClient(ClusterClient):
         query: Command[Reply],
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> tuple[Reply, ClusterPosition]: ...
     @overload
     def query_with_position(
-        self, key: Command[Reply], *, deadline_s: float | None = None, caller: str | None = None
+        self,
+        key: Command[Reply],
+        *,
+        deadline_s: float | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> tuple[Reply, ClusterPosition]: ...
     def query_with_position(
         self,
@@ -286,7 +299,7 @@ class BlockingClient(ClusterClient):
         query: Any = None,
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> tuple[Any, ClusterPosition]:
         """Like `query`, but also return the log position of the answer.
 
@@ -301,10 +314,11 @@ class BlockingClient(ClusterClient):
         message: Command[Any],
         is_query: bool,
         deadline_s: float | None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Request:
         """Send a request, and wait until it is settled or overdue."""
         turns, deadline = self._one_thread(), self._deadline(deadline_s)
+        caller = None if caller is OWN_CALLER else other_caller(caller, self.caller)
         request = self._request(key, message, is_query, True, caller)
         request.deadline_s = deadline
         if not is_query:

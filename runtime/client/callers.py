@@ -19,6 +19,25 @@ from .codec import Call, Codec, Route, add_route, call
 from .request import Request
 
 
+class _OwnCaller:
+    def __repr__(self) -> str:
+        return "OWN_CALLER"
+
+
+OWN_CALLER: Any = _OwnCaller()
+"""The default of `caller=`. None cannot be that, since it is often a lookup that found nobody."""
+
+
+def other_caller(named: str | None, own: str) -> str | None:
+    """The caller that a call names, or None if that is the client's own."""
+    if named is None and own:
+        raise TypeError(
+            f'caller=None would run as this client\'s own caller, {own!r}: pass "" for an anonymous '
+            "caller, or leave the argument out"
+        )
+    return None if named is OWN_CALLER or named == own else named
+
+
 def encoded_caller(caller: str) -> bytes:
     """Raises TypeError or ValueError unless this can name a caller."""
     check_caller(caller)

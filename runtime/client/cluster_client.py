@@ -20,7 +20,7 @@ from ..protocol import client_frames as frames
 from ..protocol.restore_point import restore_point
 from . import tracing
 from .batch import Batch
-from .callers import encoded_caller, request_for
+from .callers import encoded_caller, other_caller, request_for
 from .codec import CONNECT_S, DEADLINE_S, Codec, call
 from .errors import (
     ClientClosed,
@@ -416,7 +416,7 @@ class ClusterClient:
             self._begin_recording()
         if message is None:
             key, message = key_and_message(key, message)
-        if caller is None or caller == self.caller:
+        if caller is None:
             request = self._codec.request(key, message, is_query)
         else:
             request = request_for(self._codec, caller, key, message, is_query)
@@ -430,8 +430,7 @@ class ClusterClient:
         if not self._has_begun_recording:
             self._begin_recording()
         self._check_process()
-        if caller == self.caller:
-            caller = None
+        caller = other_caller(caller, self.caller)
         routes = self._codec.routes if caller is None else self._codec.routes_for_callers
         if self._recorder is not None:
             routes = {}

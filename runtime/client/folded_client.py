@@ -17,6 +17,7 @@ from ...actors.testing import CLUSTER, CommandFailed, Folded
 from ...actors.testing import Event as FoldedEvent
 from ..protocol.client_frames import END_OF_INDEX, OLDEST_RETAINED, EventFrame, Position
 from .batch import Item
+from .callers import OWN_CALLER, other_caller
 from .codec import Event, EventFilter, call
 from .errors import ClientClosed, ClientError, EventsLost, Unknown, UnknownMessage
 from .positions import ClusterPosition, position_in
@@ -79,7 +80,7 @@ class FoldedClient:
         command: Any = None,
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Any:
         self._last_request = number = self._last_request + 1
         is_lost, self._loses_reply = self._loses_reply, False
@@ -115,7 +116,7 @@ class FoldedClient:
         query: Any = None,
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Any:
         return await self._call(key, query, caller, is_query=True)
 
@@ -125,7 +126,7 @@ class FoldedClient:
         query: Any = None,
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> tuple[Any, ClusterPosition]:
         return await self.query(key, query, caller=caller), self._position()
 
@@ -134,9 +135,10 @@ class FoldedClient:
         pairs: Iterable[Item[Any]] | AsyncIterable[Item[Any]],
         *,
         deadline_s: float | None = None,
-        caller: str | None = None,
+        caller: str | None = OWN_CALLER,
     ) -> Replies[Any]:
         batch = _Batch()
+        other_caller(caller, self.caller)  # Its error is not that of one command.
         return Replies(batch, lambda _: self._send_all(batch, pairs, caller))
 
     def subscribe(
@@ -191,6 +193,7 @@ class FoldedClient:
                 f"{message.__class__.__qualname__} is a {kind}: send it with `{method}`"
             )
         call(key, message)  # Raises a client's own errors for what it could not send.
+        caller = other_caller(caller, self.caller)
         return self._fold.ask(key, message, caller=self.caller if caller is None else caller)
 
     async def _send_all(

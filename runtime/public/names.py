@@ -55,7 +55,7 @@ SUPERSEDED = {
 }
 """What new code uses instead of these names of `leftfold`. They keep working, without a warning."""
 
-UNLISTED_ARGUMENTS = ("strict_releases",)
+UNLISTED_ARGUMENTS = ("strict_releases", "deny_by_default")
 """Stored builds pass these, so they are still accepted. New code needs none."""
 
 INTERNAL_MEMBERS = {
@@ -63,7 +63,7 @@ INTERNAL_MEMBERS = {
         "claims written numbered shared_schema id_of shapes has_sets has_deques sorts_sets "
         "needs_entropy message_for encode decode decode_whole encode_result decode_effect lift "
         "route_for actor_type is_query encode_key decode_key stray_migrations has_upcasters "
-        "is_strict_under migrations_after rejections web_rejections namespace result_route "
+        "lacks_receivers is_strict_under migrations_after rejections web_rejections namespace result_route "
         "results_lost_in"
     ),
     "Folded": "app apps app_of ask_system slot apply",

@@ -30,7 +30,7 @@ from leftfold.actors.system_messages import web_requests as requests
 from leftfold.testing import AppWarning, SimulationFailed, simulate
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Wrote:
     text: str
 

@@ -7,6 +7,7 @@ from samples.releases import release  # noqa: F401 (a fixture)
 from leftfold import DefinitionError, Folded, Rejected
 from leftfold.actors.access import Admits
 from leftfold.actors.machine.requests.web_rules import access_rules
+from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.actors.system_messages.access_requests import CheckReaders
 from leftfold.actors.testing import slots_of
 from leftfold.runtime.protocol import client_frames as frames
@@ -42,7 +43,9 @@ AUDIENCE = "\n    @audience\n    def readers(self): return ['eve']"
 @pytest.fixture
 def exams(release):
     def exams(rule=TEACHERS, options=MEMBERS, body="", key="str", app=""):
-        return release(SOURCE.format(rule=rule, options=options, body=body, key=key), options=app)
+        source = SOURCE.format(rule=rule, options=options, body=body, key=key)
+        with code_of_a_log(15):  # Only such a build may have a class without a guard.
+            return release(source, options=app)
 
     return exams
 
@@ -127,7 +130,7 @@ def test_with_a_current_audience_its_function_is_asked_for_each_reader(exams):
     assert admitted.callers == [["ann", "eve"], ["ann"]]
 
 
-def test_it_satisfies_deny_by_default_also_for_a_function(release):
+def test_its_guard_suffices_also_for_a_function(release):
     source = """
 @event(web=True, allow=lambda: ["ann"])
 class Noted: ...
@@ -141,7 +144,7 @@ class Account(Actor[str]):
 def announce(context: Context) -> None:
     context.emit(Noted())
 """
-    module = release(source, options="deny_by_default=True")
+    module = release(source)
     fold = Folded(module.app)
     fold.ask(module.announce())
 

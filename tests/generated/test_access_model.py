@@ -1,16 +1,20 @@
 """The web server and the replica agree with the model of access, which notices when they do not."""
 
 import os
+import re
 import subprocess
 import sys
 from itertools import islice
 
 import pytest
+from access_model.apps import build, draw_unchecked
 from access_model.histories import run_history
 from access_model.judge import Disagreement
 from access_model.planted import PLANTED
 from campaign_length import as_option, fresh_seeds, rounds
 from paths import APPS
+
+from leftfold.actors.fields.refusals import listing_mistakes
 
 pytestmark = pytest.mark.campaign
 
@@ -42,6 +46,24 @@ def test_seeded_histories_agree_with_the_model_of_access():
 @pytest.mark.timeout(3_600)
 def test_fresh_histories_agree_with_the_model_of_access():
     run_seeds(fresh_seeds(rounds(2_000)))
+
+
+def test_a_build_is_refused_for_exactly_what_the_model_finds_missing():
+    for seed in range(rounds(100)):
+        release = draw_unchecked(seed)
+        with listing_mistakes() as mistakes:
+            build([release], 0, has_listing=False)
+
+        for cls, rules in release.items():
+            problems = [each.problem for each in mistakes if cls in each.problem]
+            found = {missing_in(problem) for problem in problems}
+            assert found == rules.refusals(), (seed, cls)
+
+
+def missing_in(problem):
+    if unguarded := re.search(r"(\.\w+|Said) has no guard", problem):
+        return unguarded[1].removeprefix(".")
+    return "needs_key" if "without a key" in problem else "to"
 
 
 def is_noticed(bug, seed):

@@ -3,7 +3,7 @@
 from leftfold import Actor, App, Guest, command, event, query
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Written:
     number: int
 

@@ -1,7 +1,8 @@
-"""A directory in which 0.10.0 released an app without `strict_releases` three times.
+"""A directory in which 0.10.0 released an app without any option three times.
 
 The second build drops the phone numbers and changes old invoices without declaring either, which no
-later cluster version accepts. The directory has no snapshot. To record it, run with 0.10.0:
+later cluster version accepts. Every build has a web query without a guard. The directory has no
+snapshot. To record it, run with 0.10.0:
 
     python tests/released/lossy_store.py tests/released/529cadd
 """
@@ -39,7 +40,7 @@ class Customer(Actor[str]):
         self.phone = "555-0100"
         self.invoices.append(Invoice(100))
 
-    @query
+    @query(web=True)
     def edition(self) -> str:
         return "first"
 
@@ -62,11 +63,16 @@ LOSSY = (
 LAST = LOSSY.replace('"lossy"', '"last"')
 
 
-def serving(directory: Path, source: str):
-    """A replica of the directory that was started with this code."""
+def project(directory: Path, source: str) -> Path:
+    """A new folder with this code, beside the directory."""
     code = Path(tempfile.mkdtemp(dir=directory.parent))
     (code / "customers.py").write_text(source)
-    return replica(directory, NAME, app_directory=str(code))
+    return code
+
+
+def serving(directory: Path, source: str):
+    """A replica of the directory that was started with this code."""
+    return replica(directory, NAME, app_directory=str(project(directory, source)))
 
 
 def run(running, *arguments: str) -> str:

@@ -21,7 +21,7 @@ from leftfold import Actor, App, command, fix
 class Member(fix.Session):
     pass
 
-class Cart(Actor[str]):
+class Cart(Actor[str], allow="anyone"):
     @command(web=True)
     def add(self) -> int:
         return 7

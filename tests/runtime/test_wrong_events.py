@@ -15,12 +15,12 @@ from leftfold.runtime.web.http.server_sent_events import GAP, ServerSentEvents
 from leftfold.runtime.web.messages.exposure import Exposure
 
 
-@event(id=1, web=True)
+@event(id=1, web=True, needs_key=False)
 class Paid:
     customer: str
 
 
-class Till(Actor[str], id=1):
+class Till(Actor[str], id=1, allow="anyone"):
     @command(id=2)
     def pay(self, customer: str | None) -> None:
         self.context.emit(Paid(customer))

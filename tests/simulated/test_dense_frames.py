@@ -20,7 +20,7 @@ APP = """
 from leftfold import Actor, App, command, query
 
 
-class Chart(Actor[int]):
+class Chart(Actor[int], allow="anyone"):
     sizes: list[int] = []
 
     @command(web=True)

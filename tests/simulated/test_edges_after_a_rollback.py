@@ -21,7 +21,7 @@ from datetime import datetime
 from leftfold import Actor, App, command
 
 
-class Diary(Actor[int]):
+class Diary(Actor[int], allow="anyone"):
     @command(web=True)
     def note(self, at: datetime) -> None: ...
 

@@ -23,7 +23,7 @@ class Announced:
 class Noted:
     text: str
 
-@event(web=True, allow="anyone")
+@event(web=True, allow="anyone", needs_key=False)
 class Opened:
     text: str
 

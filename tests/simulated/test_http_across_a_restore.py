@@ -14,7 +14,7 @@ APP = """
 from leftfold import Actor, App, command, query
 
 
-class Jar(Actor[str]):
+class Jar(Actor[str], allow="anyone"):
     tips: int = 0
 
     @command({options})

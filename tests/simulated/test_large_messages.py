@@ -17,7 +17,7 @@ LARGE = bytes(256 * KIB - 16)
 APP = """
 from leftfold import Actor, App, command, query, timer
 
-class Blob(Actor[int]):
+class Blob(Actor[int], allow="anyone"):
     size: int = 0
 
     @command

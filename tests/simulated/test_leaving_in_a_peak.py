@@ -20,7 +20,7 @@ APP = build_of("""
 from leftfold import Actor, App, command, query
 from simulated_cluster.costs import spend
 
-class Hall(Actor[int]):
+class Hall(Actor[int], allow="anyone"):
     steps: dict[int, list[str]] = {}
 
     @command(web=True)

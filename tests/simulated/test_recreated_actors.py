@@ -16,7 +16,7 @@ APP = """
 from leftfold import Actor, App, command, event
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Said:
     text: str
 

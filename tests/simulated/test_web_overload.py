@@ -18,7 +18,7 @@ SOURCE = """
 from leftfold import Actor, App, command, query
 from simulated_cluster.costs import spend
 
-class Show(Actor[int]):
+class Show(Actor[int], allow="anyone"):
     seats: list[int] = []
 
     @command(web=True)

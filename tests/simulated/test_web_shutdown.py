@@ -12,7 +12,7 @@ APP = build_of("""
 from leftfold import Actor, App, command
 from simulated_cluster.costs import spend
 
-class Show(Actor[int]):
+class Show(Actor[int], allow="anyone"):
     seats: int = 0
 
     @command(web=True)

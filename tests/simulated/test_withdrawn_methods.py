@@ -15,6 +15,7 @@ from leftfold.runtime.web.wire.browser_protocol import ABSENT, LIVE, PRESENT, WI
 
 APP = """
 from leftfold import Actor, App, command, query
+from leftfold.actors.protocol.rules import code_of_a_log
 
 
 class Vault(Actor[int]):
@@ -34,7 +35,8 @@ class Vault(Actor[int]):
 
 
 app = App(actors=[Vault])
-listing = App(actors=[Vault], web=[Vault.open, Vault.peek])
+with code_of_a_log(15):  # A new App could not list them without their guards.
+    listing = App(actors=[Vault], web=[Vault.open, Vault.peek])
 """
 FOR_STAFF = APP.replace("OPTIONS", 'web=True, allow=lambda vault: "staff"')
 FOR_USERS = APP.replace("OPTIONS", 'web=True, allow="users"')

@@ -23,11 +23,11 @@ APP = "till:app"
 TILL = """
 from leftfold import Actor, App, command, event, migration
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Paid:
     number: int
 
-class Till(Actor[str]):
+class Till(Actor[str], allow="anyone"):
     @command
     def pay(self, number: int) -> None:
         self.context.emit(Paid(number))

@@ -206,7 +206,9 @@ def for_each_machine(command: str) -> list[str]:
 def cluster(world: Machines) -> list[Machine]:
     """Three machines without config files, on which Alice has 100 cents."""
     assert call(shlex.split(manual("Without a config file")[0])[1:]) == 0
-    Path("bank.py").write_text(Path("bank.py").read_text().replace("@query", "@query(web=True)"))
+    Path("bank.py").write_text(
+        Path("bank.py").read_text().replace("@query", '@query(web=True, allow="anyone")')
+    )
     replicas = [boot(world, number) for number in (1, 2, 3)]
     start(replicas, for_each_machine(manual("Without a config file", 1)[0]))
     assert move(replicas[0], PYTHON, 100, "bank-2", "/app") == 100

@@ -131,7 +131,8 @@ def web(
         user's name (which becomes `context.caller`), Guest() to admit a guest, or None to refuse
         access.
     default_allow
-        Who may use the methods and events that have no `allow=`. "users" excludes guests.
+        Who may use the methods and events without `allow=` in a build of 0.10.0 or earlier, as
+        after a rollback. "users" excludes guests.
     private_openapi
         Serve /openapi.json only to clients that are logged in.
     recheck_s
@@ -276,14 +277,7 @@ def _require_rereadable(token_file: Path | None) -> None:
 
 
 def _notices(policy: Policy, config: WebConfig) -> Iterator[tuple[str, dict[str, list[str]]]]:
-    """What is more open, or more closed, than the operator may think; each with its JSON fields."""
-    exposure = policy.exposure
-    if revealing := exposure.key_revealing_events():
-        notice = (
-            f"A page may follow {', '.join(revealing)} without a key, and so learns the keys of "
-            "all those actors. Declare @event(needs_key=True) if they are secret, or else False."
-        )
-        yield notice, {"events_without_key": revealing}
+    """What is more closed than the operator may think; each with its JSON fields."""
     if config.caller_of is None:
         if guarded := policy.closed_to_guests():
             notice = (
@@ -308,25 +302,6 @@ def _notices(policy: Policy, config: WebConfig) -> Iterator[tuple[str, dict[str,
             "tokens. If users have tokens of their own, remove --token-file."
         )
         yield notice, {}
-    # Whether the function admits guests shows only once one comes.
-    guests = " That includes visitors without a login, if the caller function returns Guest()."
-    guests *= config.default_allow == "anyone"
-    if unguarded := exposure.unguarded():
-        notice = (
-            f"Every user may call {', '.join(unguarded)}, for every key.{guests} To restrict "
-            'that, set allow= on the class or the method: "owner", "users", "anyone" or a '
-            "function."
-        )
-        yield notice, {"unguarded": unguarded}
-    public = exposure.public_events()
-    if public and exposure.app.deny_by_default:
-        yield f"No page receives {', '.join(public)}, unless emitted with to=[...].", {}
-    elif public:
-        notice = (
-            f"Every user may subscribe to {', '.join(public)}, unless emitted with to=[...].{guests} "
-            "allow= on the actor's class covers its events too."
-        )
-        yield notice, {"public_events": public}
 
 
 def _default_pages(app: str) -> Path | None:

@@ -55,7 +55,7 @@ class KillRequested:
     term: int
 
 
-@actor(id=2, key=str, emits=(KillRequested,))
+@actor(id=2, key=str, emits=(KillRequested,), allow="anyone")
 class Cluster:
     """What the page shows of the replicas."""
 

@@ -46,7 +46,7 @@ class Screen:
     sessions: list[Link]
 
 
-@query(web=True)
+@query(web=True, allow="anyone")
 def screen() -> Screen:
     pairs = [Pair.at(symbol) for symbol in PAIRS if Pair.exists(symbol)]
     trades = [(pair.key, trade) for pair in pairs for trade in reversed(pair.trades)]
@@ -63,7 +63,7 @@ def screen() -> Screen:
     )
 
 
-@command(web=True)
+@command(web=True, allow="anyone")
 def deal(symbol: str, buys: bool, quantity: Decimal, price: Decimal) -> tuple[Decimal, Decimal]:
     """Trade at this price or better, at once. Returns what was traded, in both currencies."""
     you, currencies = Member.at(YOU), pair_of(symbol).key.split("/")

@@ -185,6 +185,5 @@ def each_seat_is_free_or_in_one_order() -> None:
 app = App(
     actors=[Show, Order],
     name="box_office",
-    deny_by_default=True,
     wait_for_timers_s=60,  # After an outage, expired holds end before anybody pays or looks for seats.
 )

@@ -219,6 +219,5 @@ def reason(hands: dict[str, list[str]]) -> str:
 app = App(
     actors=[Wallet, CardTable],
     name="showdown",
-    deny_by_default=True,
     wait_for_timers_s=60,  # After an outage, no player bets whose time has run out.
 )

@@ -19,7 +19,7 @@ today's style, with `Actor` and `@command`, read the card game in ../cards/ or t
 
 import attrs
 
-from leftfold import App, Command, Context, Rejected, actor, handler, message, query
+from leftfold import App, Command, Context, Rejected, actor, event, handler, message, query
 
 from . import tables
 from .order_book import PRICE_MAX, Book, Fill, Level, Side
@@ -145,7 +145,7 @@ class OrderOf(Command[Open]):
     order_id: int
 
 
-@message(id=120)
+@event(id=120, needs_key=False)
 class Traded:
     """The new order `taker` traded with `maker`, which was in the book. `side` is the taker's."""
 
@@ -156,7 +156,7 @@ class Traded:
     quantity: int
 
 
-@message(id=121)
+@event(id=121, needs_key=False)
 class LevelChanged:
     """A price level's new totals. Quantity 0 means that it is gone."""
 
@@ -166,7 +166,7 @@ class LevelChanged:
     orders: int
 
 
-@actor(id=1, key=str, emits=(Traded, LevelChanged))
+@actor(id=1, key=str, emits=(Traded, LevelChanged), allow="anyone")
 class OrderBook:
     """The book of one symbol."""
 

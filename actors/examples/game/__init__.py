@@ -117,7 +117,7 @@ class Snake:
     idle: int = 0
 
 
-@actor(id=1, key=str, emits=(Painted,))
+@actor(id=1, key=str, emits=(Painted,), allow="anyone")
 class Arena:
     """All snakes, and what is in each cell."""
 

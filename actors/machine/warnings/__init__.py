@@ -1,7 +1,6 @@
 """Finds code that would not do what its author expects. Nothing here changes the state or a reply.
 
 declaration_warnings.py  declared types that do not mean what they appear to
-keyword_guards.py        `allow` functions that return a keyword
 broken_guards.py         `allow` functions that raise
 hidden_state.py          state outside the fields
 missed_runs.py           schedules that make up many runs at once

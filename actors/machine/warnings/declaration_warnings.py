@@ -20,7 +20,6 @@ from ...machine_state.state import State
 from ...notices.app_warnings import Listener, warn
 from ...protocol.rules import Rules
 from ...schema.routes import ActorType, decode_key
-from .keyword_guards import warn_about_keywords
 
 VIOLATIONS_LISTED_MAX = 5
 VIOLATION_REMEDY = "Correct the stored data, or widen the constraint"
@@ -32,8 +31,6 @@ def analyze_declarations(app: App) -> None:
     for cls in (*(actor.cls for actor in app.actor_types.values()), *app.messages.values()):
         _findings(cls)
         checker(cls)
-    with Listener():  # It drops the warnings: this only reads the sources ahead of time.
-        warn_about_keywords(app)
 
 
 def declaration_warnings(app: App) -> list[str]:
@@ -54,7 +51,6 @@ def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
 
 
 def _warn_about_classes(app: App) -> None:
-    warn_about_keywords(app)
     written: dict[type, object] = {actor.cls: actor.cls for actor in app.actor_types.values()}
     written |= {cls: cls for cls in app.messages.values()}
     for route in (app.commands | app.queries | app.timers).values():

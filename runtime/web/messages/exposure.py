@@ -17,11 +17,10 @@ from ....actors.codec.client_json import encode_for_clients
 from ....actors.codec.integers import encode_only_fields, encode_sorted
 from ....actors.codec.message_codec import codec_for
 from ....actors.codec.records import may_hold_open_records
-from ....actors.message import is_boxed, needs_key
+from ....actors.message import is_boxed
 from ....actors.protocol.rejection import details_in, without_details
 from ....actors.protocol.slot_layout import EVENT, SlotType, Status
 from ....actors.replies.rejections import boxes_of, read_fields
-from ....actors.schema.access_rules import has_rule_for_event
 from ....actors.schema.declared_values import as_declared
 from ....actors.schema.routes import Route
 from ....actors.system_messages.web_requests import Outcome
@@ -96,29 +95,6 @@ class Exposure:
         if names in self.routes or names in self.events:
             return names
         return self._current_names.get(names, names)
-
-    def public_events(self) -> list[str]:
-        """The events without a rule of access, unless a handler addresses them."""
-        return [
-            f"{actor}.{name}"
-            for (actor, name), (actor_type, id) in self.events.items()
-            if not has_rule_for_event(self.app.actor_types[actor_type], self.app.messages[id])
-        ]
-
-    def unguarded(self) -> list[str]:
-        """The commands and queries for which the app has not said who may call them."""
-        return [".".join(names) for names, route in self.routes.items() if route.allow is None]
-
-    def key_revealing_events(self) -> list[str]:
-        """The events from which any user learns the keys of all actors, without the author's consent."""
-        actors = self.app.actor_types
-        return [
-            f"{actor}.{name}"
-            for (actor, name), (actor_type, id) in self.events.items()
-            if actors[actor_type].audience_of(id).callers is None
-            and not actors[actor_type].is_keyless
-            and needs_key(self.app.messages[id]) is None
-        ]
 
     def name_of(self, id: int) -> str:
         """The name of a message, for an error."""

@@ -181,7 +181,9 @@ def test_a_return_value_has_no_name_to_change(release):
 
 def test_a_json_reply_has_all_names_and_a_tree_does_not_double_at_each_level(release):
     node = "@dataclass\nclass Node:\n    parts: Annotated[list['Node'], Was('kids')]\n"
-    new = release(node + account("", "    @query(web=True)\n    def get(self) -> Node: ..."))
+    new = release(
+        node + account("", "    @query(web=True, allow='anyone')\n    def get(self) -> Node: ...")
+    )
     (route,) = new.app.queries.values()
     (box,) = route.replies
     id, body = new.app.encode(box(new.Node([new.Node([])])))

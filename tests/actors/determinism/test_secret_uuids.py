@@ -49,13 +49,13 @@ def led(entropy: bytes | None) -> Scenario:
 
 
 @pytest.mark.parametrize("steps", [*map("".join, product("ur", repeat=4))])
-def test_entropy_changes_every_uuid_and_no_number(steps):
+def test_entropy_changes_every_uuid_and_every_number(steps):
     results = [led(entropy).at(Urn, "a").draw(steps) for entropy in (None, b"one", b"two")]
     uuids = {uuid for drawn, _ in results for uuid in drawn}
 
     assert len(uuids) == 3 * steps.count("u")
     assert all((uuid.version, uuid.variant) == (4, RFC_4122) for uuid in uuids)
-    assert results[0][1] == results[1][1] == results[2][1]
+    assert len({number for _, drawn in results for number in drawn}) == 3 * steps.count("r")
 
 
 def test_the_derivation_never_changes():
@@ -66,7 +66,7 @@ def test_the_derivation_never_changes():
 
 
 def test_a_test_with_a_seed_keeps_its_uuids():
-    old, new = (Folded(app, rules=rules).at(Urn, "a").draw("uuru") for rules in (12, NEWEST))
+    old, new = (Folded(app, rules=rules).at(Urn, "a").draw("uuu") for rules in (12, NEWEST))
     assert old == new
 
 
@@ -123,11 +123,11 @@ def test_the_first_builds_migrations_get_secret_uuids_and_version_11_drops_the_k
 
 def test_a_scenario_repeats_a_step_without_the_key():
     cluster, scenario = led(b"one"), led(None)
-    drawn = cluster.at(Urn, "a").draw("uurur")
+    drawn = cluster.at(Urn, "a").draw("uuu")
 
     position = cluster.machine.state.index, 0
     scenario.given_uuids(*secret_uuids_of(cluster.machine.context, position))
-    assert scenario.at(Urn, "a").draw("uurur") == drawn
+    assert scenario.at(Urn, "a").draw("uuu") == drawn
 
 
 @pytest.mark.parametrize(("rules", "advice"), [(12, "context.rng or"), (NEWEST, "is no secret")])

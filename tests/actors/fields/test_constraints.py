@@ -136,7 +136,7 @@ class Account(Actor[str], emits=[Paid]):
 @pytest.mark.parametrize(
     ("statement", "problem"),
     [
-        ("self.cents -= 1", r"'a'\.cents: it must be at least 0, and is -1"),
+        ("self.cents -= 1", r"'a'\.cents: it must be at least 0"),
         (
             "self.names.append('a'); self.names.append('b')",
             "names: it must have a length of at most 1",
@@ -158,7 +158,7 @@ def test_an_argument_is_rejected_with_its_path():
     account = Folded(App(actors=[Account])).at(Account, "a")
     with pytest.raises(Rejected, match=r"lines\[0\]\.parts\[0\]\.quantity must be greater than 0"):
         account.order([Line(1, [Line(0)])])
-    with pytest.raises(Rejected, match="count must be greater than 0, and is 0"):
+    with pytest.raises(Rejected, match="count must be greater than 0"):
         account.do("self.order([], 0)")
 
 

@@ -122,23 +122,30 @@ def school(**options):
     return fold, bob
 
 
+@pytest.mark.parametrize("strict", [True, False])
 @pytest.mark.parametrize(
-    "read",
-    [
-        lambda bob: bob.card(),
-        lambda bob: bob.look("result"),
-        lambda bob: bob.card_by_context("a", None),
-    ],
+    "read", [lambda bob: bob.card(), lambda bob: bob.card_by_context("a", None)]
 )
-def test_a_nested_query_that_its_guard_would_refuse_gets_one_warning(read):
+def test_a_clients_query_applies_the_guard(read, strict):
+    fold, bob = school(strict=strict)
+
+    with pytest.raises(Forbidden, match=r"Attempt\.result"):
+        read(bob)
+    fold.at(Attempt, "a", caller="teacher").release()
+
+    assert read(bob) == 37
+    assert fold.actor(Attempt, "a").checks == 0
+
+
+def test_a_commands_query_that_its_guard_would_refuse_gets_one_warning():
     fold, bob = school()
 
     with pytest.warns(AppWarning, match=r"W214 The guard of Attempt\.result") as caught:
-        assert read(bob) == 37
+        assert bob.look("result") == 37
     fold.at(Attempt, "a", caller="teacher").release()
 
     assert [each.filename for each in caught] == [__file__]
-    assert read(bob) == 37
+    assert bob.look("result") == 37
     assert fold.actor(Attempt, "a").checks == 0
     fold.check_replay()
 

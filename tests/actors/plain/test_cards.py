@@ -9,7 +9,6 @@ import pytest
 from leftfold import Folded, Forbidden, NoSuchActor, Rejected
 from leftfold.actors import cards
 from leftfold.actors.cards import CardTable, Wallet, Won, app, chips, leaderboard, lobby, strength
-from leftfold.runtime.web.messages.exposure import Exposure
 
 
 @pytest.fixture
@@ -35,8 +34,6 @@ def test_a_player_sees_only_their_own_cards(fold):
 
 
 def test_anyone_may_watch_and_only_users_may_play(fold):
-    exposure = Exposure(app)
-    assert exposure.unguarded() == exposure.public_events() == []
     assert fold.query(lobby()) == {"oak": ["ann", "bob", "eve"]}
     with pytest.raises(Forbidden, match="logged in"):
         seat(fold, "").sit()

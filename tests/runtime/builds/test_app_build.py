@@ -119,7 +119,7 @@ def test_the_names_of_a_build_accumulate_across_log_entries() -> None:
 SHIPPED_CODE = {
     "ledger": "5f493d7a164d64a5",
     "tickets": "98b88bde0b85fff7",
-    "exchange": "b58a6db99a37b133",
+    "exchange": "4ded9715a4207999",
     "cache": "7a86db8f9210106d",
     "fix": "d8b38c9eb06bd63e",
     "fx": "636b9705c57b9c68",

@@ -70,6 +70,10 @@ async def transcript(client):
         await note(client.query("a", Room.length()))
         await note(client.ask("a", Room.say("one")))
         await note(client.ask("a", Room.say("anonymous"), caller=""))
+        with pytest.raises(TypeError, match="caller=None would run as"):
+            await client.ask("a", Room.say("nobody"), caller=None)
+        with pytest.raises(TypeError, match="caller=None would run as"):
+            await client.ask_many([("a", Room.say("nobody"))], caller=None)
         await note(client.ask("a" * 5000, Room.say("long")))
         await note(client.ask("a", Room.length()))
         await note(client.query("a", Room.say("read")))

@@ -45,7 +45,7 @@ class Search(Command[None]):
     pass
 
 
-@actor(id=1, key=str)
+@actor(id=1, key=str, allow="anyone")
 class Tree:
     @handler
     def touch(self, command: Touch, context: Context) -> None:

@@ -53,7 +53,7 @@ class Freed:
     def __attrs_post_init__(self):
         object.__setattr__(self, "owner", {value})
 
-class Account(Actor[str]):
+class Account(Actor[str], allow="anyone"):
     @command(web=True)
     def take(self) -> None:
         self.context.emit(Taken(Seat()))

@@ -36,7 +36,8 @@ how long it runs        the guard of `Inbox`
 which actors exist      the actor quota, with what handlers create, and with outages
 the shared limits       the users' reserve, by the example of timers
 
-A handler can refuse too: it raises `Forbidden`, or makes a nested call with `guarded=True`.
+A handler can refuse too: it raises `Forbidden`, or makes a guarded nested call. A build is refused if it
+exposes what no guard offers, so a history's builds have none of `Rules.refusals`.
 
 The classes have their own or inherited members, and one has neither commands nor queries. Functions have
 no class at all. These are left out:

@@ -64,7 +64,8 @@ from typing import Annotated
 
 from simulated_cluster.costs import spend
 
-from leftfold import Actor, App, Context, Forbidden, Index, audience, command, event, query, timer
+from leftfold import Actor, App, Context, Forbidden, Index, UsualAudience
+from leftfold import audience, command, event, query, timer
 
 
 class Ledger(Actor[int]):
@@ -224,7 +225,7 @@ class {name}(Actor[str], emits=[{cls}Said], {options}):
         Ledger.at(0).add(text, self.context.caller)
         self.last = text
         if to is None:
-            self.context.emit({cls}Said(text))
+            self.context.emit({cls}Said(text){usual})
         else:
             self.context.emit({cls}Said(text), to=to)
         return text
@@ -258,7 +259,7 @@ class {name}(Actor[str], emits=[{cls}Said], {options}):
 
     @query({peek}, allow="anyone")
     def peek(self) -> str:
-        last = self.context.query(self.key, {cls}.read(), guarded={is_guarded})
+        last = self.context.query(self.key, {cls}.read(){query_guard})
         {check}
         return last
 
@@ -294,10 +295,12 @@ class {cls}({cls}Base): ...
 TAIL = """
 
 ACTORS = (Ledger, Clock, Seat, Desk, Inbox, Project, Club, Team)
-app = alias = App(actors=ACTORS, strict_releases=True)
+app = alias = App(actors=ACTORS)
+"""
+
+LISTING = """
 listing = App(
     actors=ACTORS,
-    strict_releases=True,
     web=[
         *(Club.say, Club.leave, Club.read, Club.mine, Club.relay, Club.peek, ClubSaid),
         *(Team.say, Team.leave, Team.read, Team.mine, Team.relay, Team.peek, TeamSaid),
@@ -317,7 +320,29 @@ def draw_releases(seed):
         cls = rng.choice(CLASSES)
         if releases[1][cls].for_events in FUNCTIONS:
             releases[0][cls] = _before_launch(releases[1][cls])
-    return [release | FIXED for release in releases]
+    return [
+        {cls: _accepted(rules, is_listed=number == 0) for cls, rules in release.items()} | FIXED
+        for number, release in enumerate(releases)
+    ]
+
+
+def _accepted(rules, *, is_listed):
+    """Declare what is public. A web server may list all of the first build, and keep the event."""
+    missing = evolve(rules, exposed=frozenset(MESSAGES) if is_listed else rules.exposed).refusals()
+    methods = {name: "anyone" if name in missing else rule for name, rule in rules.methods.items()}
+    event = "anyone" if rules.for_events is None else rules.event
+    rules = evolve(rules, methods=methods, event=event)
+    return evolve(
+        rules,
+        needs_key=False if "needs_key" in missing else rules.needs_key,
+        names_usual_audience=rules.needs_receivers,
+    )
+
+
+def draw_unchecked(seed):
+    """The rules of one build, which may have to be refused."""
+    rng = random.Random(seed)
+    return {cls: _consistent(_draw_rules(rng)) for cls in CLASSES}
 
 
 def _draw_rules(rng):
@@ -366,9 +391,10 @@ def _consistent(rules):
     return rules
 
 
-def build(releases, number):
+def build(releases, number, *, has_listing=True):
     classes = (_class_source(cls, releases[number][cls]) for cls in CLASSES)
-    return build_of(HEAD.format(build=number) + "".join(classes) + TAIL)
+    listing = LISTING if number == 0 and has_listing else ""
+    return build_of(HEAD.format(build=number) + "".join(classes) + TAIL + listing)
 
 
 def _class_source(cls, rules):
@@ -380,6 +406,9 @@ def _class_source(cls, rules):
     if rules.needs_key is not None:
         options["Said"] += f", needs_key={rules.needs_key}"
     options["is_guarded"] = rules.relays == "guarded"
+    is_default = rules.relays == "guarded" and rules.style % 2
+    options["query_guard"] = "" if is_default else f", guarded={options['is_guarded']}"
+    options["usual"] = ", to=UsualAudience" if rules.names_usual_audience else ""
     options["check"] = CHECK if rules.relays == "members" else ""
     options["options"] = _allow(rules.allow, rules.style)
     if rules.audience == "current":

@@ -72,8 +72,11 @@ class Rules:
     event: str | None = None
     """The event's own `allow=`."""
     relays: str = "guarded"
-    """Whom the handlers of RELAYS admit. "guarded" is `guarded=True`, and "open" is `guarded=False`.
-    With "members", they also raise `Forbidden` for all others, after the nested call."""
+    """Whom the handlers of RELAYS admit. "guarded" is `guarded=True`, which a query may leave out,
+    and "open" is `guarded=False`. With "members", they also raise `Forbidden` for all others, after
+    the nested call."""
+    names_usual_audience: bool = False
+    """Whether the event is emitted with `to=UsualAudience`, instead of without `to=`."""
 
     @property
     def reads_time(self):
@@ -105,6 +108,26 @@ class Rules:
 
     def for_message(self, name):
         return self.for_events if name == "Said" else self.for_method(name)
+
+    @property
+    def needs_receivers(self):
+        """Whether a method has a guard that may be tighter than the class's, which its event has."""
+        if self.event or self.knows_sender or self.allow is None:
+            return False
+        wider = {None, "anyone"}
+        if self.allow != "anyone":
+            wider |= {"users", "owner"} if self.allow == "owner" else {"users"}
+        return any(self.methods.get(method) not in wider for method in ("say", "leave"))
+
+    def refusals(self):
+        """A build is refused unless a guard offers all that it exposes. This says what is missing."""
+        missing = {name for name in self.exposed if self.for_message(name) is None}
+        if "Said" in self.exposed:
+            if self.for_events in OPEN_RULES and self.needs_key is None:
+                missing.add("needs_key")
+            if self.needs_receivers and not self.names_usual_audience:
+                missing.add("to")
+        return missing
 
     def served_with(self, own, listed, default_allow):
         """These rules at a web server with an App of its own. `web=True` counts only in both. What

@@ -5,7 +5,7 @@ from datetime import timedelta
 from leftfold import Actor, App, command, query, timer
 
 
-class Photo(Actor[int]):
+class Photo(Actor[int], allow="anyone"):
     pixels: bytes = b""
     tags: tuple[str, ...] = ()
 

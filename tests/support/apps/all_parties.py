@@ -26,7 +26,7 @@ class Count(Effect[None]):
     pass
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Rang:
     number: int
 
@@ -36,7 +36,7 @@ class Hummed:
     pass
 
 
-class Tally(Actor[str]):
+class Tally(Actor[str], allow="anyone"):
     count: int = 0
     caller: str = ""
     is_present: bool = False
@@ -80,13 +80,13 @@ class Tally(Actor[str]):
         return self.caller, self.is_present
 
 
-class Bell(Actor[str], emits=[Rang]):
+class Bell(Actor[str], emits=[Rang], allow="anyone"):
     @command
     def ring(self, number: int) -> None:
         self.context.emit(Rang(number))
 
 
-class Motor(Actor[str], emits=[Hummed]):
+class Motor(Actor[str], emits=[Hummed], allow="anyone"):
     @command
     def hum(self, count: int) -> None:
         for _ in range(count):

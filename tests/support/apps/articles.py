@@ -40,7 +40,7 @@ def checksum(text: str) -> int:
     return crc32(text.encode())
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Published:
     text: str
 

@@ -9,7 +9,7 @@ def cards(count: int) -> list[str]:
     return [f"{number:0{CARD_BYTES}}" for number in range(count)]
 
 
-class Board(Actor[str]):
+class Board(Actor[str], allow="anyone"):
     size: int = 0
 
     @command(web=True)

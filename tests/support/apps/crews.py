@@ -3,7 +3,7 @@
 from leftfold import Actor, App, Guest, command, event
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Posted:
     text: str
 
@@ -49,4 +49,4 @@ def who(token: str) -> str | Guest:
     return token or Guest()
 
 
-app = App(actors=[Crew, Fleet, Chart], deny_by_default=True)
+app = App(actors=[Crew, Fleet, Chart])

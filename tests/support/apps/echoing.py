@@ -8,7 +8,7 @@ from uuid import UUID
 
 import attrs
 
-from leftfold.actors import App, Command, Context, actor, handler, message, query
+from leftfold.actors import App, Command, Context, actor, event, handler, message, query
 
 
 class Colour(enum.Enum):
@@ -67,7 +67,7 @@ class Count(Command[None]):
     click: int
 
 
-@message(id=4)
+@event(id=4, needs_key=False)
 class Counted:
     click: int
 
@@ -87,7 +87,7 @@ class Forget(Command[None]):
     """Not for browsers."""
 
 
-@actor(id=1, key=int, emits=(Counted,))
+@actor(id=1, key=int, emits=(Counted,), allow="anyone")
 class Echo:
     clicks: list[int] = attrs.field(factory=list)
 

@@ -6,7 +6,7 @@ from datetime import datetime
 from enum import Enum
 from uuid import UUID
 
-from leftfold import App, Command, Context, Table, actor, handler, message, query, state
+from leftfold import App, Command, Context, Table, actor, event, handler, message, query, state
 
 ACTIONS = []
 """A test puts a function here, which `Act` calls with the actor and the context."""
@@ -43,7 +43,7 @@ class Split:
     parts: "list[Cash | Voucher | Split]" = []
 
 
-@message(id=1)
+@event(id=1, needs_key=False)
 class Receipt:
     payment: Cash | Voucher | Split | int | None
     at: datetime
@@ -67,7 +67,7 @@ class Last(Command[Receipt]):
     pass
 
 
-@actor(id=1, key=UUID, emits=(Receipt,))
+@actor(id=1, key=UUID, emits=(Receipt,), allow="anyone")
 class Order:
     payment: Cash | Voucher | Split | int | None = None
     history: list[Cash | Voucher] = []

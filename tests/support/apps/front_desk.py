@@ -9,7 +9,7 @@ from leftfold import Actor, App, Rejected, command, fix, query
 usleep = ctypes.CDLL(None).usleep
 
 
-class Desk(Actor[str]):
+class Desk(Actor[str], allow="anyone"):
     served: int = 0
 
     @command(web=True)

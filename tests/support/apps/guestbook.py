@@ -25,7 +25,7 @@ class Later:
     pass
 
 
-@actor(id=1, key=str)
+@actor(id=1, key=str, allow="anyone")
 class Book:
     names: list[str | None] = attrs.field(factory=list)
 

@@ -4,7 +4,7 @@
 from leftfold import Actor, App, Guest, Rejected, audience, command, event, query, state
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Moved:
     id: int
 
@@ -72,7 +72,7 @@ class Board(Actor[str], allow=lambda board: board.members):
         return self.cards[:limit]
 
 
-class Inbox(Actor[str]):
+class Inbox(Actor[str], allow="anyone"):
     readers: list[str] = []
 
     @audience
@@ -85,7 +85,7 @@ class Inbox(Actor[str]):
         self.context.emit(Moved(0))
 
 
-class Wall(Actor[str]):
+class Wall(Actor[str], allow="users"):
     posts: int = 0
 
     @command(web=True)

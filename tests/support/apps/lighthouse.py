@@ -8,19 +8,19 @@ class Flashed:
     pass
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Sounded:
     why: str
 
 
-class Lamp(Actor[str], emits=[Flashed]):
+class Lamp(Actor[str], emits=[Flashed], allow="anyone"):
     @command
     def flash(self, count: int) -> None:
         for _ in range(count):
             self.context.emit(Flashed())
 
 
-class Horn(Actor[str], emits=[Sounded]):
+class Horn(Actor[str], emits=[Sounded], allow="anyone"):
     @command(web=True)
     def sound(self, why: str) -> None:
         self.context.emit(Sounded(why))

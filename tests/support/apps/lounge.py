@@ -6,7 +6,7 @@ from typing import Annotated, Any
 from leftfold import Actor, App, Context, Guest, Unbounded, command, event, query
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Noted:
     text: str
 
@@ -55,12 +55,12 @@ def mine(context: Context) -> str:
     return Locker.at(context.caller).text
 
 
-@query(web=True)
+@query(web=True, allow="anyone")
 def half(amount: float, reading: Annotated[float, Unbounded] = 0.0) -> str:
     return f"{amount / 2} {reading}"
 
 
-@command(web=True)
+@command(web=True, allow="anyone")
 def spend(amount: float) -> None: ...
 
 

@@ -15,12 +15,12 @@ class Odd:
     huge: int
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Placed:
     odd: Odd
 
 
-class Board(Actor[UUID]):
+class Board(Actor[UUID], allow="anyone"):
     odd: Odd | None = None
 
     @command(web=True)

@@ -37,7 +37,7 @@ class TooMany(CartError):
         self.surplus = count - max(allowed)
 
 
-class Cart(Actor[str]):
+class Cart(Actor[str], allow="anyone"):
     lines: list[Line] = []  # noqa: RUF012
 
     @command(web=True)

@@ -34,4 +34,4 @@ def who(token: str) -> str:
     return token
 
 
-app = App(actors=[Diary], deny_by_default=True)
+app = App(actors=[Diary])

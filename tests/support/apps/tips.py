@@ -8,7 +8,7 @@ class Tipped:
     cents: int
 
 
-class Jar(Actor[str]):
+class Jar(Actor[str], allow="anyone"):
     cents: int = index(0, ordered=True)
 
     @audience
@@ -41,7 +41,7 @@ class Jar(Actor[str]):
         return self.cents
 
 
-@query(web=True)
+@query(web=True, allow="anyone")
 def fullest() -> list[tuple[str, int]]:
     return [(jar.key, jar.cents) for jar in Jar.find(order_by="-cents", limit=2)]
 

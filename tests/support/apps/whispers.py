@@ -14,13 +14,14 @@ from leftfold import (
     UsualAudience,
     actor,
     audience,
+    event,
     handler,
     message,
     query,
 )
 
 
-@message(id=1)
+@event(id=1, needs_key=False)
 class Said:
     text: str
 
@@ -77,7 +78,7 @@ class Total(Command[Count]):
     others: list[str]
 
 
-@actor(id=1, key=str, emits=(Said,))
+@actor(id=1, key=str, emits=(Said,), allow="anyone")
 class Room:
     said: int = 0
 
@@ -117,7 +118,7 @@ class Room:
         return Count(sum(query.numbers))
 
 
-@actor(id=2, key=str, emits=(Said,))
+@actor(id=2, key=str, emits=(Said,), allow="anyone")
 class Diary:
     @audience
     def owner(self, context: Context) -> list[str]:

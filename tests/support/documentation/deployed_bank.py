@@ -24,7 +24,7 @@ def write(receipt: Receipt, key: str) -> None:
 
 def bank_with_receipts() -> str:
     """The README's bank, with balances on the web, and an effect for each deposit."""
-    source = readme_file("bank.py").replace("@query", "@query(web=True)")
+    source = readme_file("bank.py").replace("@query", '@query(web=True, allow="anyone")')
     start = r"\g<0>        self.context.start(Receipt(cents))\n"
     source, count = re.subn(r"    def deposit\(.*\n", start, source)
     assert count == 1

@@ -39,6 +39,7 @@ import attrs
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
 from leftfold import Index as CompoundIndex, RetryAfter, effect_attempt
 from leftfold import Cancelled, Forbidden, PermanentError, Unbounded, effect_cancelled, migration
+from leftfold import UsualAudience
 from leftfold import actor as actor_class
 from leftfold import audience, command, effect, event, handler, index, invariant, message, on_result
 from leftfold import on_returned, on_timer, query, returned, runs, state, timer, upcast
@@ -250,7 +251,7 @@ class _Actor:
         version = self._upcaster()
         if actor.is_plain:
             was = self.former.name * (self.former.name != actor.name)
-            options = _options(version=version, was=was).strip("()")
+            options = _options(version=version, was=was, allow="anyone").strip("()")
             names = [tuple(actor.all_fields[at].name for at in fields) for fields in self.indexes]
             names += [("key",)] * self.has_key_index
             if indexes := ", ".join(f"CompoundIndex{fields}" for fields in names):
@@ -259,7 +260,9 @@ class _Actor:
             head = f"class {actor.name}(Actor[{key}]{options and ', '}{options}):"
         else:
             options = f"id={id}, key={actor.key.kind}, emits=[{', '.join(self.events)}]"
-            head = f"@actor_class({options}, version={version})\nclass {actor.name}:"
+            head = (
+                f"@actor_class({options}, version={version}, allow='anyone')\nclass {actor.name}:"
+            )
         fields = "\n".join(map(self._declaration, actor.all_fields))
         if actor.has_mixin:
             module.definitions.append(f"class FieldsOf{actor.name}:\n" + indent(fields, "    "))
@@ -310,11 +313,13 @@ class _Actor:
         ]
         if actor.is_plain:
             was = former.event * (former.event != field.event)
-            module.define(f"@event{_options(web=True, was=was)}", field.event, "", fields)
+            options = _options(web=True, was=was).strip("()")
         else:
-            module.message(field.event, "", fields)
+            options = f"id={next(module.ids)}"
             module.web.append(field.event)
             self.events.append(field.event)
+        module.define(f"@event({options}, needs_key=False)", field.event, "", fields)
+        if not actor.is_plain:
             module.message(reply_type(actor, field).name, "", _annotated(reply_type(actor, field)))
         module.define("", refusal_type(field).name, "Refusal", _annotated(refusal_type(field)))
         calls = [call for call in self.calls if call.field == number]
@@ -348,6 +353,7 @@ class _Actor:
             stored = f"Table({value})" if field.type.kind == "Table" else value
             store = f"self.{field.name} = {stored}"
         to = f", to=[{CONFIDANT!r}]" * (field.is_private and not self.actor.has_audience)
+        to = to or ", to=UsualAudience" * bool(field.allow)
         return f"{store}\ncontext.emit({field.event}({value}){to})\nfinish(self, {value}, {ending}, {refusal_type(field).name})"
 
     def _route(self, field, former, name):
@@ -369,7 +375,7 @@ class _Actor:
                 body = f'raise Rejected("closed")\n{body}'
             was = command_type(self.former, former, name).name
             options = _options(web=True, was=was * (was != message.name), frees=field.frees)
-            decorator = f"@command{options}"
+            decorator = _guarded(f"@command{options}", "'anyone'")
             parameters = ["context: Context", *map(": ".join, accepted)]
             self.module.functions.append(
                 _function(decorator, message.name, parameters, returns, body)

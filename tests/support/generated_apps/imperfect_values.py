@@ -113,7 +113,7 @@ class Cached:
     def __attrs_post_init__(self):
         assert self.password
 
-class User(Actor[str]):
+class User(Actor[str], allow="anyone"):
     name: str = "ann"
     password: str = MARKER
 
@@ -167,7 +167,7 @@ WRAPPERS = (
     ),
 )
 ACTOR = """
-@event(web=True)
+@event(web=True, needs_key=False)
 class Shown{number}:
     value: {shown}
 

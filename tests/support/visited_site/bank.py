@@ -48,4 +48,4 @@ class Account(Actor[str], allow="users"):
     # Further methods
 
 
-app = App(actors=[Account], strict_releases=True, deny_by_default=True)
+app = App(actors=[Account], strict_releases=True)

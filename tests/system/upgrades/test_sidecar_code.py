@@ -24,7 +24,7 @@ print("loaded", RATE, Path(__file__).with_name("tax.txt").read_text(), setting("
 class Member(fix.Session):
     pass
 
-class Cart(Actor[str]):
+class Cart(Actor[str], allow="anyone"):
     @command(web=True)
     def add(self) -> None: ...
 

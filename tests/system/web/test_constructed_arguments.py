@@ -34,7 +34,7 @@ class Order:
             raise Closed("too late", days=2)
         return self
 
-class Shop(Actor[str]):
+class Shop(Actor[str], allow="anyone"):
     @command(web=True, id=7)
     def place(self, order: Order) -> uuid.UUID:
         return order.id
@@ -104,7 +104,7 @@ class Line:
 class Left:
     line: Line
 
-class Room(Actor[str]):
+class Room(Actor[str], allow="anyone"):
     lines: list[str] = ["long enough for a patch"] * 200
 
     @command(web=True, id=7)

@@ -16,11 +16,11 @@ from leftfold.tools.sql.runner import resident_bytes
 SOURCE = """
 from leftfold import Actor, App, command, event, query
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Counted:
     count: int
 
-class Counter(Actor[str]):
+class Counter(Actor[str], allow="anyone"):
     count: int = 0
 
     @command(web=True)

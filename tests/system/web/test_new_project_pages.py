@@ -88,7 +88,6 @@ def test_the_plain_page_logs_users_in_and_out(tmp_path):
             page.wait("!outdated.hidden")
 
         assert_nothing_was_mixed_up(page)
-        assert "Every user may" not in next(tmp_path.glob("web-*.log")).read_text()
 
 
 @pytest.fixture(scope="module")

@@ -144,7 +144,7 @@ def test_a_recipient_does_not_learn_the_other_recipients(server: RunningWebServe
 
 
 @pytest.mark.campaign
-def test_the_operator_is_warned_of_public_events_and_of_exceptions(
+def test_the_operator_is_warned_of_exceptions(
     page: Page, server: RunningWebServer, directory: Path
 ) -> None:
     error = run(page, "return failure(connect({ token: 'tom' }).Room('crash').ask('Crash'))")
@@ -154,7 +154,6 @@ def test_the_operator_is_warned_of_public_events_and_of_exceptions(
     assert error == "ActorFailed: the application failed; the server's log has the details"
     assert (status, "password" in str(problem)) == (500, False)
     assert "Room.crash" in log
-    assert "Every user may subscribe to Room.Said, unless" in log
 
 
 # Tokens

@@ -21,7 +21,7 @@ def directory(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def server(directory):
-    options = "--caller", "kanban:who", "--grace-s", "0.5", "--default-allow", "users"
+    options = "--caller", "kanban:who", "--grace-s", "0.5"
     with (
         replica(directory / "data", APP) as running,
         web_server(directory, f"127.0.0.1:{running.port}", *options, app=APP) as web,
@@ -188,7 +188,7 @@ def test_a_subscription_is_told_of_its_access_and_stays_open(server):
 
 
 @pytest.mark.sampled
-def test_with_default_allow_users_a_guest_gets_only_what_is_opened(server, directory):
+def test_a_guest_gets_only_what_is_opened(server, directory):
     def status(path, body=None):
         try:
             with urlopen(Request(server.url + path, body), timeout=DEADLINE_S) as response:

@@ -210,18 +210,13 @@ def test_guests_have_no_name_and_each_has_limits_of_its_own(page, server):
     assert greetings(Group="office") == ["welcome"] * 3 + ["refused"]
 
 
-def test_a_uuid_is_a_name_and_the_api_description_needs_a_login(server, directory):
-    log = "".join(file.read_text() for file in directory.glob("web-*.log"))
-
+def test_a_uuid_is_a_name_and_the_api_description_needs_a_login(server):
     assert call(server, "7", f"/ask/Locker/{UUID(int=7)}/put", {"text": "."})[0] == 200
     assert [call(server, token, "/openapi.json")[0] for token in ("", "guest", "7")] == [
         401,
         401,
         200,
     ]
-    assert "Every user may call App.half, App.spend, for every key" in log
-    assert "That includes visitors without a login" in log
-    assert "may subscribe" not in log
 
 
 def test_a_token_with_the_role_read_sends_no_commands(chromium, directory, running, tmp_path):

@@ -25,7 +25,7 @@ CALLS_MAX = {
     "__post_init__": 18,
     "an event for a function's callers": 10,
     "a timer with at=": 2,
-    "context.rng": 2,
+    "context.rng": 5,
     "an effect and its result": 20,
     "an effect with a dict": 21,
     "a rejection": 1,

@@ -28,14 +28,17 @@ class Wallet(Actor[str], allow={}):
 
 app = App(actors=[Wallet], strict_releases=True)
 """
-GUARDED, OPEN = WALLET.format('"owner"'), WALLET.format(None)
-MISTAKEN = WALLET.format('lambda: "owner"')
+GUARDED, OPEN = WALLET.format('"owner"'), WALLET.format('"anyone"')
+LISTED = WALLET.format("lambda: 'root'")
+WITH_ACTOR = GUARDED.replace(
+    "return 0", "return 0\n\n    @query\n    def whole(self) -> 'Wallet': ..."
+)
 IMPORTING = """
 def staff():
     from staff_list import NAMES
     return NAMES
 """ + WALLET.format("staff")
-OPENED = "Access widens for Wallet.balance: from the owner to anyone, since there is no guard."
+OPENED = "Access widens for Wallet.balance: from the owner to anyone."
 
 
 @pytest.fixture
@@ -77,10 +80,10 @@ def test_a_file_of_an_earlier_leftfold_passes_with_advice(run):
 
 
 def test_schema_check_and_deploy_show_the_warnings_about_declarations(run):
-    run(MISTAKEN, "schema", "freeze")
+    run(WITH_ACTOR, "schema", "freeze")
 
-    assert "warning: W310" in run(MISTAKEN, "schema", "check")
-    assert "leftfold: W310" in run(MISTAKEN, "deploy", "systemd")
+    assert "warning: W301" in run(WITH_ACTOR, "schema", "check")
+    assert "leftfold: W301" in run(WITH_ACTOR, "deploy", "systemd")
 
 
 def upgrade(directory, cwd, *arguments):
@@ -99,10 +102,10 @@ def test_upgrade_reports_a_release_before_it_and_a_rollback(tmp_path):
         pass
     with replica(directory, NAME, app_directory=str(second)):
         upgrade(directory, second, "--wait", NAME)
-        checked = upgrade(directory, write_sources(tmp_path / "third", MISTAKEN), "--check", NAME)
+        checked = upgrade(directory, write_sources(tmp_path / "third", LISTED), "--check", NAME)
         rolled_back = upgrade(directory, second, "--back")
 
-    assert "warning: Access may widen for Wallet.balance" in checked and "warning: W310" in checked
+    assert "warning: Access may widen for Wallet.balance" in checked
     assert f"warning: {OPENED}" in rolled_back
 
 

@@ -175,7 +175,7 @@ def test_a_save_shows_changed_replies_and_the_new_code_keeps_the_state(
 COUNTER = """
 from leftfold import Actor, App, command
 
-class Counter(Actor[str]):
+class Counter(Actor[str], allow="anyone"):
     total: int = 0
 
     @command(web=True)

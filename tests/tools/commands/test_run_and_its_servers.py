@@ -23,7 +23,7 @@ from leftfold.tools.replicas.sidecar import Sidecar
 APP = """
 from leftfold import Actor, App, command
 
-class Tally(Actor[str]):
+class Tally(Actor[str], allow="anyone"):
     count: int = 0
 
     @command(web=True)

@@ -35,7 +35,7 @@ tls-key = "tls/localhost.key"
 token-file = "tokens"
 """
 VENUE = """
-class Clock(Actor[str]):
+class Clock(Actor[str], allow="anyone"):
     @query(web=True)
     def hour(self) -> int:
         return 9
@@ -78,7 +78,9 @@ def get(url: str) -> str | None:
 
 @pytest.mark.sampled
 def test_a_ready_replica_serves_browsers_prometheus_and_its_operator(capsys, monkeypatch) -> None:
-    Path("bank.py").write_text(readme_file("bank.py").replace("@query", "@query(web=True)"))
+    Path("bank.py").write_text(
+        readme_file("bank.py").replace("@query", '@query(web=True, allow="anyone")')
+    )
     Path("leftfold.toml").write_text(CONFIG)
     assert call(["certificates", "tls", "--name", "localhost,127.0.0.1"]) == 0
     (web,) = free_ports("127.0.0.1", 1)

@@ -43,7 +43,7 @@ class Show(Actor[str]):
         return wait_s
 
 
-class Seat(Actor[int]):
+class Seat(Actor[int], allow="anyone"):
     is_sold: bool = False
 
     @command(web=True)

@@ -3,7 +3,7 @@
 rivals/click_servers.js does the same in other systems.
 """
 
-from leftfold.actors import App, Command, Context, actor, handler, message, query
+from leftfold.actors import App, Command, Context, actor, event, handler, message, query
 
 
 @message(id=1)
@@ -13,7 +13,7 @@ class Click(Command[None]):
     x: int
 
 
-@message(id=2)
+@event(id=2, needs_key=False)
 class Clicked:
     """Where, and which click of the room it was."""
 
@@ -33,7 +33,7 @@ class CountOf(Command[Count]):
     """The query of a page in benchmarks/failover.py."""
 
 
-@actor(id=1, key=str, emits=(Clicked,))
+@actor(id=1, key=str, emits=(Clicked,), allow="anyone")
 class Room:
     """Counts clicks."""
 

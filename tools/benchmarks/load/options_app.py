@@ -89,7 +89,7 @@ class Checked:
             raise Rejected("it is negative")
 
 
-class Account(Actor[str]):
+class Account(Actor[str], allow="anyone"):
     """Each method makes the same transfer, with one option."""
 
     cents: int = 0

@@ -30,4 +30,4 @@ def who_in_thread(token: str) -> str:
     return token
 
 
-app = App(actors=[Tally], deny_by_default=True)
+app = App(actors=[Tally])

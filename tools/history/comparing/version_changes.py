@@ -11,10 +11,12 @@ from types import FunctionType
 
 from ....actors import App
 from ....actors.access.function_source import variables_of
+from ....actors.access.private_events import UsualAudience
 from ....actors.app_modules.lazy_imports import names_in
 from ....actors.fields.refusals import Mistake
 from ....actors.machine_state.ticks import EVERY_SECOND, TICK_NS_MAX
 from ....actors.mistakes.app_code import AppCode, syntax_of
+from ....actors.mistakes.open_access import calls_in, functions_run_by
 from ....actors.notices.app_warnings import Place
 from ....actors.plain.mentions import reached_from
 
@@ -81,6 +83,62 @@ def _ticks_that_catch_up(_: App, code: AppCode) -> Iterator[Mistake]:
                 )
 
 
+def _nested_queries(app: App, code: AppCode) -> Iterator[Mistake]:
+    """Queries are not logged, so no replay shows these. A call is recognized by its name."""
+    routes = [route for route in app.queries.values() if route.guard and not route.method.internal]
+    guarded = {route.method.function.__name__ for route in routes}
+    guarded |= {route.message.__name__ for route in routes}
+    for route in app.queries.values():
+        for function in functions_run_by(route, code):
+            calls = calls_in(function)
+            declared = {
+                each for call in calls if _has_keyword(call, "guarded") for each in call.args
+            }
+            for call in calls:
+                name = ast.unparse(call.func).rpartition(".")[2]
+                if name in guarded and call not in declared:
+                    yield Mistake(
+                        f"{function.__qualname__} nests the query {name}. From cluster version "
+                        f"{VERSION}, a client's query is refused unless that guard admits its caller",
+                        "If the caller may know the result, as of a total, write "
+                        "`context.query(key, ..., guarded=False)`",
+                        Place(function.__code__.co_filename, call.lineno),
+                    )
+
+
+def _has_keyword(call: ast.Call, name: str) -> bool:
+    return any(keyword.arg == name for keyword in call.keywords)
+
+
+def _receivers_that_may_be_none(_: App, code: AppCode) -> Iterator[Mistake]:
+    for function in code.functions:
+        for call, place in context_calls(function, "emit"):
+            for to in (keyword.value for keyword in call.keywords if keyword.arg == "to"):
+                if _may_be_none(to, function):
+                    yield Mistake(
+                        f"{function.__qualname__} emits an event with `to={ast.unparse(to)}`. From "
+                        f"cluster version {VERSION}, the command fails if that is None",
+                        "Pass `[]` for nobody, or `UsualAudience` for the usual receivers",
+                        place,
+                    )
+
+
+def _may_be_none(node: ast.expr, function: FunctionType) -> bool:
+    match node:
+        case ast.IfExp(body=body, orelse=other):
+            return _may_be_none(body, function) or _may_be_none(other, function)
+        case ast.BoolOp(op=ast.Or(), values=[*_, last]):
+            return _may_be_none(last, function)
+        case ast.Call(func=ast.Name(id="list" | "set" | "sorted" | "tuple" | "frozenset")):
+            return False
+        case ast.List() | ast.Tuple() | ast.Set() | ast.ListComp() | ast.SetComp():
+            return False
+        case ast.GeneratorExp() | ast.BinOp():
+            return False
+        case _:
+            return _value_of(node, function) is not UsualAudience
+
+
 def _is_tick(period: object) -> bool | None:
     """For an interval or a cron expression; None if the source does not tell."""
     if isinstance(period, str):
@@ -104,4 +162,6 @@ def _value_of(node: ast.expr, function: FunctionType) -> object:
 FINDERS: tuple[Callable[[App, AppCode], Iterable[Mistake]], ...] = (
     _deletions_amid_effects,
     _ticks_that_catch_up,
+    _nested_queries,
+    _receivers_that_may_be_none,
 )

@@ -1,4 +1,4 @@
-"""What handlers decide about access: where they raise `Forbidden`, pass `guarded=True`, or name `to=`.
+"""What handlers decide about access: where they raise `Forbidden`, make a guarded call, or name `to=`.
 
 This follows a handler into the app's functions and methods that it calls, its decorators among them. A
 decision's digest covers its slices (code_slices.py) and all that they use (guard_digests.py), so an edit
@@ -27,6 +27,7 @@ from .guard_digests import UNKNOWN, Excerpt, digest_of_excerpts, own_packages, s
 
 TRAILS_MAX = 1_000
 """A function with more ways to a decision counts as unknown."""
+NESTED_GUARD = "the guard of "
 BUILTIN_METHODS = frozenset(name for cls in (list, set, dict, deque, str) for name in dir(cls))
 
 
@@ -106,6 +107,10 @@ class DecisionReader:
         """In the order of the source. There are none for a handler without a source."""
         try:
             trails = self._trails_of(route.method.function, route.actor.cls)
+            if route.method.kind != "query" or not self._app.guards_by_default:
+                trails = [
+                    each for each in trails if not each.decision.check.startswith(NESTED_GUARD)
+                ]
             return [*dict.fromkeys(self._decisions_at(trails))]
         except Exception:  # noqa: BLE001 (an import in a handler runs the app's code)
             return [UNREADABLE]
@@ -153,10 +158,24 @@ class DecisionReader:
                 yield _Trail(*found, ((code, site),))
             if not isinstance(site, ast.Call):
                 continue
+            for name in self._guarded_queries(code, site):
+                yield _Trail(
+                    Decision(check=NESTED_GUARD + name), [ast.Constant(name)], ((code, site),)
+                )
             for function, cls in dict.fromkeys(self._callees(code, site.func)):
                 for decision, inputs, steps in self._trails_of(function, cls):
                     named = msgspec.structs.replace(decision, through=f"{function.__name__}()")
                     yield _Trail(named, inputs, (*steps, (code, site)))
+
+    def _guarded_queries(self, code: _Code, site: ast.Call) -> Iterator[str]:
+        """The names of those that a call may run without `guarded=`."""
+        for value, _ in self._values_called(code, site.func):
+            message = value.message if isinstance(value, _native.Method) else value
+            route = self._routes.get(message) if isinstance(message, type) else None
+            if route and route.guard and route.method.kind == "query" and not route.method.internal:
+                declared = (node for node in code.slicer.nodes if _keyword(node, "guarded"))
+                if not any(site in cast(ast.Call, call).args for call in declared):
+                    yield route.method.name
 
     def _callees(self, code: _Code, called: ast.expr) -> Iterator[tuple[FunctionType, type]]:
         """The functions that a call may run, each with the class of its `self`."""

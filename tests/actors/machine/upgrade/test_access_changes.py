@@ -9,8 +9,10 @@ from imported_modules import imports_undone
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Folded
+from leftfold.actors.fields.refusals import listing_mistakes
 from leftfold.actors.machine.upgrade.predicting.access_changes import widenings, widenings_between
 from leftfold.actors.machine.upgrade.predicting.schema_check import is_frozen, to_freeze
+from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.testing import ReleaseWarning
 
 # ruff: noqa: F811 (tests take that fixture)
@@ -78,7 +80,8 @@ def changes(release):
         assert before in source
         old = release(source, "Account, Bank", old_options)
         frozen = json.loads(json.dumps(to_freeze(None, old.app)))
-        new = release(source.replace(before, after), "Account, Bank", options)
+        with listing_mistakes():  # As in `upgrade --check`.
+            new = release(source.replace(before, after), "Account, Bank", options)
         return widenings(frozen, new.app.numbered(frozen["ids"]))
 
     return changes
@@ -87,7 +90,7 @@ def changes(release):
 @pytest.mark.parametrize(
     ("before", "after", "expected"),
     [
-        (f", allow={CLASS_GUARD}", "", f"widens for {GUARDED_BY_CLASS}: from those whom `lambda"),
+        (CLASS_GUARD, '"anyone"', f"widens for {GUARDED_BY_CLASS}: from those whom `lambda"),
         (
             'allow="owner"',
             'allow="users"',
@@ -222,7 +225,10 @@ def test_the_options_of_the_app_count_too(changes):
     source = f"{SOURCE}\n@command\ndef announce(context: Context): context.emit(Paid())"
     closed = "deny_by_default=True, corrections=False"
 
-    found = changes("", "", old_options=closed, options="imports=[Account.credit]", source=source)
+    with code_of_a_log(15):
+        found = changes(
+            "", "", old_options=closed, options="imports=[Account.credit]", source=source
+        )
 
     assert [sentence.partition(":")[0] for sentence in found] == [
         "Access widens for Account.credit",

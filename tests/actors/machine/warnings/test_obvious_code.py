@@ -1,4 +1,4 @@
-"""Obvious code that reveals too much gets a warning, and the correct code beside it gets none."""
+"""Obvious code that reveals too much fails or gets a warning, unlike the correct code beside it."""
 
 from uuid import UUID
 
@@ -15,7 +15,7 @@ from leftfold import (
     index,
     query,
 )
-from leftfold.testing import AppWarning
+from leftfold.testing import AppWarning, CommandFailed
 
 # to=None
 
@@ -49,11 +49,10 @@ def write_home(allow, note, to, strict):
     ("allow", "usual"),
     [(None, (None, False)), ("owner", (("ann",), True)), (lambda: ["bob"], (("bob",), True))],
 )
-def test_an_event_to_none_keeps_its_usual_audience_with_a_warning(allow, usual, note, strict):
-    with pytest.warns(AppWarning, match=r"W212 .*to=None.*`to=\[\]`.*UsualAudience") as caught:
-        assert write_home(allow, note, None, strict) == usual
+def test_an_event_to_none_fails(allow, usual, note, strict):
+    with pytest.raises(CommandFailed, match=r"to=None.*`to=\[\]`.*UsualAudience"):
+        write_home(allow, note, None, strict)
 
-    assert [each.filename for each in caught] == [__file__]
     assert write_home(allow, note, UsualAudience, strict) == usual
     assert write_home(allow, note, [], strict) == ((), False)
 

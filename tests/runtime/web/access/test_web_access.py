@@ -23,12 +23,12 @@ class Days(Flag):
     SUNDAY = 2
 
 
-@event(web=True)
+@event(web=True, needs_key=False)
 class Wrote:
     text: str
 
 
-class Writer(Actor[str]):
+class Writer(Actor[str], allow="anyone"):
     @command(web=True)
     def write(self, text: str) -> None:
         self.context.emit(Wrote(text))

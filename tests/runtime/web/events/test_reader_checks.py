@@ -256,4 +256,3 @@ def test_which_events_need_a_key():
 
     assert refused == {("Chart", "Edited"): KEY_NEEDED, ("Fleet", "Posted"): KEY_NEEDED}
     assert not any(policy.check_subscription(ann, *ids, b"a") for ids in events.values())
-    assert policy.exposure.key_revealing_events() == ["Chart.Posted"]

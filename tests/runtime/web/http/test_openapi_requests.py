@@ -46,7 +46,7 @@ class Echo:
     """A command that takes and returns one type."""
 
     def __init__(self, hint):
-        class Shop(Actor[str]):
+        class Shop(Actor[str], allow="anyone"):
             @command(web=True)
             def echo(self, value: hint) -> hint: ...
 

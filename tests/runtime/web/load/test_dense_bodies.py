@@ -37,7 +37,7 @@ class Batch:
             Path(__file__).with_name("held").touch()
             time.sleep(0.01)
 
-class Store(Actor[str]):
+class Store(Actor[str], allow="anyone"):
     count: int = 0
 
     @command(web=True)

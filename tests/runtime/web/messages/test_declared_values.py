@@ -6,7 +6,7 @@ import pytest
 from jsonschema import Draft202012Validator
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold import App, BadRequest, DefinitionError, Folded
+from leftfold import App, BadRequest, Folded
 from leftfold.actors.access.private_events import may_receive
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.protocol import slot_layout
@@ -32,7 +32,7 @@ import attrs, enum, pydantic, typing, uuid
 from annotated_types import Gt, MaxLen, Predicate
 RUNS = []
 {classes}
-class Account(Actor[str]):
+class Account(Actor[str], allow="anyone"):
     @command(web=True)
     def take(self, value: {hint}) -> None: ...
 """
@@ -228,7 +228,7 @@ class Voucher: ...
 @dataclass
 class Receipt: ...
 
-@query(web=True)
+@query(web=True, allow="anyone")
 def copy_of(receipt: Receipt) -> Receipt: ...
 """
 
@@ -265,7 +265,7 @@ def test_an_omitted_argument_gets_the_default_inside_its_pydantic_field(release)
 
 
 OPEN = """
-@event(web=True)
+@event(web=True, needs_key=False)
 class Said: ...
 
 class Account(Actor[str]{rule}):
@@ -285,20 +285,13 @@ def announce(context: Context, to: list[str] | None) -> None:
 """
 
 
-def test_denying_by_default_names_all_that_has_no_rule(release):
-    with pytest.raises(DefinitionError) as raised:
-        release(OPEN.format(rule=""), options="deny_by_default=True")
-    named = [line.strip().partition(":")[0] for line in str(raised.value).splitlines()[1:]]
-    assert named == ["Account.say", "announce", "the event Said"]
-
-
-def test_the_event_of_a_function_then_reaches_only_whom_it_names(release):
-    module = release(OPEN.format(rule=', allow="anyone"'), options="deny_by_default=True")
+def test_the_event_of_an_old_builds_function_reaches_only_whom_it_names(release):
+    with code_of_a_log(15):
+        module = release(OPEN.format(rule=', allow="anyone"'), options="deny_by_default=True")
     fold = Folded(module.app)
     fold.at(module.Account, "a").say()
     fold.ask(module.announce(["ann"]))
-    with pytest.warns(AppWarning, match="W307"):
-        fold.ask(module.announce(None))
+    fold.ask(module.announce(None))
 
     receivers = []
     for entry in fold.log[-3:]:
@@ -357,7 +350,7 @@ class Value:
 class Taken(Rejected):
     value: Value
 
-class Account(Actor[str]):
+class Account(Actor[str], allow="anyone"):
     @query(web=True)
     def read(self) -> list[Value]:
         raise Taken(value=Value())

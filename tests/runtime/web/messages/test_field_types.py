@@ -21,7 +21,19 @@ import jsonschema
 import pytest
 from samples.edge_values import SAMPLES, Cash, nestings
 
-from leftfold import Actor, App, Command, Context, Unbounded, Was, actor, handler, message, query
+from leftfold import (
+    Actor,
+    App,
+    Command,
+    Context,
+    Unbounded,
+    Was,
+    actor,
+    event,
+    handler,
+    message,
+    query,
+)
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json
 from leftfold.actors.protocol.slot_layout import RawEvent
@@ -43,11 +55,13 @@ def app_of(hints: dict[str, Any], **defaults: Any) -> tuple[App, Any, Any]:
     """An app, and its command and its query with these fields. The command is also an event."""
     body = {"__annotations__": hints, **defaults}
     Put, Get = (
-        message(id=id)(new_class(name, (Command[None],), {}, lambda names: names.update(body)))
+        event(id=id, needs_key=False)(
+            new_class(name, (Command[None],), {}, lambda names: names.update(body))
+        )
         for id, name in enumerate(("Put", "Get"), 1)
     )
 
-    @actor(id=1, key=str, emits=(Put,))
+    @actor(id=1, key=str, emits=(Put,), allow="anyone")
     class Store:
         @handler
         def put(self, command: Put, context: Context) -> None: ...
@@ -109,7 +123,7 @@ def test_openapi_describes_what_is_sent(at):
 
 @pytest.mark.parametrize(("key", "valid"), [(bytes, "0aFF"), (UUID, str(UUID(int=1)))])
 def test_openapi_describes_the_keys_and_numbers_that_a_request_may_have(key, valid):
-    class Scale(Actor[key]):
+    class Scale(Actor[key], allow="anyone"):
         @query(web=True)
         def weigh(self, grams: float, price: Decimal) -> None: ...
 

@@ -1,10 +1,9 @@
-"""A guard function that returns a keyword gets a warning. A stored name is never one."""
+"""A guard function that returns a keyword is refused. A stored name is never one."""
 
 import pytest
 
-from leftfold import Actor, App, Folded, Forbidden, audience, command
-from leftfold.actors.machine.warnings.declaration_warnings import declaration_warnings
-from leftfold.testing import AppWarning
+from leftfold import Actor, App, audience, command
+from leftfold.actors.fields.refusals import listing_mistakes
 
 OWNER = "owner"
 EDITORS = ("users", "staff")
@@ -33,7 +32,7 @@ class Groups:
     ALL = "users"
 
 
-def app_with(allow):
+def actor_with(allow):
     class Certificate(Actor[str], allow=allow):
         author: str = "anyone"
         is_public: bool = False
@@ -49,11 +48,13 @@ def app_with(allow):
         def public(self):
             return ["anyone"]
 
-    return App(actors=[Certificate]), Certificate
+    return Certificate
 
 
-def keywords(app):
-    return [warning.split('"')[1] for warning in declaration_warnings(app)]
+def keywords(actor):
+    with listing_mistakes() as mistakes:
+        App(actors=[actor])
+    return [mistake.problem.split('"')[1] for mistake in mistakes]
 
 
 @pytest.mark.parametrize(
@@ -78,13 +79,13 @@ def keywords(app):
     ],
 )
 def test_only_a_keyword_that_the_code_returns_counts(allow, expected):
-    assert keywords(app_with(allow)[0]) == expected
+    assert keywords(actor_with(allow)) == expected
 
 
 def test_the_lambdas_on_one_line_are_told_apart():
     guards = lambda it: it.author, lambda it: "owner", (lambda: lambda it: "users")()  # noqa: PLC3002
 
-    assert [keywords(app_with(guard)[0]) for guard in guards] == [[], ["owner"], ["users"]]
+    assert [keywords(actor_with(guard)) for guard in guards] == [[], ["owner"], ["users"]]
 
 
 def test_the_guards_of_methods_and_audiences_count_too():
@@ -96,15 +97,4 @@ def test_the_guards_of_methods_and_audiences_count_too():
         def readers(self) -> list[str]:
             return ["users"]
 
-    assert keywords(App(actors=[Room])) == ["owner", "users"]
-
-
-def test_the_word_stays_a_name():
-    app, cls = app_with(lambda it: "owner")
-    with pytest.warns(AppWarning, match='W310 .*returns "owner"') as caught:
-        fold = Folded(app)
-
-    fold.at(cls, "ann", caller="owner").read()
-    with pytest.raises(Forbidden):
-        fold.at(cls, "ann", caller="ann").read()
-    assert {each.filename for each in caught} == {__file__}
+    assert keywords(Room) == ["owner", "users"]

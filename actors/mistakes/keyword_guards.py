@@ -1,4 +1,4 @@
-"""Warns about an `allow` function that returns "owner", "users" or "anyone", which is then a user's name.
+"""Refuses an `allow` function that returns "owner", "users" or "anyone", which is then a user's name.
 
 Only what the code itself spells out counts. A stored name may be any word, and is never a keyword.
 """
@@ -7,14 +7,16 @@ import ast
 from collections.abc import Iterator
 from inspect import getattr_static, unwrap
 from types import FunctionType, ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from ...access import ANYONE, OWNER, USERS, class_guard
-from ...access.function_source import Definition, body_of, definition_of, variables_of
-from ...access.private_events import audience_method, event_guard
-from ...app import App
-from ...notices.app_warnings import warn
-from ...plain.methods import function_of
+from ..access import ANYONE, OWNER, USERS, class_guard
+from ..access.function_source import Definition, body_of, definition_of, variables_of
+from ..access.private_events import audience_method, event_guard
+from ..fields.refusals import refuse_new_code
+from ..plain.methods import function_of
+
+if TYPE_CHECKING:
+    from ..app import App
 
 KEYWORDS = (OWNER, USERS, ANYONE)
 REMEDY = (
@@ -25,7 +27,7 @@ COLLECTIONS = ("list", "set", "frozenset", "tuple", "sorted")
 ADDERS = ("append", "add", "extend", "update")
 
 
-def warn_about_keywords(app: App) -> None:
+def refuse_keyword_guards(app: "App") -> None:
     """Check every function that names callers."""
     for function, cls in dict.fromkeys(_functions_of(app)):
         for keyword in sorted(_Returned(cls).by_function(function)):
@@ -33,10 +35,10 @@ def warn_about_keywords(app: App) -> None:
                 f'A function that names callers returns "{keyword}", which is no keyword there: it '
                 "admits whoever signs up under that name"
             )
-            warn("W310", problem, REMEDY, at=function, about=keyword)
+            refuse_new_code(problem, REMEDY, at=function)
 
 
-def _functions_of(app: App) -> Iterator[tuple[FunctionType, type]]:
+def _functions_of(app: "App") -> Iterator[tuple[FunctionType, type]]:
     """Each function, with the class of the actor that it gets."""
     routes = (app.commands | app.queries).values()
     guards = [(route.method.guard, route.actor.cls) for route in routes]
