@@ -6,7 +6,9 @@ import os
 import threading
 import time
 import webbrowser
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Annotated
 
@@ -15,6 +17,7 @@ from cyclopts import Parameter
 from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import IDENTITY_NAME, load_identity
 from ...shm import die_with_parent
+from ..console.secret import take_secret
 from ..console.server import ConsoleServer
 from ..history.kept_state import choose_log
 from ..history.log_reader import BEGINNING
@@ -41,6 +44,8 @@ def console(
     end_with: Pid = None,
 ) -> None:
     """Browse a replica's actors, commands and metrics at any point in its log, until Ctrl-C.
+
+    It prints a link with a secret, and answers nobody without it.
 
     Parameters
     ----------
@@ -70,17 +75,17 @@ def console(
             time.sleep(POLL_S)
     directory = choose_log(directory, before)
     first = BEGINNING if since is None else _first_needed(directory, since)
-    with (
-        suppress(KeyboardInterrupt),
-        sigterm_as_interrupt(),
-        _listen(directory, port, app, first, as_json=json) as server,
-    ):
+    server_on = partial(
+        ConsoleServer, directory, app=app, secret=take_secret(), since=first, as_json=json
+    )
+    with suppress(KeyboardInterrupt), sigterm_as_interrupt(), _listen(server_on, port) as server:
         ready = json_module.dumps({"event": "ready", "url": server.url})
         print(ready if json else f"Console on {server.url}", flush=True)
         # Without a display, `webbrowser` would start a text browser in this terminal.
         if open_ and {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"} & os.environ.keys():
+            link = server.link_for_browser()
             # It may wait until the browser exits.
-            threading.Thread(target=webbrowser.open, args=[server.url], daemon=True).start()
+            threading.Thread(target=webbrowser.open, args=[link], daemon=True).start()
         server.serve_forever()
 
 
@@ -90,16 +95,12 @@ def _first_needed(directory: Path, since: str) -> int:
     return BEGINNING if start is None else start.index + 1
 
 
-def _listen(
-    directory: Path, port: int | None, app: str | None, since: int, *, as_json: bool
-) -> ConsoleServer:
+def _listen(server_on: Callable[[int], ConsoleServer], port: int | None) -> ConsoleServer:
     try:
-        return ConsoleServer(
-            directory, DEFAULT_PORT if port is None else port, app, since=since, as_json=as_json
-        )
+        return server_on(DEFAULT_PORT if port is None else port)
     except OSError as error:
         if port is None and error.errno == errno.EADDRINUSE:
-            return _listen(directory, 0, app, since, as_json=as_json)
+            return _listen(server_on, 0)
         raise OperatorError(
             f"Cannot listen on port {port}: {error.strerror}. Choose another with --port."
         ) from None

@@ -67,6 +67,7 @@ def dev(
     web: Port | None = None,
     caller: str | None = None,
     last: Annotated[int, between(1, 100_000)] = 200,
+    console_port: Port | None = None,
     no_console: bool = False,
     fresh: bool = False,
 ) -> int:
@@ -92,6 +93,8 @@ def dev(
         With --web: the function, as module:function, that maps a browser's token to a user.
     last
         How many recent commands to rerun after each save, to see which replies change.
+    console_port
+        The port of the console; 0 picks a free one. Default: 7780 if it is free.
     no_console
         Do not start `leftfold console`. By default, the console opens in a browser.
     fresh
@@ -109,6 +112,8 @@ def dev(
         raise OperatorError("--caller is an option of the web server: add --web PORT.")
     routes = routes_for_dev(file, has_web=web is not None)
     ports = {"run": WantedPort(host, port, "--port"), **_server_ports(tables, web, routes)}
+    if console_port is not None and not no_console:
+        ports["console"] = WantedPort("127.0.0.1", console_port, "--console-port")
     require_free(directory, list(ports.values()))
     console = stdout_console(soft_wrap=True)
 
@@ -122,6 +127,7 @@ def dev(
         pages = None if web is None else stack.enter_context(ports["web"].listen())
         processes = Processes(app, directory, host, port, pages, caller, say, "fix" in tables)
         processes.routes = routes and DevRoutes(routes, say)
+        processes.console_port = console_port
         stack.callback(processes.close)
         session = Session(processes, root, last, console)
         stack.callback(session.end_checks)

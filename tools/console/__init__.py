@@ -7,7 +7,8 @@ The indexer replays the log once and records every step (a command, timer or res
 it changed. What the index cannot hold, such as a trace or a large Table, is replayed on demand from
 the nearest checkpoint.
 
-server.py        HTTP on loopback; checks Host and Origin
+server.py        HTTP on loopback; checks the secret, Host and Origin
+secret.py        the secret in the console's link
 queries.py       the page's queries, answered from the index and the checkpoints
 live.py          the metrics of the live tab
 index_files.py   the layout of the index, and the copy of the log's entries next to it

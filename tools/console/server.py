@@ -1,13 +1,15 @@
 """The console's HTTP server, and the indexer process that it owns.
 
-It listens on loopback only. A request must name this server in `Host`, which defeats DNS rebinding,
-and must not come from another origin, so other pages in the same browser can neither read the
-state nor start a replay. Nothing here writes to the replica's directory.
+It listens on loopback only, and every path begins with a secret, so other users of the machine can
+neither read the state nor start a replay. A cookie would not do: browsers send it to every port of
+the host. A request must also name this server in `Host`, and must not come from another origin.
+Nothing here writes to the replica's directory.
 """
 
 import inspect
 import json
 import os
+import secrets
 import sqlite3
 import subprocess
 import threading
@@ -22,6 +24,7 @@ from urllib.parse import urlsplit
 import msgspec
 
 from ...runtime.errors import OperatorError
+from ...runtime.gateway.local_users import is_own_user
 from ...runtime.journal.kept_files import read_kept
 from ...runtime.replica.identity import load_identity
 from ..history.comparing.fold_worker import FROM_LOG
@@ -39,6 +42,7 @@ from .values import Row
 
 HOST = "127.0.0.1"
 HOST_NAMES = (HOST, "localhost", "::1")
+WRONG_LINK = "Open the link that `leftfold console` or `leftfold dev` printed when it last started."
 PAGE = Path(__file__).parent / "page"
 FILES = {
     "/": ("index.html", "text/html"),
@@ -54,6 +58,7 @@ HEADERS = {
     "X-Content-Type-Options": "nosniff",
     "Cross-Origin-Resource-Policy": "same-origin",
     "Cache-Control": "no-store",
+    "Referrer-Policy": "same-origin",
 }
 ROUTES = (
     *("overview", "locate", "actors", "actor", "change", "steps", "summary", "explain", "pytest"),
@@ -75,11 +80,15 @@ class ConsoleServer(ThreadingHTTPServer):
         port: int,
         app: str | None = None,
         *,
+        secret: str,
         since: int = BEGINNING,
         as_json: bool = False,
     ) -> None:
         self._indexer_options = [since, "--json"] if as_json else [since]
         self.directory, self.app = directory.resolve(), app
+        self.secret = secret
+        self.ticket: str | None = None
+        """The path of `link_for_browser`, until it is used."""
         self.identity = load_identity(directory)
         self.kept = read_kept(directory)
         # The metrics are those of the replica that keeps the state.
@@ -101,8 +110,14 @@ class ConsoleServer(ThreadingHTTPServer):
 
     @property
     def url(self) -> str:
-        """The address of the page."""
-        return f"http://{HOST}:{self.server_address[1]}/"
+        """The address of the page, with the secret."""
+        return f"http://{HOST}:{self.server_address[1]}/{self.secret}/"
+
+    def link_for_browser(self) -> str:
+        """A link for a browser's command line, which every user can read. It leads to the page
+        once, and only for this process's user or root."""
+        self.ticket = f"/{secrets.token_hex()}"
+        return f"http://{HOST}:{self.server_address[1]}{self.ticket}"
 
     def service_actions(self) -> None:
         """Called on the main thread, which matters: the indexer dies with its parent thread."""
@@ -210,17 +225,22 @@ class _Handler(BaseHTTPRequestHandler):
     timeout = 30
 
     def do_GET(self) -> None:
-        if self._is_allowed():
-            name, content_type = FILES.get(self.path.partition("?")[0], ("", ""))
-            if name:
+        if self.path == self.server.ticket and is_own_user(self.connection.fileno()):
+            self.server.ticket = None
+            self._redirect_to_page()
+        elif self._is_allowed():
+            if self._route in FILES:
+                name, content_type = FILES[self._route]
                 self._send(HTTPStatus.OK, (PAGE / name).read_bytes(), content_type)
+            elif not self._route:
+                self._redirect_to_page()  # Its relative links need the final slash.
             else:
                 self._refuse(HTTPStatus.NOT_FOUND, "There is no such page.")
 
     def do_POST(self) -> None:
         if not self._is_allowed():
             return
-        length, name = self.headers.get("Content-Length", ""), self.path.removeprefix("/api/")
+        length, name = self.headers.get("Content-Length", ""), self._route.removeprefix("/api/")
         if not length.isdecimal() or int(length) > BODY_BYTES_MAX:
             self._refuse(HTTPStatus.BAD_REQUEST, f"Send at most {BODY_BYTES_MAX} bytes of JSON.")
         elif name not in ROUTES:
@@ -235,13 +255,20 @@ class _Handler(BaseHTTPRequestHandler):
             else:
                 self._send(HTTPStatus.OK, json.dumps(answer).encode(), "application/json")
 
+    @property
+    def _route(self) -> str:
+        """The path after the secret."""
+        return self.path.partition("?")[0].removeprefix(f"/{self.server.secret}")
+
     def _is_allowed(self) -> bool:
         """Any port passes, so that the page works through an SSH tunnel."""
         host, name = self.headers.get("Host", ""), None
         with suppress(ValueError):
             name = urlsplit(f"//{host}").hostname
-        if name not in HOST_NAMES:
-            self._refuse(HTTPStatus.FORBIDDEN, f"Open the console as {self.server.url}")
+        prefix = f"/{self.server.secret}".encode()
+        has_secret = secrets.compare_digest(self.path.encode()[: len(prefix)], prefix)
+        if name not in HOST_NAMES or not has_secret:
+            self._refuse(HTTPStatus.FORBIDDEN, WRONG_LINK)
         elif self.headers.get("Origin", f"http://{host}") != f"http://{host}":
             self._refuse(HTTPStatus.FORBIDDEN, "Only the console's own page may use it.")
         else:
@@ -251,12 +278,15 @@ class _Handler(BaseHTTPRequestHandler):
     def _refuse(self, status: HTTPStatus, reason: str) -> None:
         self._send(status, json.dumps({"error": reason}).encode(), "application/json")
 
-    def _send(self, status: HTTPStatus, body: bytes, content_type: str) -> None:
+    def _redirect_to_page(self) -> None:
+        self._send(HTTPStatus.SEE_OTHER, b"", "text/plain", Location=f"/{self.server.secret}/")
+
+    def _send(self, status: HTTPStatus, body: bytes, content_type: str, **headers: str) -> None:
         with suppress(ConnectionError):  # The tab was closed.
             self.send_response(status)
             self.send_header("Content-Type", f"{content_type}; charset=utf-8")
             self.send_header("Content-Length", str(len(body)))
-            for name, value in HEADERS.items():
+            for name, value in (HEADERS | headers).items():
                 self.send_header(name, value)
             self.end_headers()
             self.wfile.write(body)

@@ -1,13 +1,15 @@
 """The console's API: state at any step, the last change of a field, traces, and generated tests."""
 
 import os
+import urllib.error
+import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from planted import plain, refunds, rounding, timers
 from processes.console_server import Refused, RunningConsole, console, save_log
-from processes.replica import replica, wait_until
+from processes.replica import APPS, replica, wait_until
 
 from leftfold import BlockingClient
 from leftfold.actors import ledger
@@ -108,6 +110,45 @@ def test_each_command_can_be_copied_as_a_test_that_passes(bank):
     assert 'scenario.given("bob", Account(cents=16))' in sources[2]
     for source in sources:
         run_test(source)
+
+
+def get(url: str) -> tuple[int, str]:
+    """The status, and the address after redirects or else the refusal."""
+    try:
+        with urllib.request.urlopen(url) as response:
+            return response.status, response.url
+    except urllib.error.HTTPError as error:
+        with error:
+            return error.code, f"{error.headers}{error.read().decode()}"
+
+
+def test_nobody_is_answered_without_the_secret(bank):
+    origin, secret, _ = bank.url.rsplit("/", 2)
+    assert len(secret) == 32
+    for path in ("/", f"/{secret[:-1]}/", f"/{'0' * 32}/", "/%C3%A9/"):
+        with pytest.raises(Refused, match="403 Open the link that"):
+            RunningConsole(origin + path, bank.process).api("overview")
+        status, refusal = get(origin + path)
+        assert status == 403 and secret not in refusal
+    with pytest.raises(Refused) as refused:
+        bank.api("overview", {"Host": "other.example"})
+    assert secret not in str(refused.value)
+    assert get(bank.url) == get(f"{origin}/{secret}") == (200, bank.url)
+
+
+def test_the_browsers_command_line_has_a_link_that_works_once(tmp_path: Path, monkeypatch):
+    browser, opened = tmp_path / "browser", tmp_path / "opened"
+    browser.write_text(f'#!/bin/sh\necho "$1" > {opened}\n')
+    browser.chmod(0o700)
+    monkeypatch.setenv("BROWSER", str(browser))
+    fold = Folded(rounding.app)
+    directory = save_log(fold, "planted.rounding:app", tmp_path / "data")
+    with console(directory, APPS, "--open") as running:
+        link = wait_until(lambda: opened.exists() and opened.read_text().strip(), "the browser")
+
+        assert running.url.split("/")[-2] not in link
+        assert get(link) == (200, running.url)
+        assert get(link)[0] == 403
 
 
 def test_other_hosts_origins_and_bad_requests_are_refused(bank):

@@ -18,6 +18,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 from attrs import Factory, define, field
 
@@ -27,6 +28,7 @@ from ....runtime.replica.environment import clean_environment
 from ....runtime.replica.host_address import address_text
 from ....runtime.replica.identity import load_identity
 from ....runtime.replica.server_socket import local_host
+from ...console.secret import SECRET_VARIABLE, new_secret
 from ...replicas.fix_sidecar import fix_sidecar
 from ...replicas.fork_server import ForkServer
 from ...replicas.sidecar import Sidecar
@@ -79,6 +81,9 @@ class Processes:
     say: Callable[[str], None]
     has_fix: bool = False
     routes: DevRoutes | None = None
+    console_port: int | None = None
+    """None until the console has chosen one."""
+    _console_secret: str = field(factory=new_secret, init=False)
     _web_socket: socket.socket | None = field(default=None, init=False)
     """The same as `pages`, unless a proxy serves that."""
     is_ready: bool = field(default=False, init=False)
@@ -159,7 +164,13 @@ class Processes:
     def start_console(self, *, opens_browser: bool) -> None:
         """Start the console on the data directory."""
         options = ["--open"] if opens_browser else []
-        self._console = Sidecar(["console", str(self.directory), *options], self._on_console_event)
+        if self.console_port is not None:
+            options.append(f"--port={self.console_port}")
+        self._console = Sidecar(
+            ["console", str(self.directory), *options],
+            self._on_console_event,
+            environment={SECRET_VARIABLE: self._console_secret},
+        )
         self._console.start()
 
     def stop_console(self) -> bool:
@@ -261,6 +272,7 @@ class Processes:
     def _on_console_event(self, event: str, fields: dict[str, Any]) -> None:
         """Print the console's address and errors. The page shows the indexing progress."""
         if event == "ready":
+            self.console_port = urlsplit(str(fields["url"])).port
             self.say(f"Console on {fields['url']}")
         elif event == "output":
             self.say(f"Console: {fields['line']}")

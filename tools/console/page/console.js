@@ -35,7 +35,7 @@ function messageOf(error) {
 }
 
 async function api(route, parameters = {}) {
-  const response = await fetch(`/api/${route}`, { method: "POST", body: JSON.stringify(parameters) })
+  const response = await fetch(`api/${route}`, { method: "POST", body: JSON.stringify(parameters) })
     .catch(() => Promise.reject(new ApiError("The console is not running: start `leftfold console` again.")));
   const answer = await response.json();
   if (!response.ok) throw new ApiError(answer.error);

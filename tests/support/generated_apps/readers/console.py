@@ -12,17 +12,18 @@ from ..programs import Program, wait_until
 from ..web_clients import fetch, key_text
 from .registry import compare_runs, reader
 
-READY = re.compile(r"http://127\.0\.0\.1:(\d+)")
+READY = re.compile(r"http://127\.0\.0\.1:(\d+)(/\w+/)")
 CONSOLE = evolve(STATE, is_text=True)
 
 
 class Console:
     def __init__(self, world):
         self.program = Program("console", world.directory, "--port", 0)
-        self.port = int(self.program.wait_for(READY)[1])
+        link = self.program.wait_for(READY)
+        self.port, self.root = int(link[1]), link[2]
 
     def ask(self, route, **arguments):
-        status, text = fetch(self.port, f"/api/{route}", arguments)
+        status, text = fetch(self.port, f"{self.root}api/{route}", arguments)
         answer = parse_json(text)
         if status != 200 or "error" in answer:
             raise Wrong(f"{route}: {gist(answer['error'])}", f"{arguments}: {text}")
