@@ -378,7 +378,8 @@ class Raft:
         if self.role is LEADER:
             self._tick_leader()
             return
-        if not self._is_elector and not self._may_campaign():
+        is_barred = not self.config.may_found and not self.log.last
+        if is_barred or (not self._is_elector and not self._may_campaign()):
             self._election_elapsed += 1  # _has_live_leader() needs it.
             return
         if self._is_alone:

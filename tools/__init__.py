@@ -1,6 +1,7 @@
 """The `leftfold` command and the benchmarks.
 
-cli.py             the list of commands, and their exit codes
+cli.py             the list of commands
+exit_codes.py      their exit codes
 __main__.py        starts cli.py so that Ctrl-C never shows a traceback
 forked_command.py  imports a command once, and forks it for each save under `leftfold dev`
 reference.py       generates the manual's reference pages; api_reference.py makes the one of the API

@@ -1,7 +1,7 @@
-"""The `leftfold` command line: the list of commands, and their exit codes.
+"""The `leftfold` command line: the list of commands, and how each ends.
 
-A command that fails prints one message on stderr and exits with code 1, or with 2 for a usage
-error. Ctrl-C exits with 130. A closed pipe (`| head`) ends a command that only shows something, with
+A command that fails prints one message on stderr, and exits with a code of exit_codes.py.
+A closed pipe (`| head`) ends a command that only shows something, with
 code 0; any other finishes its work. None of these shows a traceback. Each command has a module of
 the same name in commands/, which is imported only when it is called.
 """
@@ -33,13 +33,16 @@ from ..actors.protocol.plain_text import several_lines
 from ..runtime.errors import OperatorError
 from ..runtime.protocol.release import VERSION
 from ..runtime.trackers.outlets import muted_outlets
+from .exit_codes import (
+    EXIT_INTERRUPTED,
+    EXIT_OPERATOR,
+    EXIT_SEARCH_FAILED,
+    EXIT_USAGE,
+    SearchFailed,
+)
 from .terminal.log_lines import ERROR, is_journal
 from .terminal.spellings import with_positionals
 from .terminal.streams import DispensableStdout, discard_stdout
-
-EXIT_OPERATOR = 1
-EXIT_USAGE = 2
-EXIT_INTERRUPTED = 130
 
 TASKS = {
     "Start here": {
@@ -288,6 +291,8 @@ def _dispatch(arguments: Sequence[str]) -> int:
             outcome = cli(tokens, exit_on_error=False, print_error=False)
     except CycloptsError as error:
         return _report_error(_usage_message(error), EXIT_USAGE)
+    except SearchFailed as error:
+        return _report_error(str(error), EXIT_SEARCH_FAILED)
     except OperatorError as error:
         return _report_error(str(error), EXIT_OPERATOR)
     except KeyboardInterrupt:

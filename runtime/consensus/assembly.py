@@ -409,6 +409,7 @@ class Assembly:
             self.peers.repair,
             self.report,
             self.startup.running_command,
+            self.startup.config.objection_to_founding,
         )
 
     def _peers(

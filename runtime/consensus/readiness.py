@@ -34,6 +34,7 @@ BOOTSTRAP_NOTICE = (
     "the cluster already exists, start the members that have its log. If too few are left, "
     "`leftfold restore` creates a new cluster from one of them."
 )
+BARRED_NOTICE = "Meanwhile, it waits for members that have the log, to copy theirs."
 
 
 @define(eq=False)
@@ -50,6 +51,7 @@ class Readiness:
     report: Callable[[dict[str, Any]], None]
     running: RunningCommand | None = None
     """None where no logic process runs, as in tests."""
+    objection_to_founding: str = ""
     is_ready: bool = field(default=False, init=False)
     _checked_at: int = field(default=0, init=False)
     """The commit index when logic had applied all that preceded the start; 0 until then."""
@@ -108,7 +110,10 @@ class Readiness:
         elif self.raft.is_founding and now_ns >= self._next_notice_ns:
             if self._next_notice_ns:
                 members = ", ".join(map(str, sorted(self.raft.membership.electors)))
-                self.report({"notice": BOOTSTRAP_NOTICE.format(members)})
+                if objection := self.objection_to_founding:
+                    self.report({"notice": f"{objection} {BARRED_NOTICE}"})
+                else:
+                    self.report({"notice": BOOTSTRAP_NOTICE.format(members)})
             self._next_notice_ns = (
                 NEVER_NS if self._next_notice_ns else now_ns + BOOTSTRAP_NOTICE_NS
             )

@@ -157,6 +157,7 @@ def raft_config(
         id=identity.replica_id,
         voters=frozenset() if identity.joining else voters,
         joining=identity.joining,
+        may_found=not config.objection_to_founding,
         heartbeat_ticks=max(1, config.heartbeat_ms * NS_PER_MS // tick_ns),
         election_ticks=max(2, config.first_election_ms * NS_PER_MS // tick_ns),
         seed=seed,

@@ -232,6 +232,10 @@ class ReplicaConfig:
     """The size up to which the log is kept (journal/kept_history.py); None: twice `snapshot_log_bytes`."""
     history_s: int = 0
     """The age up to which it is kept, whatever its size."""
+    retention_options: Mapping[str, str] = field(factory=dict[str, str])
+    """The options for backups and history as they were written, for the next start."""
+    objection_to_founding: str = ""
+    """Why this replica, which has no log yet, must not found its cluster."""
     disk_bytes_max: int = 0
     """The maximum combined size of journal and snapshots; 0 means limited only by the disk."""
     disk_reserve_bytes: int | None = None

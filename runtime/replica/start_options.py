@@ -1,7 +1,8 @@
-"""The options of a cluster member's last start: the file `start.json` in its directory.
+"""The options of a replica's last start: the file `start.json` in its directory.
 
-A member that is started without one of these options takes it from here, so `leftfold run APP --dir
-DIR` is enough. No secret is stored, only the name of the token file, or the fact that there were
+A replica that is started without one of these options takes it from here, so `leftfold run APP --dir
+DIR` is enough. A standalone one remembers only those for backups and history.
+No secret is stored, only the name of the token file, or the fact that there were
 tokens. Removing the file makes the replica forget these options.
 """
 
@@ -20,6 +21,9 @@ from .durable_files import replace
 START_NAME = "start.json"
 IS_ELECTION_SET = "is_election_set"
 """Releases up to 0.3.0 stored the default timeout too, so this key marks one that an operator has set."""
+NEVER = "never"
+BACKUP_OPTIONS = ("backup", "backup_every", "backup_keep", "backup_max_age")
+RETENTION_OPTIONS = (*BACKUP_OPTIONS, "keep_history", "keep_before_release")
 
 
 @frozen(kw_only=True)
@@ -38,6 +42,22 @@ class StartOptions:
     insecure: bool | None = None
     token_file: str | None = None
     had_tokens: bool | None = None
+    backup: str | None = None
+    backup_every: str | None = None
+    backup_keep: str | None = None
+    backup_max_age: str | None = None
+    keep_history: str | None = None
+    keep_before_release: str | None = None
+
+    @property
+    def backup_location(self) -> str | None:
+        """None if no backups are taken."""
+        return None if self.backup == NEVER else self.backup
+
+    @property
+    def retention(self) -> dict[str, str]:
+        """Those of RETENTION_OPTIONS that are set."""
+        return {name: value for name in RETENTION_OPTIONS if (value := getattr(self, name))}
 
     @classmethod
     def load(cls, directory: Path) -> "StartOptions":
@@ -50,8 +70,7 @@ class StartOptions:
 
     @classmethod
     def read(cls, directory: Path) -> "StartOptions":
-        """Read the options of the last start; all None if there was none, or for a non-member.
-        Raises OperatorError."""
+        """Read the options of the last start; all None if there was none. Raises OperatorError."""
         path = directory / START_NAME
         if not os.path.exists(path):
             return cls()
@@ -68,8 +87,11 @@ class StartOptions:
         return cls(**{name: value for name, value in stored.items() if name in known})
 
     def or_else(self, previous: "StartOptions") -> "StartOptions":
-        """These options, falling back to `previous` for those that are not set."""
+        """These options, falling back to `previous` for those that are not set. With `backup`, the
+        other options for backups start afresh, so that removing a maximum age takes effect."""
         current, fallback = attrs.asdict(self), attrs.asdict(previous)
+        if self.backup is not None:
+            fallback |= dict.fromkeys(BACKUP_OPTIONS)
         return StartOptions(
             **{name: fallback[name] if value is None else value for name, value in current.items()}
         )
@@ -84,9 +106,16 @@ def chosen_election_ms(fields: dict[str, Any]) -> int:
 
 
 def save(config: ReplicaConfig) -> None:
-    """Write the options of this start, if the replica is a member of a cluster. Raises OSError."""
-    if not config.peer_address:
+    """Write the options of this start, if there are any to remember. Raises OSError."""
+    fields = (_member_fields(config) if config.peer_address else {}) | {**config.retention_options}
+    if not fields:
         return
+    path, content = config.directory / START_NAME, (json.dumps(fields, indent=2) + "\n").encode()
+    if not path.exists() or path.read_bytes() != content:  # A full disk is no reason not to start.
+        replace(path, content)
+
+
+def _member_fields(config: ReplicaConfig) -> dict[str, Any]:
     options = StartOptions(
         host=config.host,
         port=config.port,
@@ -104,9 +133,7 @@ def save(config: ReplicaConfig) -> None:
     fields = {name: value for name, value in attrs.asdict(options).items() if value is not None}
     if config.election_ms:
         fields[IS_ELECTION_SET] = True
-    path, content = config.directory / START_NAME, (json.dumps(fields, indent=2) + "\n").encode()
-    if not path.exists() or path.read_bytes() != content:  # A full disk is no reason not to start.
-        replace(path, content)
+    return fields
 
 
 def _absolute(path: str) -> str | None:

@@ -19,8 +19,11 @@ from simulated_raft.samples import (
 
 from leftfold.raft import (
     AppendEntriesReply,
+    Config,
+    Damage,
     HardState,
     Heartbeat,
+    Log,
     Raft,
     RequestVote,
     RequestVoteReply,
@@ -50,6 +53,18 @@ def test_a_new_cluster_needs_the_consent_of_all_and_then_the_votes_of_a_majority
 
     raft.step(RequestVoteReply(2, 1, 1, True))
     assert raft.role is Role.LEADER
+
+
+def test_a_member_that_may_not_found_the_cluster_waits_and_follows() -> None:
+    raft = Raft(
+        Config(id=1, voters=[1, 2, 3], may_found=False), HardState(), Log(), damage=Damage(1)
+    )
+    for _ in range(10 * ELECTION_TICKS):
+        raft.tick()
+    assert raft.role is Role.FOLLOWER and raft.is_founding and not take(raft)
+
+    raft.step(RequestVote(3, 1, 1, 0, 0, pre_vote=True))
+    assert take(raft) == [RequestVoteReply(1, 3, 1, True, pre_vote=True)]
 
 
 def test_a_replica_with_an_empty_log_needs_the_consent_of_all_too() -> None:

@@ -13,6 +13,7 @@ sidecar.py          runs the schedule as a child of `leftfold run`
 
 opening.py          opens a backup or a log, whatever its form
 restore_target.py   the directory that a restore fills
+restore_point.py    the entry that --to means, in the backup or a later log
 restored_build.py   the app's build at the restored point
 later_logs.py       the logs that go on after the restored point
 forgotten_worker.py replays them

@@ -10,6 +10,7 @@ import signal
 import tempfile
 from collections.abc import Generator, Iterator, Sequence
 from contextlib import ExitStack, closing
+from datetime import datetime
 from pathlib import Path
 from typing import BinaryIO
 
@@ -23,7 +24,7 @@ from ..terminal.progress_bar import progress
 from .forgotten_lines import WorkerLine, decode_line
 from .histories import Lineage, lineage_of
 from .opening import is_series, list_series, logs_at, open_log
-from .series import StoredBackup
+from .series import StoredBackup, choose
 
 ENTRY_LINE = b'{"kind":"entry"'
 
@@ -68,6 +69,22 @@ class LaterLogs:
                     "started with empty directories. Give --later only logs of the backup's history."
                 )
             self._opened.append(history)
+
+    def continuations(self, moment: int | datetime) -> Iterator[History]:
+        """The logs that may have a moment after the backup's end, the most up-to-date first."""
+        yield from sorted(self._opened, key=_end_of, reverse=True)
+        newer = sorted(self._stored, key=lambda stored: stored.last)
+        if isinstance(moment, datetime):
+            newer = [stored for stored in newer if stored.begins <= moment]
+        if newer:
+            stored = choose(newer, moment)
+            yield self.stack.enter_context(open_log(self._stored[stored], self.key_files, stored))
+
+    def restore_from(self, log: History, index: int) -> None:
+        """The restored point is in this later log, and not in the backup."""
+        self._opened = [each for each in (self.backup, *self._opened) if each is not log]
+        self._stored = {each: at for each, at in self._stored.items() if each.last > log.last}
+        self.backup, self.index = log, index
 
     def lines(self) -> Iterator[WorkerLine]:
         """The lines of forgotten_worker.py, in the order of the log."""

@@ -16,7 +16,7 @@ from ...runtime.builds import load_app
 from ...runtime.protocol.client_frames import TOKEN_VARIABLE
 from ...runtime.replica.config import ReplicaConfig
 from ...runtime.replica.settings_file import SettingsFile
-from ...runtime.replica.start_options import START_NAME, StartOptions
+from ...runtime.replica.start_options import BACKUP_OPTIONS, NEVER, START_NAME, StartOptions
 from ..backups.sidecar import backup_arguments
 from ..replicas.configured_app import configured_app
 from ..replicas.own_routes import OwnRoutes, own_routes
@@ -30,6 +30,7 @@ from ..replicas.run_settings import (
 from ..terminal.periods import parse_forget_after, parse_keep_history, parse_period_or_never
 from ..terminal.spellings import Directory
 from .fix import fix
+from .parts.run_backups import DEFAULTS
 from .run import run
 from .web import web
 
@@ -98,7 +99,7 @@ def checked_options(
     parse_forget_after(options["forget-after"].value)
     parse_period_or_never(options["keep-before-release"].value)
     parse_keep_history(options["keep-history"].value)
-    if options["backup"].value:
+    if options["backup"].value not in (None, "", NEVER):
         names = ("", "-every", "-keep", "-max-age", "-encrypt-to")
         backup_arguments(options["dir"].value, *(options[f"backup{name}"].value for name in names))
     return options, servers
@@ -121,10 +122,14 @@ def _options(file: SettingsFile, directory: Path | None) -> dict[str, Setting]:
     for name in ("host", "port", "election_ms", "priority"):
         default = attrs.fields_dict(ReplicaConfig)[name].default
         defaults[name.replace("_", "-")] = Setting(default, DEFAULT)
+    defaults |= {
+        name.replace("_", "-"): Setting(value, DEFAULT) for name, value in DEFAULTS.items()
+    }
     data = Path((defaults | explicit)["dir"].value)
     for key, value in attrs.asdict(StartOptions.load(data)).items():
         name = LAST_START.get(key, key.replace("_", "-"))
         is_overridden = name == "token-file" and os.environ.get(TOKEN_VARIABLE)
+        is_overridden = is_overridden or (key in BACKUP_OPTIONS and "backup" in explicit)
         if value is not None and name in defaults and not is_overridden:
             defaults[name] = Setting(value, str(data / START_NAME))
     return defaults | explicit

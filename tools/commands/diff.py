@@ -25,6 +25,7 @@ from rich.table import Table
 
 from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
+from ..exit_codes import EXIT_OPERATOR
 from ..history.cluster_log import choose_replica
 from ..history.comparing.comparison import Side, decode, differing_actors
 from ..history.comparing.field_alignment import FieldAlignment, Record
@@ -119,6 +120,9 @@ def diff(
         sys.stdout.buffer.flush()
     else:
         _print(report)
+    is_logged_code = not any((app_a, app_b, path_a, path_b))
+    if is_logged_code and any(report["state"][side]["difference"] for side in "ab"):
+        return EXIT_OPERATOR  # Neither verdict would be about what clients received.
     same = not (report["log"] or report["outputs"] or report["state"]["different_actors"])
     return EXIT_SAME if same else EXIT_DIFFERENT
 
@@ -199,6 +203,8 @@ def _show_release(release: ReleaseChanges, *, as_json: bool) -> int:
         print(json_for_terminals(msgspec.json.encode(release)).decode())
     else:
         _print_release(release)
+    if release.difference:
+        return EXIT_OPERATOR
     return EXIT_DIFFERENT if release.changes or release.dropped else EXIT_SAME
 
 

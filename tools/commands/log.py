@@ -25,7 +25,7 @@ from ..history.builds import Builds
 from ..history.cluster_log import choose_replica
 from ..history.decoding import KINDS, Line, decoders_of, lines_of
 from ..history.log_position import parse_position
-from ..history.log_reader import BEGINNING, open_history
+from ..history.log_reader import BEGINNING, TOO_OLD, open_history
 from .log_stat import stat
 
 
@@ -71,6 +71,11 @@ def log(
         and (first, first_ordinal or 0) > (last, inf if last_ordinal is None else last_ordinal)
     ):
         raise OperatorError(f"--from {from_} is after --to {to}: swap them.")
+    if max(first, 1) < history.first:
+        raise OperatorError(
+            f"The log before entry {history.first} is not retained: omit --from to see the rest. "
+            f"{TOO_OLD}"
+        )
     encode = msgspec.json.Encoder().encode
     output, is_empty = sys.stdout.buffer, True
     for entry, body in history.entries(first, last):

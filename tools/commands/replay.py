@@ -7,7 +7,8 @@ replica may be running.
 
 import pdb  # noqa: T100 - the debugger is what this command offers.
 import sys
-from contextlib import redirect_stdout
+from collections.abc import Generator
+from contextlib import contextmanager, nullcontext, redirect_stdout
 from pathlib import Path
 from types import CodeType, FrameType
 from typing import Annotated, Any
@@ -21,6 +22,7 @@ from ...actors.determinism.breakpoints import BREAKPOINTS
 from ...actors.machine.machine import Machine, Outputs
 from ...actors.protocol.plain_text import json_for_terminals, one_line
 from ...runtime.errors import OperatorError
+from ..exit_codes import EXIT_OPERATOR, EXIT_SEARCH_FAILED, SearchFailed
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
 from ..history.cluster_log import open_for_replay
@@ -33,12 +35,12 @@ from ..history.fold import (
     fold,
 )
 from ..history.log_position import parse_position
-from ..history.log_reader import BEGINNING, History
+from ..history.log_reader import BEGINNING, TOO_OLD, History
 from ..history.moment import reach_of, time_text
 from ..history.outputs import arguments, command_text, value_text
 from ..history.profiling import CommandProfile
 from ..history.searching.condition import Condition
-from ..history.searching.search import find_broken, find_first
+from ..history.searching.search import NoMatch, find_broken, find_first
 from ..history.steps import OK, Step, Steps, Via
 
 NOT_COMMANDS = {
@@ -74,11 +76,11 @@ def replay(
     profile_output: Path | None = None,
     json: bool = False,
     logs: bool = False,
-) -> None:
+) -> int:
     """Replay a replica's log to a position, and show the state there.
 
-    Like grep, a search exits with code 0 if it finds a command, and 1 if it finds none. So with
-    --invariants, 0 means that an invariant is broken. An error also exits with 1.
+    Like grep, a search exits with code 0 if it finds a command, 1 if it finds none, and 2 if it fails.
+    So with --invariants, 0 means that an invariant is broken.
 
     Parameters
     ----------
@@ -95,8 +97,8 @@ def replay(
     invariants
         Stop after a command that breaks an @invariant. Add --exact to find the first such command.
     exact
-        Check after every command. Otherwise, the state is scanned only at intervals, which can miss
-        a short-lived violation or --until match.
+        Check after every command. Otherwise, the state is first scanned at intervals, which can pass
+        over a short-lived match, and find a later one.
     from_
         With --until or --invariants: the first command to check. Default: the first that can be
         replayed.
@@ -117,22 +119,30 @@ def replay(
         Print the whole state as one JSON object.
     """
     is_profiled = profile or profile_output is not None
-    if is_profiled and pdb:
-        raise OperatorError("Give either --pdb or --profile.")
     is_search = invariants or until is not None
-    begins = reach_of(from_) if from_ else BEGINNING
-    history = open_for_replay(directory, reach_of(to), begins if is_search else None)
-    # What the app prints must not get into the JSON.
     Replay.shows_logs = logs
-    with redirect_stdout(sys.stderr if json and not pdb else sys.stdout):
+    # What the app prints must not get into the JSON.
+    with (
+        _errors_of_search() if is_search else nullcontext(),
+        redirect_stdout(sys.stderr if json and not pdb else sys.stdout),
+    ):
+        if is_profiled and pdb:
+            raise OperatorError("Give either --pdb or --profile.")
+        begins = reach_of(from_) if from_ else BEGINNING
+        history = open_for_replay(directory, reach_of(to), begins if is_search else None)
         builds = builds_of(history, app)
-        index, ordinal = _last_command(
-            history, builds, to, from_, until, invariants=invariants, exact=exact
-        )
+        try:
+            index, ordinal = _last_command(
+                history, builds, to, from_, until, invariants=invariants, exact=exact
+            )
+        except NoMatch as verdict:
+            if history.has_warned and app is None:  # It is not about what clients received.
+                raise SearchFailed(str(verdict)) from None
+            raise
         profiled = CommandProfile(index, ordinal) if is_profiled else None
         if pdb:
             if (finished := _debug(history, builds, index, ordinal)) is None:
-                return
+                return 0
             machine, steps = finished
         elif profiled:
             machine, steps = profiled.run(history, builds)
@@ -154,6 +164,20 @@ def replay(
             profiled.show()
     if profiled and profile_output:
         profiled.save(profile_output)
+    if history.has_warned and app is None:
+        return EXIT_SEARCH_FAILED if is_search else EXIT_OPERATOR
+    return 0
+
+
+@contextmanager
+def _errors_of_search() -> Generator[None]:
+    """Give errors another exit code than that of a search which finds nothing."""
+    try:
+        yield
+    except NoMatch:
+        raise
+    except OperatorError as error:
+        raise SearchFailed(str(error)) from None
 
 
 def _no_handler(index: int, ordinal: int | None) -> OperatorError:
@@ -180,6 +204,11 @@ def _last_command(
     start = (first, first_ordinal or 0)
     if until is not None and invariants:
         raise OperatorError("Give either --until or --invariants.")
+    retained = (history.earliest or 0) + 1
+    if from_ and (invariants or until is not None) and max(first, 1) < retained:
+        raise OperatorError(
+            f"The log before entry {retained} is not retained: omit --from to search the rest. {TOO_OLD}"
+        )
     if invariants:
         (index, ordinal), broken = find_broken(
             history, builds.app, start, index, ordinal, builds.load, exact

@@ -54,14 +54,16 @@ from ..backups.forgotten import Summary, list_forgotten, summary_lines
 from ..backups.later_logs import LaterLogs
 from ..backups.manifest import UnusableBackup, verify
 from ..backups.opening import SCRATCH, is_series, list_series, unpacked
+from ..backups.restore_point import index_in_backup, reach
 from ..backups.restore_target import move_into_place, require_empty, scratch_directory
 from ..backups.restored_build import build_at
 from ..backups.series import StoredBackup, by_history, choose, local_text, substitutes_for
 from ..backups.stores import open_store
+from ..exit_codes import EXIT_OPERATOR
 from ..history.builds import recorded_builds
 from ..history.comparing.digest_worker import digest_log
 from ..history.log_reader import History, open_history, open_segments, read_history
-from ..history.moment import NS_PER_S, index_at, parse_moment, time_ns_of, time_text
+from ..history.moment import NS_PER_S, parse_moment, time_ns_of, time_text
 from ..history.open_files import DIRECTORY
 from ..history.start_point import snapshot_content
 from ..replicas.temporary_directory import sibling_file, temporary_directory
@@ -84,7 +86,7 @@ def restore(
     history: str = "",
     identity: tuple[Path, ...] = (),
     json: bool = False,
-) -> None:
+) -> int:
     """Create a new replica, with a new cluster id, from a backup; or list a series of backups.
 
     It then names the app's build at that point, and what the restore forgets, as far as a later log
@@ -105,8 +107,8 @@ def restore(
         occurrence. Default: the last entry in the backup.
     later
         A surviving data directory, newer backup or backup series of the same cluster. leftfold
-        uses it to report what the restore loses. May be repeated. The backup that you restore, and
-        the rest of its series, are read automatically.
+        uses it to reach a --to after the backup's end, and to report what the restore loses. May be
+        repeated. The backup that you restore, and the rest of its series, are read automatically.
     forgotten
         Write the full list of what the restore loses to this new file, as JSON lines.
     cluster
@@ -129,7 +131,7 @@ def restore(
                 "--to."
             )
         _list(list_series(backup, cluster, history), json)
-        return
+        return 0
     if directory is not None:
         require_empty(directory)
     if forgotten is not None and (forgotten.exists() or not os.access(forgotten.parent, os.W_OK)):
@@ -140,13 +142,15 @@ def restore(
         place = directory or stack.enter_context(temporary_directory(SCRATCH))
         if is_series(backup):
             series = list(list_series(backup, cluster, history))
-            log = _open_from_series(backup, series, moment, place, identity, stack)
+            log, taken = _open_from_series(backup, series, moment, place, identity, stack)
         else:
-            log = _open_backup(*stack.enter_context(unpacked(backup, place, identity)))
-        index = _restore_index(log, moment)
-        logs = LaterLogs(log, index, identity, stack)
+            log, taken = _open_backup(*stack.enter_context(unpacked(backup, place, identity)))
+        logs = LaterLogs(log, index_in_backup(log, moment), identity, stack)
         for location in (backup, *later) if is_series(backup) else later:
             logs.add(location)
+        if moment is not None:
+            reach(logs, moment, taken)
+        log, index = logs.backup, logs.index
         time_ns = time_ns_of(log, index)
         at = datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(timespec="milliseconds")
         fields: dict[str, Any] = {"index": index, "time": at}
@@ -156,10 +160,14 @@ def restore(
         summary = _write_forgotten(logs, time_ns, forgotten)
     if json:
         print(msgspec.json.encode(fields | {"forgotten": summary.fields()}).decode())
-        return
-    print(*summary_lines(summary), sep="\n")
-    if summary.is_known and forgotten is None:
-        print("For the whole list, repeat this with --forgotten FILE in place of the directory.")
+    else:
+        print(*summary_lines(summary), sep="\n")
+        if summary.is_known and forgotten is None:
+            print(
+                "For the whole list, repeat this with --forgotten FILE in place of the directory."
+            )
+    wants_list = forgotten is not None or directory is None
+    return EXIT_OPERATOR if fields.get("difference") or (wants_list and summary.gaps) else 0
 
 
 def _create_replica(
@@ -236,26 +244,10 @@ def _difference(directory: Path) -> str:
     return ""
 
 
-def _open_backup(source: Path, label: str) -> History:
-    verify(source, label)
-    return open_history(source)
-
-
-def _restore_index(history: History, moment: int | datetime | None) -> int:
-    first = max(1, history.earliest or 0)
-    if history.earliest is None or history.last < first:
-        raise OperatorError(
-            f"{history.directory} holds no entry that could be restored: use another backup."
-        )
-    if moment is None:
-        return history.last
-
-    index = index_at(history, moment)
-    if not first <= index <= history.last:
-        raise OperatorError(
-            f"The backup cannot be restored to entry {index}: it holds {first} to {history.last}."
-        )
-    return index
+def _open_backup(source: Path, label: str) -> tuple[History, datetime]:
+    """Its log, and when it was taken."""
+    taken = datetime.fromtimestamp(verify(source, label).created_ns / NS_PER_S, UTC)
+    return open_history(source), taken
 
 
 # A series
@@ -285,16 +277,10 @@ def _open_from_series(
     directory: Path,
     key_files: Sequence[Path],
     stack: ExitStack,
-) -> History:
-    """The backup that covers `moment`. A damaged one is replaced only by one with the same point:
-    whether to lose more is the operator's decision."""
+) -> tuple[History, datetime]:
+    """The backup that covers `moment`, or else the last one before it, and when it was taken. A
+    damaged one is replaced only by one with the same point: whether to lose more is the operator's decision."""
     chosen = choose(series, moment)
-    if isinstance(moment, datetime) and moment > chosen.taken:
-        print(
-            f"leftfold: No backup covers {local_text(moment)}: using the last one before it, from "
-            f"{local_text(chosen.taken)}.",
-            file=sys.stderr,
-        )
     candidates = [chosen, *substitutes_for(chosen, series, moment)][:BACKUPS_TRIED_MAX]
     failure = ""
     for stored in candidates:
@@ -305,9 +291,9 @@ def _open_from_series(
                 file = attempt.enter_context(_fetched(location, stored, directory))
                 name = f"{location.rstrip('/')}/{stored.name}"
                 source = attempt.enter_context(unpacked(str(file), directory, key_files, name))
-                log = _open_backup(*source)
+                log, _ = _open_backup(*source)
                 stack.enter_context(attempt.pop_all())
-                return log
+                return log, max(stored.taken, chosen.taken)
         except UnusableBackup as error:
             failure = str(error)
     earlier = [stored for stored in series if stored.last < chosen.last]

@@ -20,13 +20,13 @@ from ...runtime.replica.config import MIB, SNAPSHOT_LOG_BYTES, SNAPSHOT_REPLAY_S
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import BEGUN_NAME, IDENTITY_NAME, load_identity, require_usable
 from ...runtime.replica.settings_file import SettingsFile
-from ...runtime.replica.start_options import StartOptions
+from ...runtime.replica.start_options import NEVER, StartOptions
 from ...runtime.supervisor.sd_notify import Notifier
 from ...runtime.supervisor.supervisor import Supervisor
 from ...shm import die_with_parent
-from ..backups.remembered_keys import KEYS_NAME, remember_keys, remembered_keys
+from ..backups.remembered_keys import remember_keys
+from ..exit_codes import EXIT_OPERATOR
 from ..history.log_position import parse_command
-from ..replicas.backup_record import RECORD_NAME
 from ..replicas.fix_record import FIX_RECORD_NAME
 from ..replicas.lasting_path import lasting_path, renewable_path
 from ..replicas.replica_tokens import find_tokens
@@ -49,6 +49,7 @@ from ..terminal.option_ranges import (
 from ..terminal.periods import parse_forget_after, parse_keep_history, parse_period_or_never
 from ..terminal.servers import raise_file_limit
 from ..terminal.spellings import DIRECTORY_OPTION
+from .parts.run_backups import DEFAULTS, guard_founding, lasting_location, plan_backups
 from .parts.run_display import Display
 from .parts.run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
 
@@ -56,7 +57,6 @@ if TYPE_CHECKING:
     from ...actors import App
     from ..replicas.sidecar import Sidecar
 
-EXIT_OPERATOR = 1
 GIB = 1024 * MIB
 TIB = 1024 * GIB
 HIDDEN_OPTIONS = ("end_with", "listed", "lazy_rings", "debug_logs")
@@ -103,12 +103,12 @@ def run(
     token_file: Annotated[Path | None, SECURITY] = None,
     insecure_i_know: Annotated[bool, SECURITY] = False,
     backup: Annotated[str | None, DATA] = None,
-    backup_every: Annotated[str, DATA] = "1h",
-    backup_keep: Annotated[str, DATA] = "24h,7d,4w",
+    backup_every: Annotated[str | None, DATA] = None,
+    backup_keep: Annotated[str | None, DATA] = None,
     backup_max_age: Annotated[str | None, DATA] = None,
     backup_encrypt_to: Annotated[tuple[str, ...], DATA] = (),
     forget_after: Annotated[str | None, DATA] = None,
-    keep_before_release: Annotated[str, DATA] = "7d",
+    keep_before_release: Annotated[str | None, DATA] = None,
     keep_history: Annotated[str | None, DATA] = None,
     snapshot_log_mib: Annotated[float, between(0.001, TIB / MIB), DATA] = SNAPSHOT_LOG_BYTES / MIB,
     snapshot_replay_s: Annotated[float, between(0, 86_400), DATA] = SNAPSHOT_REPLAY_S,
@@ -128,6 +128,7 @@ def run(
     old_sources: Annotated[Path | None, RECOVERY] = None,
     accept_difference: Annotated[Annotated[int, between(1, 1 << 62)] | None, RECOVERY] = None,
     any_build: Annotated[bool, RECOVERY] = False,
+    start_empty: Annotated[bool, RECOVERY] = False,
     follower_logs: Annotated[bool, DEBUG] = False,
     raft_trace: Annotated[str, DEBUG] = "",
     fast_path: Annotated[bool, Parameter(negative="--no-fast-path"), DEBUG] = True,
@@ -137,11 +138,9 @@ def run(
 ) -> int:
     """Run a replica of an app in the foreground, until Ctrl-C.
 
-    Exit codes: 0, stopped; 1, an operator has to act, and the message says how; 3, parked, because
-    the same command repeatedly crashed the logic process.
-
-    To restart a cluster member, --dir is the only option needed: it remembers its addresses,
-    certificates, token file, priority and election timeout.
+    A replica remembers its options for backups and history. To restart a cluster member, --dir is the
+    only option needed: it also remembers its addresses, certificates, token file, priority and
+    election timeout.
 
     Every option can also be set under `[run]` in leftfold.toml, or in an environment variable such
     as LEFTFOLD_PEER_ADDRESS. A flag overrides a variable, and a variable overrides the file.
@@ -212,7 +211,7 @@ def run(
         14d. The cluster remembers the period until you change it or set it to `never`.
     keep_before_release
         Before a release changes or drops stored values, a snapshot is saved. This option sets how
-        long to keep the snapshot. With `never`, none is kept.
+        long to keep the snapshot. With `never`, none is kept. Default: 7d.
     keep_history
         How much of the log to keep for debugging: a minimum period, such as 90d, or a maximum size,
         such as 20GiB. `never` keeps only what a restart needs. Default: twice --snapshot-log-mib.
@@ -240,6 +239,8 @@ def run(
     any_build
         Connect to replicas regardless of their build. Use this to upgrade an app whose sources
         cannot be stored in the log.
+    start_empty
+        Found a new, empty cluster even if the place that --backup names holds earlier backups.
     election_ms
         The election timeout. If the leader is silent, a follower starts an election after one to
         two timeouts. By default, or with 0, the timeout adapts to network and disk latency, and is
@@ -285,11 +286,11 @@ def run(
         picks a free one.
     backup
         Keep a series of backups in this directory or in s3://BUCKET/PREFIX, as `leftfold backup
-        --every` does.
+        --every` does. `never` ends the backups that the replica remembers.
     backup_every
-        With --backup: the interval between backups.
+        With --backup: the interval between backups. Default: 1h.
     backup_keep
-        With --backup: how many hourly, daily and weekly backups to keep.
+        With --backup: how many hourly, daily and weekly backups to keep. Default: 24h,7d,4w.
     backup_max_age
         With --backup: remove backups that reach this age, such as 14d, except the last good one.
     backup_encrypt_to
@@ -349,6 +350,12 @@ def run(
         tls_key=tls_key,
         tls_authority=tls_authority,
         insecure=insecure_i_know or None,
+        backup=lasting_location(backup),
+        backup_every=backup_every,
+        backup_keep=backup_keep,
+        backup_max_age=backup_max_age,
+        keep_history=keep_history,
+        keep_before_release=keep_before_release,
     ).or_else(last_start)
     members = parse_members(member)
     skips = tuple(parse_command(position) for position in skip)
@@ -356,7 +363,7 @@ def run(
         from ..history.builds import with_repeated_upgrades
 
         skips = with_repeated_upgrades(directory, skips, is_alone=not options.peer_address)
-    history = parse_keep_history(keep_history)
+    history = parse_keep_history(options.keep_history)
     start = ReplicaConfig(
         directory=directory,
         app=app,
@@ -382,9 +389,12 @@ def run(
         disk_bytes_max=int((disk_max_gib or 0) * GIB),
         memory_bytes_max=int((memory_max_gib or 0) * GIB),
         forget_after_s=parse_forget_after(forget_after),
-        keep_before_release_s=parse_period_or_never(keep_before_release),
+        keep_before_release_s=parse_period_or_never(
+            options.keep_before_release or DEFAULTS["keep_before_release"]
+        ),
         history_bytes=history.size_bytes,
         history_s=history.age_s,
+        retention_options=options.retention,
         peer_address=options.peer_address or "",
         members=members,
         any_build=any_build,
@@ -402,22 +412,11 @@ def run(
         file_tokens=file_tokens,
         insecure=bool(options.insecure),
     )
-    backups: list[str] = []
-    if backup:
-        from ..backups.sidecar import backup_arguments
-
-        if not backup_encrypt_to and (backup_encrypt_to := remembered_keys(directory)):
-            warnings.append(
-                "backup-encrypt-to is not set, so backups are encrypted to the keys that were "
-                f"last used. For unencrypted backups, remove the file {directory / KEYS_NAME}."
-            )
-        backups = backup_arguments(
-            directory, backup, backup_every, backup_keep, backup_max_age, backup_encrypt_to
-        )
-    else:
-        warnings += _without_backups(directory, backup_max_age, backup_encrypt_to)
-        with contextlib.suppress(OSError):  # Otherwise they would be reported as overdue.
-            (directory / RECORD_NAME).unlink()
+    if alone and backup is None:  # It may be a copy, whose backups would mix with the original's.
+        options = evolve(options, backup=NEVER)
+    backups = plan_backups(directory, options, backup_encrypt_to, warnings)
+    if options.backup_location and not (joins or start_empty):
+        start = guard_founding(start, options.backup_location, cluster)
     has_fix = end_with is None and not alone and "fix" in config_file.tables
     if not has_fix:
         with contextlib.suppress(OSError):  # Otherwise an earlier acceptor would count as down.
@@ -518,15 +517,3 @@ def _checked_app(name: str, file: SettingsFile, strict: bool) -> "App":
     from ..replicas.configured_app import configured_app
 
     return configured_app(name, file, strict=strict)[0]
-
-
-def _without_backups(directory: Path, max_age: str | None, keys: tuple[str, ...]) -> Iterator[str]:
-    """Warnings for a start without --backup. Raises OperatorError if a key is not valid."""
-    if keys:
-        from ..backups.encryption import parse_recipients
-
-        parse_recipients(keys)
-    if (directory / RECORD_NAME).exists():
-        yield "This replica took backups when it last ran, and takes none now: `backup` is not set."
-    elif max_age is not None:
-        yield "backup-max-age has no effect, since `backup` is not set."

@@ -45,19 +45,20 @@ def sql(
     before: str | None = None,
     after: str | None = None,
     from_: Annotated[str | None, Parameter(name="--from")] = None,
-    format: Literal["table", "json", "csv", "parquet"] | None = None,
+    format: Literal["table", "json", "csv", "parquet", "xlsx"] | None = None,
     json: bool = False,
     output: Annotated[Path | None, Parameter(name=["--output", "-o"])] = None,
-    escape_formulas: Annotated[bool, Parameter(negative="--no-escape-formulas")] = True,
-    rows: Annotated[int, between(1, 1_000_000)] = ROWS_MAX,
+    escape_formulas: Annotated[bool | None, Parameter(negative="--no-escape-formulas")] = None,
+    accept_inexact: bool = False,
+    rows: Annotated[int, between(1, 1_000_000)] | None = None,
     timeout_s: Annotated[float, between(0.01, DAY_S)] = DEFAULT_LIMITS.timeout_s,
     memory_mib: Annotated[int, between(32, 1 << 24)] = DEFAULT_LIMITS.memory_bytes // MIB,
     app: str | None = None,
-) -> None:
+) -> int:
     """Query a replica's actors, commands and events with SQL, now or at any position in its log.
 
-    Each actor type is a table, and so are `commands`, `events` and `timers`. The replica may be running: it
-    is not asked, and nothing is written to its directory.
+    Each actor type is a table, and so are `commands`, `events` and `timers`. The replica may be running:
+    nothing is written to its directory, and only committed entries count.
 
     Parameters
     ----------
@@ -71,7 +72,8 @@ def sql(
         14:00'. Default: the end of the log.
     from_
         Start the `commands` and `events` tables at this log index or time, to avoid replaying
-        earlier entries. Default: the start of the retained log.
+        earlier entries. If the log has been trimmed, `earliest` means whatever is retained. Default:
+        the first entry.
     format
         The output format. Default: inferred from the extension of --output, otherwise a table.
     json
@@ -80,9 +82,13 @@ def sql(
         Write the result to this file instead of stdout.
     escape_formulas
         In CSV, put an apostrophe before a string that a spreadsheet would run as a formula, such as
-        +15555550100. Turn this off for a file that a database or a program will read.
+        +15555550100. If there is such a string, you must choose: turn this off for a database or a
+        program.
+    accept_inexact
+        Only warn if the result may be rounded, stale or incomplete, instead of failing.
     rows
         The maximum number of rows shown in the table format. The other formats include all rows.
+        Default: 1,000, and the exit code is 1 if there are more.
     timeout_s
         How long the statement may run, not counting any log replay needed to load the state.
     memory_mib
@@ -109,16 +115,19 @@ def sql(
     limits = SqlLimits(timeout_s, memory_mib * MIB)
     if chosen is None or chosen == "table":
         if output is not None:
-            raise OperatorError("--output needs --format json, csv or parquet, or such a suffix.")
+            raise OperatorError(
+                "--output needs --format json, csv, parquet or xlsx, or such a suffix."
+            )
         result = run_sql(
             directory,
             statement,
             at=at,
             since=from_,
             app=app,
-            rows_max=rows,
+            rows_max=rows or ROWS_MAX,
             limits=limits,
             shows_progress=True,
+            accepts_inexact=accept_inexact,
         )
         _show(result)
     else:
@@ -133,17 +142,19 @@ def sql(
             limits=limits,
             shows_progress=True,
             escapes_formulas=escape_formulas,
+            accepts_inexact=accept_inexact,
         )
         if output is not None:
             result = _write_file(output, export)
             print(f"Wrote {_rows(result.row_count)} to {output}.", file=sys.stderr)
-        elif chosen == "parquet" and sys.stdout.isatty():
-            raise OperatorError("Parquet cannot be shown in a terminal: give --output FILE.")
+        elif chosen in ("parquet", "xlsx") and sys.stdout.isatty():
+            raise OperatorError(f"A terminal cannot show {chosen}: give --output FILE.")
         else:
             sys.stdout.flush()
             result = export(sys.stdout.buffer)
     for note in result.notes:
         print(f"leftfold: {one_line(note)}", file=sys.stderr)
+    return int(result.truncated and rows is None and not accept_inexact)
 
 
 def _release_in_kept_state(directory: Path | None, release: str) -> tuple[Path, str]:

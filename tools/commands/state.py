@@ -25,6 +25,7 @@ from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.protocol import client_frames as frames
 from ...runtime.replica.identity import load_identity
+from ..exit_codes import EXIT_OPERATOR
 from ..history.builds import builds_of
 from ..history.cluster_log import choose_replica
 from ..history.decoding import Line
@@ -55,7 +56,7 @@ def state(
     at: str | None = None,
     before: str | None = None,
     app: str | None = None,
-) -> None:
+) -> int:
     """Print the state of one actor as JSON, from a running replica or at any position in a log.
 
     Parameters
@@ -93,13 +94,15 @@ def state(
     if at is None and not target.is_stopped and not is_unready:
         addresses = target.addresses()
         leader = leader_behind(addresses[0]) if len(addresses) == 1 else find_leader(addresses)[0]
+        is_exact = True
         described = _ask(leader, actor, key, _app_for_keys(app, address, target.directory))
     else:
         with redirect_stdout(sys.stderr):  # The app may print.
-            described = _replay(directory, actor, key, at, app)
+            described, is_exact = _replay(directory, actor, key, at, app)
     text = msgspec.json.format(msgspec.json.encode(described), indent=2)
     sys.stdout.buffer.write(json_for_terminals(text) + b"\n")
     sys.stdout.buffer.flush()
+    return 0 if is_exact else EXIT_OPERATOR
 
 
 def actor_named(app: App, name: str) -> ActorType:
@@ -129,7 +132,10 @@ def parse_key(actor: ActorType, text: str) -> Key:
 # A directory
 
 
-def _replay(directory: Path | None, actor: str, key: str, at: str | None, app: str | None) -> Line:
+def _replay(
+    directory: Path | None, actor: str, key: str, at: str | None, app: str | None
+) -> tuple[Line, bool]:
+    """The actor, and whether the replay gave the results that it should."""
     replica = choose_replica(directory)
     history = open_history(replica, reach_of(at))
     index, ordinal = position_at(history, at)
@@ -158,7 +164,7 @@ def _replay(directory: Path | None, actor: str, key: str, at: str | None, app: s
     except KeyError:
         raise OperatorError(_missing_actor_message(machine, type_, parsed, at)) from None
     position = {"index": index, "ordinal": ordinal, "time_ns": machine.state.time_ns}
-    return described | position
+    return described | position, app is not None or not history.has_warned
 
 
 def _check_name(app: App | None, actor: str, key: str) -> None:

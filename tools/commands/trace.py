@@ -23,6 +23,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import TRACED_HISTOGRAMS, table_name_of, took_ns
 from ...runtime.protocol.slots import EntryHeader, slots_of
 from ...runtime.supervisor.supervisor import read_status
+from ..exit_codes import EXIT_OPERATOR
 from ..history.checked_replay import CONSEQUENCE
 from ..history.comparing.comparison import Side
 from ..history.decoding import Line, decoders_of, lines_of
@@ -49,7 +50,7 @@ def trace(
     *,
     app: str | None = None,
     json: bool = False,
-) -> None:
+) -> int:
     """Show a command's position in the log, its path through the processes, and its reply.
 
     Parameters
@@ -74,7 +75,7 @@ def trace(
     trails = read_trails(directories)  # First, since a busy replica soon overwrites them.
     if session is None:
         _show_recent(directory, trails, as_json=json)
-        return
+        return 0
     if request is None and not POSITION.fullmatch(session):
         raise OperatorError(
             "Give the number of the request after the session, or a position such as 1042.3."
@@ -104,6 +105,7 @@ def trace(
         stdout_console().print(_table(report))
         if hops:
             stdout_console().print("", waterfall(hops))
+    return EXIT_OPERATOR if report["difference"] and app is None else 0
 
 
 def _log_with(replica: Path, session: bytes, request: int) -> History:

@@ -163,7 +163,10 @@ class ConsoleServer(ThreadingHTTPServer):
         """Without a statement, the columns of all tables."""
         rows_max = SQL_ROWS_MAX if statement is not None else SQL_COLUMNS_MAX
         self._leave_deleted_folder()
-        result = run_sql(self.directory, statement, at=at, app=self.app, rows_max=rows_max)
+        # The page shows the notes beside the rows.
+        result = run_sql(
+            self.directory, statement, at=at, app=self.app, rows_max=rows_max, accepts_inexact=True
+        )
         return {
             "columns": [column.name for column in result.columns],
             "rows": result.rows,

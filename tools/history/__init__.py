@@ -2,6 +2,7 @@
 
 log_reader.py        the log of a directory: its range and its entries
 log_tail.py          adds what a running replica has written since
+committed.py         how much of that is committed, and whether the cluster has more
 open_files.py        files kept open, so that a running replica cannot remove them meanwhile
 start_point.py       the nearest snapshot from which a replay can begin
 fold.py              the machine at a position of the log

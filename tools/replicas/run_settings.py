@@ -20,6 +20,7 @@ from ...actors.settings import KINDS
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.client_frames import TOKEN_VARIABLE
 from ...runtime.replica.settings_file import SettingsFile, nearest
+from ...runtime.replica.start_options import NEVER
 from ..terminal.option_ranges import Port
 
 PREFIX = "LEFTFOLD_"
@@ -223,7 +224,8 @@ def _from_file(
         if name not in options:
             raise OperatorError(f"{source}: there is no setting {name}. {nearest(name, options)}")
         settings[name] = _checked(name, options[name], value, source)
-        if name in PATHS and value and "://" not in value and file.path is not None:
+        is_path = name in PATHS and (name, value) != ("backup", NEVER)
+        if is_path and value and "://" not in value and file.path is not None:
             settings[name] = Setting(str(file.path.parent / os.path.expanduser(value)), source)
     return settings
 

@@ -12,14 +12,16 @@ names.py         names that DuckDB can tell apart
 declared_types.py what a field's type means for its column
 columns.py       Python values as Arrow arrays
 numbers.py       the same for integers and Decimals, whose type depends on their size
+rounding.py      where a statement would round a DECIMAL without asking for that
 stored_places.py keeps the places of the Decimals that a statement only lists
 stored_copies.py the same for those that it also joins, filters or sorts by
 text_table.py    a result as a table for people
 formats.py       a result as JSON or CSV
 parquet.py       a result as Parquet
+xlsx.py          a result as an Excel workbook
 nested_types.py  converts the values inside a result's lists, maps and structs
 
-Only the worker imports DuckDB and pyarrow, which are the extra `sql`.
+Only the worker imports DuckDB, pyarrow and XlsxWriter, which are the extra `sql`.
 """
 
 from .runner import Column, Result, SqlLimits, export_sql, run_sql

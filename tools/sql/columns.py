@@ -1,9 +1,8 @@
 """Converts Python values to Arrow arrays, by their declared type.
 
-A number stays a number wherever the statement may compute with it, and a note reports each column
-whose values are rounded or turned into text. A type that SQL lacks, such as a union, becomes JSON.
-A value that is not of its declared type, as a quarantined actor may hold, becomes NULL and is
-reported.
+A number stays a number wherever the statement may compute with it. A type that SQL lacks, such as a
+union, becomes JSON. A value that is not of its declared type, as a quarantined actor may hold, becomes
+NULL. Whatever may make the result wrong is reported as a flaw.
 """
 
 import math
@@ -106,10 +105,19 @@ class Converter:
     """Whether a Decimal should reach the result with its own number of places."""
     padded: list[str] = field(factory=list[str])
     """The columns that should have kept their places, but that the statement computes with."""
+    flaws: list[str] = field(factory=list[str])
+    """Why the result may be wrong. `notes` are about results that are right."""
+    needs_numbers: bool = True
+    """Whether the statement may compute with these values without casting them."""
 
     def column(self, name: str, kind: info.Type, values: Sequence[Any], label: str) -> Array:
         """A column of a table."""
-        return evolve(self, is_computed=self.needs.computes_with(name)).array(kind, values, label)
+        is_computed, needs_numbers = (
+            self.needs.computes_with(name),
+            self.needs.needs_as_number(name),
+        )
+        converter = evolve(self, is_computed=is_computed, needs_numbers=needs_numbers)
+        return converter.array(kind, values, label)
 
     def names(self) -> Names:
         """A new namespace."""
@@ -179,11 +187,11 @@ class Converter:
         )
 
     def check_unsorted(self, name: str, label: str) -> None:
-        """Warn if the statement puts this JSON column in order, where 9 comes after 10."""
+        """It is a flaw if the statement puts this JSON column in order, where 9 comes after 10."""
         if name.lower() in self.needs.sorted:
-            self.notes.append(
-                f"{label} is JSON, which SQL sorts as text. To sort numbers, cast them, as with "
-                "::bigint or ::double."
+            self.flaws.append(
+                f"{label} is JSON, which SQL sorts as text. Cast what you sort by, as with ::bigint, "
+                "::double or ::varchar."
             )
 
     def check_padded(self, result: Sequence[Column]) -> None:
@@ -205,11 +213,15 @@ class Converter:
                 self.padded.append(label)
             return exact
         cause = f"{label} holds values that do not fit in one DECIMAL of {DIGITS_MAX} digits"
-        if not self.is_computed:
+        if not (self.is_computed and self.needs_numbers):
             self.notes.append(f"{cause}, so they are listed exactly, as text.")
             return strings([None if value is None else str(value) for value in values])
         rounded, type_name = rounded_decimals(values)
-        self.notes.append(f"{cause}, so this statement sees them rounded to {type_name}.")
+        name = label.rpartition(".")[2]
+        self.flaws.append(
+            f"{cause}, so this statement sees them rounded to {type_name}. To round them on purpose, "
+            f"write {name}::{type_name.lower()} wherever it uses them."
+        )
         return rounded
 
     def _mixed_numbers(self, values: Sequence[float | Decimal | None], label: str) -> Array:
@@ -231,7 +243,7 @@ class Converter:
         if not wrong:
             return values
         names = ", ".join(sorted(cls.__name__ for cls in wrong))
-        self.notes.append(f"{label} holds values of an undeclared type ({names}); they are NULL.")
+        self.flaws.append(f"{label} holds values of an undeclared type ({names}); they are NULL.")
         return [None if type(value) in wrong else value for value in values]
 
 

@@ -1,12 +1,11 @@
 """Writes a statement's result as JSON or CSV.
 
 DuckDB turns each value into a string, so no number passes through a float. In CSV, a string that a
-spreadsheet would run as a formula gets an apostrophe in front, unless the caller turns that off.
+spreadsheet would run as a formula is refused, unless the caller says whether to escape it.
 """
 
 import json
 import re
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from decimal import Decimal
 from functools import partial
@@ -18,8 +17,8 @@ from duckdb.sqltypes import DuckDBPyType
 
 from ...actors.codec.json_values import INTEGER_CHARACTERS_MAX
 from ...actors.protocol.plain_text import json_for_terminals
+from ...runtime.errors import OperatorError
 from ..tables.formulas import escape_formula
-from ..terminal.plurals import counted
 from .nested_types import mapped
 from .runner import Column
 from .stored_places import MARK, MARKED_TYPE, unmarked
@@ -104,34 +103,29 @@ def _integer(text: str) -> int | str:
 
 
 def write_csv(
-    table: Any, columns: list[Column], output: IO[bytes], *, escapes_formulas: bool = True
-) -> list[str]:
+    table: Any, columns: list[Column], output: IO[bytes], *, escapes_formulas: bool | None = None
+) -> None:
     """RFC 4180 in UTF-8, with a header. NULL is an empty field, and the empty string is quoted.
-    Returns a note if it has escaped anything.
+    Raises OperatorError at a formula if `escapes_formulas` is None.
 
     The csv module can tell these two apart only from Python 3.12 on, by quoting every string.
     """
-    escaped = Counter[str]()
 
     def escape(name: str, cell: str) -> str:
-        written = escape_formula(cell) if escapes_formulas else cell
-        if written != cell:
-            escaped[name] += 1
-        return written
+        escaped = escape_formula(cell)
+        if escapes_formulas is None and escaped != cell:
+            raise OperatorError(
+                f"A spreadsheet would run a value in {name} as a formula. For a program or a "
+                "database, add --no-escape-formulas. For a spreadsheet, use --output FILE.xlsx, or "
+                "add --escape-formulas, which puts an apostrophe before such values."
+            )
+        return escaped if escapes_formulas else cell
 
     writers = [_cell_writer(column, partial(escape, column.name)) for column in columns]
     output.write(_csv_line(escape("the header", column.name) for column in columns))
     for row in rows_of(table):
         cells = zip(writers, row, strict=True)
         output.write(_csv_line(cell and write(cell) for write, cell in cells))
-    if not escaped:
-        return []
-    note = (
-        f"An apostrophe was put before {counted(escaped.total(), 'value')} in {', '.join(escaped)}, "
-        "which a spreadsheet would run as a formula. For the values as they are stored, use "
-        "`leftfold sql --no-escape-formulas`."
-    )
-    return [note]
 
 
 def _cell_writer(column: Column, escape: Callable[[str], str]) -> Callable[[str], str]:
@@ -155,6 +149,3 @@ def _csv_field(cell: str | None) -> str:
     if cell is None:
         return ""
     return '"{}"'.format(cell.replace('"', '""')) if NEEDS_QUOTES.search(cell) else cell
-
-
-WRITERS = {None: write_rows, "json": write_json, "csv": write_csv}

@@ -1,6 +1,7 @@
 """Runs one SQL statement against a replica's directory, in a worker process.
 
-The replica is neither asked nor locked, and may be running. Once the tables are loaded, the worker
+The replica is not locked, and may be running. A result that may be wrong or incomplete is an error,
+unless the caller accepts it. Once the tables are loaded, the worker
 is killed if the statement exceeds its time or memory limit, whatever DuckDB is doing then.
 """
 
@@ -22,13 +23,16 @@ from attrs import evolve, frozen
 from ...runtime.errors import OperatorError
 from ...runtime.missing_packages import how_to_install
 from ...runtime.replica.identity import load_identity
+from ..history.committed import Progress, progress_of
 from ..history.comparing.worker import command_for
 from ..history.fold import environment_of
 from ..history.log_position import POSITION
 from ..history.moment import parse_moment
 from ..terminal.progress_bar import waiting
 
-Format = Literal["json", "csv", "parquet"]
+Format = Literal["json", "csv", "parquet", "xlsx"]
+EARLIEST = "earliest"
+"""As `since`: whatever is retained."""
 MIB = 1 << 20
 POLL_MS = 20
 ROWS_MAX = 1_000
@@ -71,7 +75,7 @@ class Result:
     """The last log entry that the tables reflect."""
     time_ns: int
     notes: list[str]
-    """Caveats about the tables, such as where the retained log begins."""
+    """Hints, and whatever `accepts_inexact` has let pass."""
 
 
 @frozen
@@ -89,7 +93,10 @@ class Job:
     output: int = -1
     reports: int = -1
     parent: int = 0
-    escapes_formulas: bool = True
+    escapes_formulas: bool | None = None
+    accepts_inexact: bool = False
+    progress: Progress | None = None
+    """None unless the replica is running."""
 
 
 @frozen
@@ -112,17 +119,20 @@ def run_sql(
     rows_max: int = ROWS_MAX,
     limits: SqlLimits = DEFAULT_LIMITS,
     shows_progress: bool = False,
+    accepts_inexact: bool = False,
 ) -> Result:
     """Run a statement and return up to `rows_max` rows; without a statement, list the tables.
 
     `at` selects the point in the log to query: an index, INDEX.ORDINAL or a time. The `commands`
-    and `events` tables begin at `since`, an index or a time. `app` replays the log with that app
-    instead of the recorded builds. The statement runs in a subprocess, and the call blocks until
-    that process exits. You may call `run_sql` from any thread. Raises OperatorError on failure.
+    and `events` tables begin at `since`: an index, a time or "earliest". `app` replays the log with
+    that app instead of the recorded builds. The statement runs in a subprocess, and the call blocks
+    until that process exits. You may call `run_sql` from any thread. Raises OperatorError on failure,
+    and, unless `accepts_inexact` is set, if the result may be rounded, stale or incomplete.
     """
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
     with tempfile.TemporaryFile() as output:
-        result = _run(evolve(job, rows_max=rows_max), output, limits, shows_progress)
+        job = evolve(job, rows_max=rows_max, accepts_inexact=accepts_inexact)
+        result = _run(job, output, limits, shows_progress)
         output.seek(0)
         return evolve(result, rows=msgspec.json.decode(output.read()))
 
@@ -138,11 +148,18 @@ def export_sql(
     app: str | None = None,
     limits: SqlLimits = DEFAULT_LIMITS,
     shows_progress: bool = False,
-    escapes_formulas: bool = True,
+    escapes_formulas: bool | None = None,
+    accepts_inexact: bool = False,
 ) -> Result:
-    """Like `run_sql`, but write all rows to a binary stream. On failure nothing is written."""
+    """Like `run_sql`, but write all rows to a binary stream. On failure nothing is written.
+
+    For CSV with strings that a spreadsheet would run as formulas, `escapes_formulas` must say
+    whether they get a leading apostrophe.
+    """
     job = Job(str(directory), statement, _absolute(at), _absolute(since), app, limits.memory_bytes)
-    job = evolve(job, format=format, escapes_formulas=escapes_formulas)
+    job = evolve(
+        job, format=format, escapes_formulas=escapes_formulas, accepts_inexact=accepts_inexact
+    )
     with tempfile.TemporaryFile() as written:
         result = _run(job, written, limits, shows_progress)
         written.seek(0)
@@ -153,13 +170,18 @@ def export_sql(
 
 def _absolute(moment: str | None) -> str | None:
     """Add the local time zone to a time, since the worker runs in UTC."""
-    return moment if moment is None or POSITION.fullmatch(moment) else str(parse_moment(moment))
+    if moment is None or moment == EARLIEST or POSITION.fullmatch(moment):
+        return moment
+    return str(parse_moment(moment))
 
 
 def _run(job: Job, output: IO[bytes], limits: SqlLimits, shows_progress: bool) -> Result:
     if not (find_spec("duckdb") and find_spec("pyarrow")):
         raise OperatorError(f"SQL needs the extra `sql`: {how_to_install('duckdb', 'pyarrow')}.")
+    if job.format == "xlsx" and not find_spec("xlsxwriter"):
+        raise OperatorError(f"A workbook needs XlsxWriter: {how_to_install('xlsxwriter')}.")
     environment = environment_of(load_identity(Path(job.directory)))
+    job = evolve(job, progress=progress_of(Path(job.directory)))
     reports, write_end = os.pipe()
     job = evolve(job, output=output.fileno(), reports=write_end, parent=os.getpid())
     # The job goes through a file: an argument would expose the statement to other users.

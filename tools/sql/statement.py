@@ -42,6 +42,8 @@ class Needs:
     words: frozenset[str] = frozenset()
     spellings: frozenset[str] = frozenset()
     """The names of its tables, columns and fields, in the case in which it writes them."""
+    uncast: frozenset[str] | None = None
+    """The columns that it may compare or calculate with as they are, rather than cast first."""
 
     def table(self, name: str) -> bool:
         """Whether this table's rows must be loaded."""
@@ -54,6 +56,10 @@ class Needs:
     def computes_with(self, name: str) -> bool:
         """Whether the values of this column may matter beyond being shown."""
         return self.computed is None or name.lower() in self.computed
+
+    def needs_as_number(self, name: str) -> bool:
+        """Whether this column would give wrong results if its numbers were text."""
+        return self.computes_with(name) and (self.uncast is None or name.lower() in self.uncast)
 
     def names(self, name: str) -> bool:
         """Whether it names such a table, column or field, in any case."""
@@ -78,7 +84,7 @@ def analyze(database: "duckdb.DuckDBPyConnection", statement: str) -> Needs:
     try:
         tree = json.loads(serialized)
         # Only a plain SELECT has a tree.
-        nodes = [] if tree["error"] else list(_nodes(tree["statements"][0]["node"]))
+        nodes = [] if tree["error"] else list(nodes_of(tree["statements"][0]["node"]))
     except RecursionError:
         nodes = []
     if not nodes:
@@ -91,7 +97,21 @@ def analyze(database: "duckdb.DuckDBPyConnection", statement: str) -> Needs:
         return evolve(needs, tables=None if DYNAMIC_TABLES & words else words)
     tables = frozenset(name.strip('"') for name in _values(nodes, "table_name"))
     columns = words if _names_all_columns(nodes, tables) else None
-    return evolve(needs, tables=tables, columns=columns, computed=_computed(nodes[0]))
+    computed = _computed(nodes[0])
+    uncast = _uncast(nodes, has_all_names=columns is not None)
+    return evolve(needs, tables=tables, columns=columns, computed=computed, uncast=uncast)
+
+
+def _uncast(nodes: list[Node], *, has_all_names: bool) -> frozenset[str] | None:
+    """Removes the columns that are cast from the tree, and looks at what is left."""
+    for node in nodes:
+        if node.get("class") == "CAST" and node["child"]["class"] == "COLUMN_REF":
+            node["child"] = {}
+    computed = _computed(nodes[0])
+    if computed is not None or not has_all_names:
+        return computed
+    joined_by = [name for node in nodes for name in node.get("using_columns", ())]
+    return _lower(_column_names(list(nodes_of(nodes[0]))) + joined_by)
 
 
 def _computed(query: Node) -> frozenset[str] | None:
@@ -105,7 +125,7 @@ def _computed(query: Node) -> frozenset[str] | None:
         and not (item.get("replace_list") or item.get("rename_list"))
     ]
     others = [item for item in query["select_list"] if item not in listed]
-    rest = list(_nodes([query | {"select_list": others}, list(_sort_keys(query))]))
+    rest = list(nodes_of([query | {"select_list": others}, list(_sort_keys(query))]))
     is_grouped = query["group_expressions"] or query["aggregate_handling"] != "STANDARD_HANDLING"
     if is_grouped or query["from_table"]["column_name_alias"] or any(map(_is_implicit, rest)):
         return None
@@ -172,7 +192,7 @@ def _lower(names: list[str]) -> frozenset[str]:
 
 def reads_unnamed_columns(query: Node) -> bool:
     """Whether it has a star, a whole row or the like, so that a further column would matter."""
-    nodes = list(_nodes(query))
+    nodes = list(nodes_of(query))
     is_dynamic = any(node.get("type") == "TABLE_FUNCTION" for node in nodes)
     return is_dynamic or not _names_all_columns(nodes, _values(nodes, "table_name"))
 
@@ -188,14 +208,15 @@ def _names_all_columns(nodes: list[Node], tables: frozenset[str]) -> bool:
     return not any(source["column_name_alias"] for source in sources)
 
 
-def _nodes(tree: object) -> Iterator[Node]:
+def nodes_of(tree: object) -> Iterator[Node]:
+    """All objects in a syntax tree or a plan."""
     if isinstance(tree, dict):
         node = cast(Node, tree)
         yield node
         tree = list(node.values())
     if isinstance(tree, list):
         for child in cast(list[object], tree):
-            yield from _nodes(child)
+            yield from nodes_of(child)
 
 
 def _values(nodes: list[Node], key: str) -> frozenset[str]:

@@ -29,17 +29,20 @@ from ...runtime.replica.out_of_memory import make_expendable
 from ...shm import die_with_parent
 from ..history.builds import Builds, builds_of
 from ..history.checked_replay import Replay
+from ..history.committed import await_committed
 from ..history.fold import check_index, entries_between, fold
-from ..history.log_reader import BEGINNING, History, open_history
+from ..history.log_position import POSITION
+from ..history.log_reader import BEGINNING, TOO_OLD, History, open_history
 from ..history.moment import NS_PER_S, parse_moment, position_at, reach_of, time_ns_of
 from ..history.refused_builds import leave_out_refused
 from ..terminal.progress_bar import progress
-from . import formats, parquet
+from . import formats, parquet, xlsx
 from .actor_rows import load_table
 from .actor_tables import actor_tables
 from .columns import Converter
 from .log_tables import JSON, LOG_TABLES, LogTable, Recorder
-from .runner import Job, Report, Result, out_of_memory, resident_bytes
+from .rounding import find_rounding
+from .runner import EARLIEST, Column, Job, Report, Result, out_of_memory, resident_bytes
 from .statement import EVERYTHING, Needs, analyze
 from .stored_copies import with_stored_places
 from .timer_table import TIMERS, add_timers
@@ -87,19 +90,26 @@ def _report(job: Job, report: Report) -> None:
         pipe.write(msgspec.json.encode(report) + b"\n")
 
 
-def execute(job: Job) -> Result:
-    """Run the statement and write its rows. Raises OperatorError, duckdb.Error and OSError."""
+def _sandbox(job: Job) -> duckdb.DuckDBPyConnection:
+    """Use it for parsing too, which for some statements already opens files."""
     database = duckdb.connect(config={**SANDBOX, "memory_limit": f"{job.memory_bytes}B"})
-    # Before parsing, which for some statements already opens files.
     database.execute("set enable_progress_bar = false; set TimeZone = 'UTC'")
     database.execute("set enable_external_access = false; set lock_configuration = true")
+    return database
+
+
+def execute(job: Job) -> Result:
+    """Run the statement and write its rows. Raises OperatorError, duckdb.Error and OSError."""
+    database = _sandbox(job)
     needs = Needs(frozenset(), None) if job.statement is None else analyze(database, job.statement)
-    since = reach_of(job.since) or BEGINNING
+    since = BEGINNING if job.since == EARLIEST else reach_of(job.since) or BEGINNING
     history = open_history(
         Path(job.directory), reach_of(job.at), since if _log_tables(needs) else None
     )
-    loader = Loader(job, history, needs, *_position(history, job.at))
-    converter = Converter(needs, loader.notes, keeps_places=job.format in ("json", "csv"))
+    loader = Loader(job, history, needs)
+    loader.find_position()
+    keeps_places = job.format in ("json", "csv")
+    converter = Converter(needs, loader.notes, keeps_places=keeps_places, flaws=loader.flaws)
     tables = loader.tables(converter)
     for name, table in tables.items():
         database.register(name, table)
@@ -109,6 +119,12 @@ def execute(job: Job) -> Result:
     relation = database.sql(job.statement or LIST_TABLES)
     if relation is None:  # pyright: ignore[reportUnnecessaryComparison]
         raise OperatorError("The statement has no result: write a SELECT.")
+    if job.statement is not None:
+        read = {name: table for name, table in tables.items() if needs.table(name)}
+        loader.flaws += find_rounding(
+            _sandbox(job), job.statement, read, [*map(str, relation.types)]
+        )
+    loader.require_exact()
     is_only_listed = False
     if stored and (extended := with_stored_places(database, job.statement or "", tables, stored)):
         relation, is_only_listed = extended
@@ -123,16 +139,28 @@ def execute(job: Job) -> Result:
     table = fetched.slice(0, job.rows_max)
     _report(job, Report("executed"))
 
+    loader.notes += _write(job, table, columns, types)
+    time_ns, notes = (
+        time_ns_of(history, loader.index),
+        list(dict.fromkeys(loader.flaws + loader.notes)),
+    )
+    return Result(columns, [], len(table), len(table) < len(fetched), loader.index, time_ns, notes)
+
+
+def _write(job: Job, table: Any, columns: list[Column], types: list[Any]) -> list[str]:
+    """Write the result in the job's format, and return the notes."""
     with open(job.output, "wb", closefd=False) as output:
         if job.format == "parquet":
-            loader.notes += parquet.write_parquet(table, columns, types, output)
-        elif job.format == "csv":
-            escapes = job.escapes_formulas
-            loader.notes += formats.write_csv(table, columns, output, escapes_formulas=escapes)
+            return parquet.write_parquet(table, columns, types, output)
+        if job.format == "csv":
+            formats.write_csv(table, columns, output, escapes_formulas=job.escapes_formulas)
+        elif job.format == "xlsx":
+            xlsx.write_xlsx(table, columns, output)
+        elif job.format == "json":
+            formats.write_json(table, columns, output)
         else:
-            formats.WRITERS[job.format](table, columns, output)
-    time_ns, notes = time_ns_of(history, loader.index), list(dict.fromkeys(loader.notes))
-    return Result(columns, [], len(table), len(table) < len(fetched), loader.index, time_ns, notes)
+            formats.write_rows(table, columns, output)
+    return []
 
 
 def _log_tables(needs: Needs) -> list[str]:
@@ -142,14 +170,6 @@ def _log_tables(needs: Needs) -> list[str]:
     return [name for name in LOG_TABLES if read is None or name in read]
 
 
-def _position(history: History, at: str | None) -> tuple[int, int | None]:
-    position = position_at(history, at)
-    if history.end is not None and position == (history.end + 1, None):
-        history.end += 1  # A kept state has the entry of its release too.
-    check_index(history, position[0])
-    return position
-
-
 @define
 class Loader:
     """Makes the Arrow tables. Those that the statement does not read have columns, but no rows."""
@@ -157,13 +177,53 @@ class Loader:
     job: Job
     history: History
     needs: Needs
-    index: int
-    ordinal: int | None
-    notes: list[str] = field(factory=list[str])
+    index: int = field(default=0, init=False)
+    ordinal: int | None = field(default=None, init=False)
+    notes: list[str] = field(factory=list[str], init=False)
+    flaws: list[str] = field(factory=list[str], init=False)
+    """Why the result may be wrong or incomplete."""
     _padded: dict[str, Callable[[Converter], Any]] = field(
         factory=dict[str, Callable[[Converter], Any]], init=False
     )
     """How to load each table again that has padded Decimals."""
+
+    def find_position(self) -> None:
+        """On a running replica, only committed entries count."""
+        history, at, progress = self.history, self.job.at, self.job.progress
+        is_named = at is not None and POSITION.fullmatch(at) is not None
+        wanted = position_at(history, at)[0]
+        committed = None
+        if progress is not None:
+            awaited = min(wanted, history.last) if is_named else progress.committed
+            committed = await_committed(history, awaited)
+        self.index, self.ordinal = position_at(history, at)
+        if history.end is not None and (self.index, self.ordinal) == (history.end + 1, None):
+            history.end += 1  # A kept state has the entry of its release too.
+        check_index(history, self.index)
+        if committed is None or (at is not None and self.index < committed + is_named):
+            return
+        if is_named:
+            raise OperatorError(f"Entry {self.index} is not committed yet, only {committed} is.")
+        self.index = min(self.index, committed)
+        self._check_freshness(committed)
+
+    def _check_freshness(self, committed: int) -> None:
+        progress = self.job.progress
+        assert progress is not None
+        is_behind = committed < progress.committed
+        if reason := "it is not keeping up with its leader" if is_behind else progress.doubt:
+            # A follower that serves is seldom more than a moment behind.
+            remarks = self.notes if progress.is_serving and not is_behind else self.flaws
+            remarks.append(
+                f"This replica may lack acknowledged commands, since {reason}. Use the leader's "
+                f"directory, or --at {committed}."
+            )
+
+    def require_exact(self) -> None:
+        """Raise OperatorError if the result may be wrong, unless the caller accepts that."""
+        if self.flaws and not self.job.accepts_inexact:
+            consent = "To get the result anyway, add --accept-inexact."
+            raise OperatorError("\n".join([*dict.fromkeys(self.flaws), consent]))
 
     def tables(self, converter: Converter) -> dict[str, Any]:
         """All tables, by name."""
@@ -223,14 +283,15 @@ class Loader:
                 advance(entry.index - first)
         recorder.flush()
         if warning := machine.warning() if warning is None else warning:
-            self.notes.insert(0, warning)
+            # Other code than the log's is expected to differ.
+            (self.notes if self.job.app else self.flaws).insert(0, warning)
         return machine
 
     def _first(self) -> int:
         """The first entry of `commands` and `events`."""
         history, since = self.history, self.job.since
         first = retained = (history.earliest or 0) + 1
-        wanted = 1 if since is None else parse_moment(since)
+        wanted = 1 if since is None or since == EARLIEST else parse_moment(since)
         if isinstance(wanted, int):
             first, is_truncated = max(wanted, retained), wanted < retained
         else:
@@ -238,9 +299,12 @@ class Loader:
             first += bisect_left(entries, since_ns, key=lambda index: time_ns_of(history, index))
             is_truncated = first == retained > 1
         if is_truncated:
-            self.notes.append(
+            gap = (
                 f"Commands and events begin at entry {retained}: the log before it is not retained."
             )
+            if since != EARLIEST and not self.job.accepts_inexact:
+                raise OperatorError(f"{gap} To query the rest, use --from {EARLIEST}. {TOO_OLD}")
+            self.notes.append(gap)
         if self.ordinal is not None and first > self.index:
             raise OperatorError(f"Commands and events begin at entry {first}, after --at.")
         return min(first, self.index + 1)

@@ -34,7 +34,7 @@ def test_a_member_saves_its_options_but_no_secrets(tmp_path: Path) -> None:
     assert (moved.host, moved.port, moved.peer_address) == ("bank-1", 0, "bank-9:7800")
 
 
-def test_a_standalone_replica_saves_nothing_and_any_file_can_be_loaded(tmp_path: Path) -> None:
+def test_a_standalone_replica_saves_no_address_and_any_file_can_be_loaded(tmp_path: Path) -> None:
     save(ReplicaConfig(directory=tmp_path, app=APP, port=7709))
     assert not (tmp_path / START_NAME).exists()
     for text in ("", "[1]", "{", '{"port": 7, "of a later leftfold": 1}'):

@@ -38,10 +38,12 @@ def _other_apps_hidden(directory: Path):
         yield
 
 
-def answer_of(directory: Path, statement, *, at=None, since=None, format="json") -> Answer:
+def answer_of(
+    directory: Path, statement, *, at=None, since=None, format="json", **options
+) -> Answer:
     with open(os.devnull, "wb") as reports, tempfile.TemporaryFile() as output:
         files = {"output": output.fileno(), "reports": reports.fileno()}
-        job = Job(str(directory), statement, at, since, None, 256 * MIB, format, **files)
+        job = Job(str(directory), statement, at, since, None, 256 * MIB, format, **files, **options)
         with _other_apps_hidden(directory), imports_undone():
             result = worker.execute(job)
         output.seek(0)

@@ -15,6 +15,7 @@ from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.slot_layout import SKIP_BODY, EntryKind
 from leftfold.runtime.builds.build_loader import BuildLoader
 from leftfold.runtime.builds.load_app import load_app
+from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol.slots import outputs_note
 from leftfold.runtime.replica import acknowledged
 from leftfold.runtime.replica.acknowledged import Acknowledged
@@ -183,19 +184,22 @@ def test_a_tool_warns_once_and_its_json_survives_a_print(shop, arguments):
     done = shop.run(21, *arguments)
 
     assert done.stderr.count(DIFFERS) == done.stderr.count(CHANGED) == 1
+    assert done.returncode == (2 if "--until" in arguments else 1)
     assert "12102" in json.dumps(json.loads(done.stdout))
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("statement", ["from Cart", "from commands", "from events"])
-def test_sql_notes_the_difference(shop, statement):
+def test_sql_fails_at_a_difference_unless_that_is_accepted(shop, statement):
     shop.append(EntryKind.TIME, covers=4)
 
     for at in (None, "4.1", "5.0"):
         sys.modules["vat_rates"].PERCENT = 19
         assert answer_of(shop.directory, statement, at=at).notes == []
         sys.modules["vat_rates"].PERCENT = 21
-        assert DIFFERS in answer_of(shop.directory, statement, at=at).notes[0]
+        with pytest.raises(OperatorError, match="--accept-inexact"):
+            answer_of(shop.directory, statement, at=at)
+        assert DIFFERS in answer_of(shop.directory, statement, at=at, accepts_inexact=True).notes[0]
 
 
 @pytest.mark.long
@@ -228,5 +232,5 @@ def test_a_backup_that_differs_fails_but_is_kept_and_its_restore_warns(shop):
 
     # Entry 5 is not restored, but the digest that it records is.
     assert CHANGED in json.loads(done.stdout)["difference"]
-    assert "will not start" in done.stderr
+    assert done.returncode == 1 and "will not start" in done.stderr
     assert shop.replayed(19, 4, directory=restored).difference() == ""

@@ -79,10 +79,13 @@ def test_replay_names_the_handler_of_an_effects_result(directory):
     assert f"handler         Rental.charged on {KEYS[0]}, " in paid
 
 
-def test_a_search_for_broken_invariants_exits_with_1_if_it_finds_none(directory):
+def test_a_search_for_broken_invariants_exits_with_1_if_it_finds_none_and_with_2_if_it_fails(
+    directory,
+):
     result = run("replay", directory, "--invariants", "--to", 6, code=1)
 
     assert "No invariant is broken" in result.stderr
+    assert "999" in run("replay", directory, "--invariants", "--to", 999, code=2).stderr
 
 
 def test_the_log_shows_an_effects_result(directory):

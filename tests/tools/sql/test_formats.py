@@ -16,6 +16,7 @@ from samples.edge_values import SAMPLES, Point, nestings
 
 from leftfold import state
 from leftfold.actors.codec.field_types import SCALARS
+from leftfold.runtime.errors import OperatorError
 from leftfold.tools.sql import formats, parquet
 from leftfold.tools.sql.columns import CONVERTERS, Converter
 
@@ -44,9 +45,13 @@ def written(database, *columns, is_computed=False):
     names, outputs = formats.columns_of(relation), [io.BytesIO() for _ in range(3)]
     strings = formats.as_strings(relation, names).to_arrow_table()
     formats.write_json(strings, names, outputs[0])
-    formats.write_csv(strings, names, outputs[1])
+    formats.write_csv(strings, names, outputs[1], escapes_formulas=True)
     stored = parquet.storable(relation).to_arrow_table()
-    notes = converter.notes + parquet.write_parquet(stored, names, relation.types, outputs[2])
+    notes = (
+        converter.flaws
+        + converter.notes
+        + parquet.write_parquet(stored, names, relation.types, outputs[2])
+    )
     as_json = json.loads(outputs[0].getvalue(), parse_float=Decimal)
     _, *as_csv = csv.reader(io.StringIO(outputs[1].getvalue().decode(), newline=""))
     as_parquet = pyarrow.parquet.ParquetFile(outputs[2]).read().to_pylist()
@@ -133,11 +138,13 @@ def test_parquet_keeps_uuids_at_any_depth(database):
     assert written(database, *columns)[2:] == ([id, [id], [(id, timedelta(1))]], [])
 
 
-def test_csv_says_what_it_escapes_and_can_leave_it_alone(database):
+def test_csv_escapes_a_formula_or_leaves_it_alone_only_if_told_which(database):
     relation = database.sql("select '+1555' as phone, '-5' as debt")
     arguments = relation.to_arrow_table(), formats.columns_of(relation)
 
-    (note,) = formats.write_csv(*arguments, safe := io.BytesIO())
-    assert "1 value in phone," in note and safe.getvalue().endswith(b"\n'+1555,-5\r\n")
-    assert not formats.write_csv(*arguments, plain := io.BytesIO(), escapes_formulas=False)
+    with pytest.raises(OperatorError, match=r"a value in phone .* --no-escape-formulas"):
+        formats.write_csv(*arguments, io.BytesIO())
+    formats.write_csv(*arguments, safe := io.BytesIO(), escapes_formulas=True)
+    formats.write_csv(*arguments, plain := io.BytesIO(), escapes_formulas=False)
+    assert safe.getvalue().endswith(b"\n'+1555,-5\r\n")
     assert plain.getvalue().endswith(b"\n+1555,-5\r\n")

@@ -2,6 +2,7 @@
 
 import math
 from decimal import Decimal
+from functools import partial
 
 import awkward
 import duckdb
@@ -24,7 +25,7 @@ def ask(tmp_path_factory):
     fold.at(awkward.Fund, "b").put(Decimal(9), Decimal(9), 9, 9, 1.0)
     fold.at(awkward.Fund, "c").put(Decimal(250_000_000), Decimal("1E+40"), 10**50 + 1, 10, math.nan)
     directory = save_log(fold, "awkward:app", tmp_path_factory.mktemp("awkward") / "data")
-    return lambda statement: answer_of(directory, statement)
+    return partial(answer_of, directory)
 
 
 @pytest.mark.campaign
@@ -81,7 +82,7 @@ def test_every_field_has_a_name_that_reaches_it(ask):
     ],
 )
 def test_what_may_be_a_mistake_gets_a_warning(ask, statement, note):
-    assert ask(statement).notes[0].startswith(note)
+    assert ask(statement, accepts_inexact=True).notes[0].startswith(note)
 
 
 def test_a_keyword_as_a_name_is_explained(ask):
@@ -106,7 +107,7 @@ def test_a_keyword_as_a_name_is_explained(ask):
     ],
 )
 def test_numbers_of_any_size_compare_as_numbers(ask, statement, column):
-    answer = ask(statement.format(column))
+    answer = ask(statement.format(column), accepts_inexact=True)
 
     assert "c" in answer.rows[0]
     notes = [note for note in answer.notes if note.startswith(f"Fund.{column} ")]
@@ -117,11 +118,37 @@ def test_numbers_of_any_size_compare_as_numbers(ask, statement, column):
 def test_only_decimals_that_share_no_type_are_rounded_and_only_to_compute(ask):
     statement = "select max(balance), sum(balance), min(odd), sum(units), sum(mixed) from Fund"
     total = Decimal("250000009.003333333333333333")
-    assert ask(statement).rows == [(250_000_000, total, "-inf", 10, Decimal("19.5"))]
+    assert ask(statement, accepts_inexact=True).rows == [
+        (250_000_000, total, "-inf", 10, Decimal("19.5"))
+    ]
 
     listed = ask("select balance, units from Fund where key < 'z' order by key")
     assert listed.rows == [(str(THIRD), -(10**50)), ("9", 9), ("250000000", 10**50 + 1)]
     assert listed.notes[0].startswith("Fund.balance") and listed.notes[0].endswith("as text.")
+
+
+@pytest.mark.parametrize(
+    ("statement", "remedy"),
+    [
+        ("select key from Fund where balance < 1", "write balance::decimal(38,18) wherever"),
+        ("select balance::double, balance as b from Fund order by b", "write balance::decimal"),
+        ("select max(odd), min(odd::double) from Fund", "write odd::double wherever"),
+        ("select max(fields.units) from commands", "Cast what you sort by"),
+        ("select balance::decimal(38,2) / 3 from Fund", "decimal_division(a, b, 2)"),
+    ],
+)
+def test_a_result_that_may_be_wrong_is_refused_with_the_cast_to_write(ask, statement, remedy):
+    with pytest.raises(OperatorError, match="--accept-inexact") as refused:
+        ask(statement)
+
+    assert remedy in str(refused.value)
+
+
+def test_wide_decimals_are_rounded_only_where_they_are_cast(ask):
+    assert ask("select balance from Fund where balance::decimal(38,18) < 1").rows == [(str(THIRD),)]
+    assert ask("select max(balance::decimal(38,2)) from Fund group by 1 = 1").rows == [
+        (250_000_000,)
+    ]
 
 
 @pytest.mark.campaign

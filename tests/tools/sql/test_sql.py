@@ -63,7 +63,9 @@ def query(directory: Path) -> Query:
     """Runs a statement, and returns its rows as tuples or its output in another format."""
 
     def run(statement: str | None, at=None, since=None, format=None) -> Any:
-        answer = answer_of(directory, statement, at=at, since=since, format=format or "json")
+        answer = answer_of(
+            directory, statement, at=at, since=since, format=format or "json", escapes_formulas=True
+        )
         return answer.rows if format is None else answer.output
 
     return run
@@ -250,7 +252,7 @@ def test_a_value_of_an_undeclared_type_is_null_and_reported() -> None:
     names = converter.array(info.StrType(), ["\ud800"], "A.name")
 
     assert (numbers.to_pylist(), names.to_pylist()) == ([1, None, 1, None], ["\\ud800"])
-    assert converter.notes == ["A.cents holds values of an undeclared type (float); they are NULL."]
+    assert converter.flaws == ["A.cents holds values of an undeclared type (float); they are NULL."]
 
 
 def test_datetimes_keep_their_instant_and_sets_are_sorted() -> None:

@@ -1,6 +1,7 @@
 """The helpers and pages of the larger commands. Each name begins with that of its command.
 
 run_membership.py      bootstraps or joins a cluster
+run_backups.py         plans a replica's backups, and founds no cluster beside them
 run_display.py         shows a replica's events
 dev_files.py           the files that `leftfold dev` watches
 dev_processes.py       the processes that it runs

@@ -38,6 +38,10 @@ class Found(Exception):
     """Raised to stop the replay inside an entry."""
 
 
+class NoMatch(OperatorError):
+    """Every command was checked, and none matches."""
+
+
 def find_first(
     history: History,
     app: App,
@@ -51,7 +55,7 @@ def find_first(
     """The first command from `first` up to index.ordinal after which the condition holds.
 
     Unless `exact`, a condition that scans the state is narrowed down first (narrowing.py). If it
-    holds at none of those checks, every command is checked. Raises OperatorError if there is none.
+    holds at none of those checks, every command is checked. Raises NoMatch or OperatorError.
     """
     if condition.scans and not exact:
 
@@ -66,7 +70,8 @@ def find_first(
     search = Search(condition, first)
     start_index = _search(search, history, app, index, ordinal, load)
     if search.found is None:
-        raise OperatorError(
+        is_unusable = condition.failed and condition.failed == condition.evaluated
+        raise (OperatorError if is_unusable else NoMatch)(
             _no_match_message(condition, max(first, (start_index + 1, 0)), index, ordinal)
             + condition.hint(search.machine.app)
         )
@@ -114,7 +119,8 @@ def find_broken(
 ) -> tuple[Position, BrokenInvariant]:
     """The first command after which an invariant of the active build is broken, and how.
 
-    Raises OperatorError if there is none, or if one is broken where the search begins.
+    Unless `exact`, it is narrowed down as in `find_first`. Raises NoMatch if there is none, and
+    OperatorError if one is broken where the search begins.
     """
     checked: dict[App, Invariants] = {}
     violations: list[BrokenInvariant] = []
@@ -132,21 +138,16 @@ def find_broken(
             f"Before entry {before + 1}, where the search begins, {violations[0]}. The command "
             "that caused it is older: search from an earlier position, or in a backup."
         )
-    span = (
-        (before + 1, index) if exact else narrow(history, app, is_broken, before + 1, index, load)
-    )
-    if span is not None:
-        condition = Condition(
-            "--invariants", frozenset(), compile("broken()", "--invariants", "eval")
-        )
-        search = Search(condition, max(first, (span[0], 0)), is_broken)
-        _search(search, history, app, index, ordinal, load)
-        if search.found is not None:
-            return search.found, violations[0]
+    if not exact and (span := narrow(history, app, is_broken, before + 1, index, load)):
+        first = max(first, (span[0], 0))
+    condition = Condition("--invariants", frozenset(), compile("broken()", "--invariants", "eval"))
+    search = Search(condition, first, is_broken)
+    _search(search, history, app, index, ordinal, load)
+    if search.found is not None:
+        return search.found, violations[0]
     if not any(checked.values()):
         raise OperatorError("The app has no invariants: mark a function with @invariant.")
-    remedy = "" if exact else " One that was broken only briefly may be missed: add --exact."
-    raise OperatorError(f"No invariant is broken up to entry {index}.{remedy}")
+    raise NoMatch(f"No invariant is broken from entry {before + 1} to {index}.")
 
 
 def _no_match_message(

@@ -148,7 +148,8 @@ def _csv(world):
     def read(*arguments):
         """Python's reader would not tell a quoted empty cell from NULL."""
         rows = [[]]
-        for match in CSV_CELL.finditer(_sql(world, *arguments, "--format", "csv").stdout):
+        output = _sql(world, *arguments, "--format", "csv", "--escape-formulas")
+        for match in CSV_CELL.finditer(output.stdout):
             quoted, bare, end = match.groups()
             cell = (bare or None) if quoted is None else quoted.replace('""', '"')
             rows[-1].append(cell)
@@ -177,14 +178,14 @@ def _for_people(world):
     tables = tables_of(world.model.actors, world.model.state)
     listed = parse_json(leftfold("sql", "--dir", world.directory, "--json").stdout)
     expect("tables", {table.name for table in tables} - {row["table"] for row in listed}, set())
-    text = _sql(world, f'select * from "{world.rng.choice(tables).name}"').stdout
+    text = _sql(world, f'select * from "{world.rng.choice(tables).name}"', "--rows", 1_000).stdout
     expect("control characters", re.findall("[\0-\t\v-\x1f]", text), [])
 
 
 def _log_table(world, name):
     name = _free_name(name, tables_of(world.model.actors, {}))
     statement = f"select * from {name} where log_index >= {world.first_index}"
-    return parse_json(_sql(world, statement, "--json").stdout)
+    return parse_json(_sql(world, statement, "--json", "--from", "earliest").stdout)
 
 
 @reader("sql commands", "sql", in_process=0.1, replicas=0.5)

@@ -182,6 +182,6 @@ def test_a_bad_search_is_a_one_line_error(
 ) -> None:
     process = replay(directory, *arguments)
 
-    assert process.returncode == 1
+    assert process.returncode == (2 if "--until" in arguments else 1)
     assert expected in process.stderr
     assert len(process.stderr.splitlines()) == 1

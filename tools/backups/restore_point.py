@@ -1,0 +1,72 @@
+"""Finds the entry that `leftfold restore --to` means, in the backup or else in a later log.
+
+A restore never stops short of that point: if no log is known to reach it, it fails, and names the
+latest point that one does reach.
+"""
+
+from datetime import datetime
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.start_options import StartOptions
+from ..history.log_reader import History
+from ..history.moment import NS_PER_S, index_at, time_ns_of, time_text
+from .later_logs import LaterLogs
+from .series import local_text
+
+
+def index_in_backup(backup: History, moment: int | datetime | None) -> int:
+    """The last entry of the backup up to this moment. Raises OperatorError if it begins later."""
+    first = max(1, backup.earliest or 0)
+    if backup.earliest is None or backup.last < first:
+        raise OperatorError(
+            f"{backup.directory} holds no entry that could be restored: use another backup."
+        )
+    index = backup.last if moment is None else index_at(backup, moment)
+    if index < first:
+        raise OperatorError(
+            f"The backup cannot be restored to entry {index}: it holds {first} to {backup.last}."
+        )
+    return min(index, backup.last)
+
+
+def reach(logs: LaterLogs, moment: int | datetime, taken: datetime) -> None:
+    """Move the restored point into a later log, if the backup, which was `taken` then, ends before
+    the moment. Raises OperatorError if none has it."""
+    backup = logs.backup
+    if logs.index < backup.last or moment == backup.last:
+        return
+    is_covered = isinstance(moment, datetime) and moment <= taken
+    latest, latest_index = backup, backup.last
+    for log in logs.continuations(moment):
+        if log.earliest is None or _is_before(moment, log, max(1, log.earliest)):
+            continue
+        index = index_at(log, moment)
+        # A member's last entries may have been replaced by another leader's.
+        last = log.committed if _has_peers(log) else log.last
+        if index <= last and (index < log.last or index == moment or is_covered):
+            if index > backup.last:
+                logs.restore_from(log, index)
+            return
+        if last > latest_index:
+            latest, latest_index = log, last
+    if is_covered and latest is backup:
+        return
+    wanted = f"entry {moment}" if isinstance(moment, int) else local_text(moment)
+    ends = time_text(time_ns_of(latest, latest_index))
+    raise OperatorError(
+        f"No log here is known to reach {wanted}. The latest point within reach is entry "
+        f"{latest_index}, of {ends}: restore it with --to {latest_index}. To go further, name a "
+        "surviving data directory with --later."
+    )
+
+
+def _is_before(moment: int | datetime, log: History, index: int) -> bool:
+    if isinstance(moment, int):
+        return moment < index
+    return moment.timestamp() * NS_PER_S < time_ns_of(log, index)
+
+
+def _has_peers(log: History) -> bool:
+    identity = log.identity
+    is_member = identity.joining or len(identity.founders) > 1 or log.log_index.configurations
+    return bool(is_member or StartOptions.load(log.directory).peer_address)

@@ -1,0 +1,103 @@
+"""What `leftfold run` does about backups before its replica starts.
+
+An empty directory beside a series of backups usually means that a volume is missing. A new cluster
+would then serve empty accounts, so it is founded only with the operator's consent.
+"""
+
+import contextlib
+from pathlib import Path
+
+from attrs import evolve
+
+from ....runtime.errors import OperatorError
+from ....runtime.replica.config import ReplicaConfig
+from ....runtime.replica.identity import IDENTITY_NAME, load_identity
+from ....runtime.replica.start_options import NEVER, StartOptions
+from ...backups.remembered_keys import KEYS_NAME, remembered_keys
+from ...replicas.backup_record import RECORD_NAME
+from ...replicas.lasting_path import lasting_path
+from ...terminal.plurals import counted
+from .run_membership import is_member
+
+DEFAULTS = {"backup_every": "1h", "backup_keep": "24h,7d,4w", "keep_before_release": "7d"}
+
+
+def lasting_location(location: str | None) -> str | None:
+    """The same place for backups, for a start in another working directory."""
+    if not location or location == NEVER or "://" in location:
+        return location or None
+    return str(lasting_path(Path(location)))
+
+
+def plan_backups(
+    directory: Path, options: StartOptions, keys: tuple[str, ...], warnings: list[str]
+) -> list[str]:
+    """The arguments of the replica's `leftfold backup`; empty if it takes none. Raises
+    OperatorError."""
+    if (location := options.backup_location) is None:
+        _without_backups(directory, options, keys, warnings)
+        return []
+    from ...backups.sidecar import backup_arguments
+
+    if not keys and (keys := remembered_keys(directory)):
+        warnings.append(
+            "backup-encrypt-to is not set, so backups are encrypted to the keys that were "
+            f"last used. For unencrypted backups, remove the file {directory / KEYS_NAME}."
+        )
+    every = options.backup_every or DEFAULTS["backup_every"]
+    keep = options.backup_keep or DEFAULTS["backup_keep"]
+    return backup_arguments(directory, location, every, keep, options.backup_max_age, keys)
+
+
+def _without_backups(
+    directory: Path, options: StartOptions, keys: tuple[str, ...], warnings: list[str]
+) -> None:
+    if keys:
+        from ...backups.encryption import parse_recipients
+
+        parse_recipients(keys)
+    if options.backup is None and (directory / RECORD_NAME).exists():
+        warnings.append(
+            "This replica took backups when it last ran, and takes none now: `backup` is not set."
+        )
+    elif options.backup is None and options.backup_max_age is not None:
+        warnings.append("backup-max-age has no effect, since `backup` is not set.")
+    with contextlib.suppress(OSError):  # Otherwise they would be reported as overdue.
+        (directory / RECORD_NAME).unlink()
+
+
+def guard_founding(config: ReplicaConfig, location: str, cluster: str) -> ReplicaConfig:
+    """Keep a replica without a log from founding a cluster beside these backups. One with peers
+    still starts, since they may have the log. Raises OperatorError for one without."""
+    directory, members = config.directory, config.members
+    if (directory / IDENTITY_NAME).exists():
+        identity = load_identity(directory)
+        if not identity.founders or is_member(directory):
+            return config
+        cluster, members = identity.cluster_id.hex(), members or identity.founders
+    objection = _objection(location, cluster)
+    if objection and len(members) < 2:
+        raise OperatorError(objection)
+    return evolve(config, objection_to_founding=objection)
+
+
+def _objection(location: str, cluster: str) -> str:
+    """Why no cluster with this id should be founded beside these backups; empty if one may. A
+    standalone replica gets a random id, so any backup there may be its own."""
+    from ...backups.series import backups_among, local_text
+    from ...backups.stores import open_store
+
+    consent = "To start a new, empty cluster, add --start-empty."
+    try:
+        backups = backups_among(open_store(location).sizes(), cluster.lower())
+    except OperatorError as error:
+        return (
+            f"This replica has no data, and cannot tell whether it has backups. {error} {consent}"
+        )
+    if not backups:
+        return ""
+    newest = local_text(max(backup.taken for backup in backups))
+    return (
+        f"This replica has no data, but {location} holds {counted(len(backups), 'backup')}, up to "
+        f"{newest}. Mount the replica's volume, or use `leftfold restore`. {consent}"
+    )

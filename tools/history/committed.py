@@ -1,0 +1,63 @@
+"""Where the log of a running replica ends, for a reader that must see everything acknowledged and
+nothing that may still be overwritten.
+
+A leader has all that was acknowledged, and records that before it replies. A follower hears of it
+later, so its leader is asked how far the cluster has committed, and the reader waits for that entry.
+"""
+
+import time
+from pathlib import Path
+
+from attrs import frozen
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.start_options import StartOptions
+from ..replicas.admin_client import address_of, is_running
+from ..replicas.find_leader import find_leader
+from ..replicas.health import health_of
+from .log_reader import History
+from .log_tail import LogReplaced, read_on
+
+WAIT_S = 5.0
+POLL_S = 0.02
+
+
+@frozen
+class Progress:
+    """What is known of the cluster of a running replica."""
+
+    committed: int = 0
+    """An entry that the replica may not have yet."""
+    doubt: str = ""
+    """Why the cluster may have acknowledged more than that."""
+    is_serving: bool = True
+
+
+def progress_of(directory: Path) -> Progress | None:
+    """None if the replica is stopped."""
+    if not is_running(directory):
+        return None
+    health, address = health_of(directory), address_of(directory)
+    if health.is_leader or not StartOptions.load(directory).peer_address:
+        return Progress()
+    if not health.is_serving or address is None:
+        return Progress(doubt=f"it is not serving ({health.description})", is_serving=False)
+    try:
+        return Progress(find_leader([address])[1]["commit"])
+    except OperatorError as error:
+        return Progress(doubt=f"its leader could not be asked ({str(error).rstrip('.')})")
+
+
+def await_committed(history: History, index: int) -> int:
+    """Read on until this entry is known to be committed, for at most WAIT_S. Returns the last entry
+    that is. Raises OperatorError."""
+    deadline_s = time.monotonic() + WAIT_S
+    while history.committed < index and time.monotonic() < deadline_s:
+        time.sleep(POLL_S)
+        try:
+            read_on(history)
+        except LogReplaced as reason:
+            raise OperatorError(
+                f"The log changed while it was read: {reason}. Try again."
+            ) from None
+    return max(history.committed, history.earliest or 0)

@@ -1,0 +1,130 @@
+"""Finds where DuckDB would round a DECIMAL although the statement does not ask for that.
+
+DuckDB divides and averages in floating point, and drops places when it needs one type for two
+DECIMALs. Neither shows in the statement's text, and the result's types may hide it, so this reads the
+bound plan. A cast that the statement writes is the author's consent.
+"""
+
+import json
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import duckdb
+
+from .statement import Node, nodes_of
+
+FLOATS = ("DOUBLE", "FLOAT")
+INTERPOLATING = ("median", "quantile_cont", "mad")
+"""These return a DECIMAL, but cut off the places that a value between two rows needs."""
+READING = ("BOUND_REF", "BOUND_COLUMN_REF", "BOUND_SUBQUERY")
+"""The expressions that take their value from a table."""
+SOURCES = frozenset(("VARCHAR", "STRUCT", "LIST", "MAP"))
+"""A DECIMAL that is parsed or extracted from one of these may be a stored one."""
+WRITTEN_CAST = re.compile(
+    r"(?:::|(?:try_)?cast\s*\(.*\bas\s)\s*(?:(?P<float>double|float|real)|dec|numeric)",
+    re.IGNORECASE | re.DOTALL,
+)
+IN_FLOATING_POINT = (
+    "The statement computes with a DECIMAL in floating point, which rounds it. For an exact result "
+    "with 2 places, write decimal_division(a, b, 2) instead of a / b, and "
+    "decimal_division(sum(a), count(a), 2) instead of avg(a). To accept floating point, write "
+    "a::double."
+)
+
+
+def find_rounding(
+    planner: duckdb.DuckDBPyConnection,
+    statement: str,
+    tables: Mapping[str, Any],
+    result_types: list[str],
+) -> list[str]:
+    """What would be rounded, each with its remedy. `planner` is an empty database: a plan that reads
+    Arrow tables cannot be serialized, so it gets empty tables with the same columns."""
+    for name, table in tables.items():
+        planner.from_arrow(table.slice(0, 0)).create('"{}"'.format(name.replace('"', '""')))
+    ((serialized,),) = planner.execute(
+        "select json_serialize_plan(?, optimize := false)", [statement]
+    ).fetchall()
+    try:
+        plan = json.loads(serialized)
+        nodes = [] if plan["error"] else list(nodes_of(plan))
+    except RecursionError:
+        nodes = []
+    if not nodes:  # A PIVOT has no plan until it has run.
+        has_decimals = any("decimal" in str(table.schema.types) for table in tables.values())
+        has_floats = any(kind in FLOATS for kind in result_types)
+        return [IN_FLOATING_POINT] if has_decimals and has_floats else []
+    text = statement.encode()
+    return [problem for node in nodes if (problem := _rounding_in(node, text))]
+
+
+def _rounding_in(node: Node, statement: bytes) -> str:
+    if "return_type" not in node or _is_written_cast(node, statement):
+        return ""
+    operands = [child for child in _children(node) if _id_of(child) == "DECIMAL"]
+    if _id_of(node) in FLOATS:
+        return IN_FLOATING_POINT if any(map(_reads_decimals, operands)) else ""
+    if _id_of(node) != "DECIMAL":
+        return ""
+    name = node.get("qname", {}).get("path", [""])[-1]
+    if name in INTERPOLATING:
+        return (
+            f"{name} cuts off places of a DECIMAL. For one of the values, use quantile_disc. To "
+            "accept floating point, cast the argument with ::double."
+        )
+    if _is_cast(node) and (needed := _places(node["children"][0])) > _places(node):
+        return (
+            f"The statement would round a DECIMAL from {needed} places to {_places(node)}, to "
+            f"combine it with another. Cast that other one with ::decimal(38,{needed})."
+        )
+    return ""
+
+
+def _is_written_cast(node: Node, statement: bytes) -> bool:
+    """A cast that DuckDB adds has the location of its operand, which may be a written cast."""
+    start = node.get("query_location")
+    if not _is_cast(node) or start is None or start == node["children"][0].get("query_location"):
+        return False
+    text = statement[start : start + node.get("query_location_length", 0)]
+    cast = WRITTEN_CAST.match(text.decode(errors="replace"))
+    return cast is not None and bool(cast["float"]) == (_id_of(node) in FLOATS)
+
+
+def _reads_decimals(expression: Node) -> bool:
+    """False if only a constant makes it a DECIMAL, as in the percentage `100.0 * count(*)`."""
+    for node in nodes_of(expression):
+        if _id_of(node) != "DECIMAL" or "expression_class" not in node:
+            continue
+        if node["expression_class"] in READING or SOURCES.intersection(
+            map(_id_of, _children(node))
+        ):
+            return True
+    return False
+
+
+def _children(node: Node) -> list[Node]:
+    return node.get("children") or []
+
+
+def _is_cast(node: Node) -> bool:
+    return node.get("type") == "OPERATOR_CAST"
+
+
+def _type_of(expression: Node) -> Node:
+    """Empty for a node that is no expression."""
+    if expression.get("type") == "VALUE_CONSTANT":
+        return expression["value"]["type"]
+    return expression.get("return_type", {})
+
+
+def _id_of(expression: Node) -> str:
+    return _type_of(expression).get("id", "")
+
+
+def _places(expression: Node) -> int:
+    """Of a DECIMAL, or of a number in quotes; 0 for anything else."""
+    if expression.get("type") == "VALUE_CONSTANT" and _id_of(expression) == "VARCHAR":
+        return len(str(expression["value"].get("value")).partition(".")[2].rstrip("0"))
+    details: Node = _type_of(expression).get("type_info") or {}
+    return details.get("scale", 0)

@@ -1,0 +1,74 @@
+"""Writes a statement's result as an Excel workbook, in which no value is changed or run.
+
+Text stays text, whatever it looks like. A spreadsheet keeps 15 digits of a number, and neither the
+zone nor the microseconds of a time, so longer numbers and all times are text too.
+"""
+
+import importlib
+import re
+from datetime import date
+from decimal import Decimal
+from itertools import chain
+from typing import IO, Any
+
+from ...runtime.errors import OperatorError
+from .formats import rows_of
+from .runner import Column
+
+ROWS_MAX = 1_048_575
+"""Below the header."""
+COLUMNS_MAX = 16_384
+CELL_CHARACTERS_MAX = 32_767
+DIGITS_MAX = 15
+EXPONENT_MAX = 300
+DATE = re.compile(r"(?!1900)(19|[2-9]\d)\d\d-\d\d-\d\d")
+"""Spreadsheets have no earlier dates, and disagree about those of 1900."""
+REMEDY = "narrow the result down, or write CSV"
+
+
+def write_xlsx(table: Any, columns: list[Column], output: IO[bytes]) -> None:
+    """Write a table of strings as one sheet. Raises OperatorError if it does not fit."""
+    if len(table) > ROWS_MAX or len(columns) > COLUMNS_MAX:
+        raise OperatorError(
+            f"A sheet holds at most {ROWS_MAX:,} rows and {COLUMNS_MAX:,} columns: {REMEDY}."
+        )
+    options = {"constant_memory": True, "use_zip64": True, "default_date_format": "yyyy-mm-dd"}
+    with importlib.import_module("xlsxwriter").Workbook(output, options) as workbook:
+        sheet = workbook.add_worksheet()
+        sheet.freeze_panes(1, 0)
+        header = [column.name for column in columns]
+        for row, cells in enumerate(chain([header], rows_of(table))):
+            for at, (column, cell) in enumerate(zip(columns, cells, strict=True)):
+                if cell is None:
+                    continue
+                if len(cell) > CELL_CHARACTERS_MAX:
+                    raise OperatorError(
+                        f"{column.name} has a value of more than {CELL_CHARACTERS_MAX:,} characters, "
+                        f"which no cell holds: {REMEDY}."
+                    )
+                _write_cell(sheet, row, at, _value(column, cell) if row else cell)
+
+
+def _value(column: Column, cell: str) -> object:
+    if column.is_number and _fits(number := Decimal(cell)):
+        return number
+    if column.type == "BOOLEAN":
+        return cell == "true"
+    if column.type == "DATE" and DATE.fullmatch(cell):
+        return date.fromisoformat(cell)
+    return cell
+
+
+def _fits(number: Decimal) -> bool:
+    if not number.is_finite() or abs(number.adjusted()) > EXPONENT_MAX:
+        return False
+    return not any(number.as_tuple().digits[DIGITS_MAX:])
+
+
+def _write_cell(sheet: Any, row: int, column: int, value: object) -> None:
+    if not isinstance(value, str):
+        sheet.write(row, column, value)
+    elif value.startswith("<r>"):  # XlsxWriter would take it for markup, unless it comes in pieces.
+        sheet.write_rich_string(row, column, value[0], value[1], value[2:])
+    else:
+        sheet.write_string(row, column, value)
