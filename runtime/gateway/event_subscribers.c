@@ -20,8 +20,9 @@ int subscriptions_create(struct subscriptions *set, uint32_t connections, uint32
     set->count_max = count_max;
     set->seed = seed;
     set->buckets = calloc(buckets, sizeof *set->buckets);
+    set->by_name = calloc(buckets, sizeof *set->by_name);
     set->first = calloc(connections, sizeof *set->first);
-    if (!set->buckets || !set->first) {
+    if (!set->buckets || !set->by_name || !set->first) {
         subscriptions_destroy(set);
         return -1;
     }
@@ -34,6 +35,7 @@ void subscriptions_destroy(struct subscriptions *set)
          connection++)
         subscriptions_drop(set, connection);
     free(set->buckets);
+    free(set->by_name);
     free(set->first);
     memset(set, 0, sizeof *set);
 }
@@ -52,6 +54,12 @@ static struct subscription **bucket_of(const struct subscriptions *set, uint16_t
     }
     hash *= UINT64_C(0xd6e8feb86659fd93);
     return &set->buckets[(hash >> 32) & set->mask];
+}
+
+static struct subscription **bucket_of_name(const struct subscriptions *set, uint32_t connection, uint64_t request)
+{
+    uint64_t hash = (set->seed ^ request ^ ((uint64_t)connection << 32)) * UINT64_C(0x9e3779b97f4a7c15);
+    return &set->by_name[(hash >> 48) & set->mask];
 }
 
 int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint8_t *frame)
@@ -85,7 +93,13 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
     struct subscription **bucket = bucket_of(set, subscription->actor, subscription->key, key_bytes);
     subscription->chain = *bucket;
     *bucket = subscription;
+    bucket = bucket_of_name(set, connection, request);
+    subscription->named = *bucket;
+    *bucket = subscription;
+    subscription->link = &set->first[connection];
     subscription->next = set->first[connection];
+    if (subscription->next)
+        subscription->next->link = &subscription->next;
     set->first[connection] = subscription;
     set->count++;
     return 0;
@@ -94,9 +108,10 @@ int subscriptions_add(struct subscriptions *set, uint32_t connection, const uint
 struct subscription *subscriptions_find(const struct subscriptions *set, uint32_t connection,
                                         const uint8_t *session, uint64_t request)
 {
-    struct subscription *subscription = set->first[connection];
-    while (subscription && (subscription->request != request || memcmp(subscription->session, session, 16) != 0))
-        subscription = subscription->next;
+    struct subscription *subscription = *bucket_of_name(set, connection, request);
+    while (subscription && (subscription->request != request || subscription->connection != connection ||
+                            memcmp(subscription->session, session, 16) != 0))
+        subscription = subscription->named;
     return subscription;
 }
 
@@ -120,10 +135,13 @@ void subscriptions_remove(struct subscriptions *set, struct subscription *subscr
     while (*link != subscription)
         link = &(*link)->chain;
     *link = subscription->chain;
-    link = &set->first[subscription->connection];
+    link = bucket_of_name(set, subscription->connection, subscription->request);
     while (*link != subscription)
-        link = &(*link)->next;
-    *link = subscription->next;
+        link = &(*link)->named;
+    *link = subscription->named;
+    *subscription->link = subscription->next;
+    if (subscription->next)
+        subscription->next->link = subscription->link;
     set->count--;
     set->live -= subscription->live;
     free(subscription);

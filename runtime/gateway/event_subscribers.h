@@ -15,7 +15,9 @@
 
 struct subscription {
     struct subscription *chain;  /* the next in the bucket */
+    struct subscription *named;  /* the next in the bucket of `by_name` */
     struct subscription *next;   /* the next of the connection */
+    struct subscription **link;  /* what points to it in that list */
     uint64_t request;
     uint32_t connection;
     uint16_t actor;
@@ -29,6 +31,7 @@ struct subscription {
 
 struct subscriptions {
     struct subscription **buckets;
+    struct subscription **by_name; /* by connection and request: one connection may have them all */
     struct subscription **first;  /* the first of each connection */
     uint32_t mask;
     uint32_t connections;

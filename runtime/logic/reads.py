@@ -5,10 +5,12 @@ for it then is aborted, waits for one new entry (timed_reads.py), and runs again
 not lead, or stops, the read is sent back, and its client goes to the leader. If the leader cannot
 write, a query gets the old time, but a guard does not, and a subscription goes on waiting.
 
-A subscription may have to run the guards of many actors before it finds an event for its caller. It
-does so in slices, between which entries are applied, and it is answered as if it had arrived last.
+A subscription that wants past events scans all that are retained, and may have to run the guards of many
+actors. So these are served in slices, between which entries are applied, and each is answered as if it
+had arrived last. Sessions take turns, so that one client's burst does not delay another's subscription.
 """
 
+from collections import OrderedDict
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from functools import partial
@@ -19,6 +21,7 @@ from attrs import define, field
 from ...actors.clock.read_time import TimeHidden
 from ...actors.machine.machine import Machine
 from ...actors.machine_state.retained_events import ReaderCheck
+from ...actors.protocol.slot_layout import SUBSCRIBE, SUBSCRIBE_FROM_NOW
 from ..protocol import slots
 from ..protocol.read_time_slots import NeededTime, pack_refused
 from .long_polls import LongPolls
@@ -26,7 +29,8 @@ from .query_guard import QueryGuard
 from .timed_reads import ELSEWHERE, TimedReads
 
 SLICE_NS = 5_000_000
-SUBSCRIPTIONS_MAX = 4_096
+SUBSCRIPTIONS_MAX = 16_384
+"""As many as the gateway admits, since they all arrive at once after a failover."""
 OBSTACLES = {
     slots.REFUSED_DISK_FULL: "the leader's disk is full",
     slots.REFUSED_NOT_READY: "the leader cannot commit",
@@ -35,8 +39,38 @@ OBSTACLES = {
 
 
 class _Subscription(NamedTuple):
+    slot: bytes
     needed: NeededTime
-    check: ReaderCheck
+    check: ReaderCheck | None = None
+    """Its progress, once it has had a slice."""
+
+
+class _Turns:
+    """The subscriptions that need a slice. Sessions take turns, and so do a session's own."""
+
+    def __init__(self) -> None:
+        self._by_session = OrderedDict[bytes, OrderedDict[bytes, _Subscription]]()
+        self._count = 0
+
+    def __len__(self) -> int:
+        return self._count
+
+    def add(self, subscription: _Subscription) -> None:
+        """Queue it, unless it waits already: a client that has reconnected sends the same slot."""
+        _, _, _, session, *_ = SUBSCRIBE.unpack_from(subscription.slot)
+        waiting = self._by_session.setdefault(session, OrderedDict())
+        if subscription.slot not in waiting:
+            waiting[subscription.slot] = subscription
+            self._count += 1
+
+    def take(self) -> _Subscription:
+        """Remove the one whose turn it is."""
+        session, waiting = self._by_session.popitem(last=False)
+        _, subscription = waiting.popitem(last=False)
+        self._count -= 1
+        if waiting:
+            self._by_session[session] = waiting
+        return subscription
 
 
 @define
@@ -64,10 +98,7 @@ class Reads:
     needed: NeededTime = field(default=NeededTime(), init=False)
     """For the reads that arrive now."""
     timed: TimedReads = field(init=False)
-    subscriptions: dict[bytes, _Subscription] = field(
-        factory=dict[bytes, _Subscription], init=False
-    )
-    """Those that need another slice, by their slots, in the order of their turns."""
+    subscriptions: _Turns = field(factory=_Turns, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.timed = TimedReads(self.clock_ns)
@@ -89,20 +120,20 @@ class Reads:
         return answers, done
 
     def subscribe(self, machine: Machine, slot: bytes, needed: NeededTime) -> bytes:
-        """Answer a subscription now if that takes no guard, or else queue it."""
-        if answer := machine.subscribe(slot, ReaderCheck(is_late=lambda: True)):
-            return answer
+        """Answer a subscription now if it wants no past events, or else queue it."""
+        flags = SUBSCRIBE.unpack_from(slot)[-1]
+        if flags & SUBSCRIBE_FROM_NOW:
+            return machine.subscribe(slot)
         if len(self.subscriptions) >= SUBSCRIPTIONS_MAX:
             return pack_refused(slot, slots.REFUSED_NOT_READY)
-        # A client that has reconnected sends the same slot again.
-        self.subscriptions.setdefault(slot, _Subscription(needed, ReaderCheck()))
+        self.subscriptions.add(_Subscription(slot, needed))
         return b""
 
     def work(self, machine: Machine) -> Iterator[bytes]:
         """Give the subscriptions one slice, and resume the reads whose wait is over."""
         turn = _Slice(self.clock_ns)
         while self.subscriptions and not turn.is_over():
-            yield self._continue(machine, next(iter(self.subscriptions)))
+            yield self._continue(machine, self.subscriptions.take())
         for slot, obstacle in self.timed.take_due(machine.state.time_ns, self.needed):
             yield self._resume(machine, slot, obstacle)
 
@@ -111,16 +142,16 @@ class Reads:
         stopping = NeededTime(reason=slots.REFUSED_DRAINING)
         for slot, obstacle in self.timed.take_due(machine.state.time_ns, stopping):
             yield self._resume(machine, slot, obstacle)
-        for slot in self.subscriptions:
-            yield pack_refused(slot, stopping.reason)
-        self.subscriptions.clear()
+        while self.subscriptions:
+            yield pack_refused(self.subscriptions.take().slot, stopping.reason)
 
     def _wait_for_time(self, slot: bytes, needed: NeededTime) -> bytes:
         is_waiting = self.timed.add(slot, needed)
         return b"" if is_waiting else pack_refused(slot, slots.REFUSED_NOT_READY)
 
-    def _continue(self, machine: Machine, slot: bytes) -> bytes:
-        needed, check = subscription = self.subscriptions.pop(slot)
+    def _continue(self, machine: Machine, subscription: _Subscription) -> bytes:
+        slot, needed, check = subscription
+        check = check or ReaderCheck()
         check.may_read = partial(self.guard.may_read, machine)
         check.is_late = _Slice(self.clock_ns).is_over
         is_old = machine.state.time_ns < needed.time_ns
@@ -130,7 +161,7 @@ class Reads:
         except TimeHidden:
             return self._wait_for_time(slot, needed)
         if not answer:
-            self.subscriptions[slot] = subscription
+            self.subscriptions.add(_Subscription(slot, needed, check))
         return answer
 
     def _resume(self, machine: Machine, slot: bytes, obstacle: NeededTime | None) -> bytes:

@@ -8,6 +8,7 @@ from simulated_cluster import MS, SECOND, Cluster
 
 from leftfold import EventsLost, Forbidden
 from leftfold.actors import cache
+from leftfold.actors.machine.machine import Machine
 from leftfold.runtime.logic import timed_reads
 
 APP = """
@@ -335,6 +336,30 @@ def test_a_subscription_runs_its_guards_between_commands(alone):
 
     assert reading.result() == 100
     assert max(waits_s) < 0.1 and sum(waits_s) > 1
+
+
+def test_a_burst_of_subscriptions_takes_turns_with_commands_and_other_clients(alone, monkeypatch):
+    doc = alone.build.Doc
+    for _ in range(2):  # The second event has both in its audience.
+        alone.ask(1, doc.save(["ann", "bob"], 0))
+    served, subscribe = [], Machine.subscribe
+
+    def slow_subscribe(machine, slot, check=None):
+        served.append(slot[-3:])
+        return subscribe(machine, slot, check)
+
+    async def burst(client):
+        return await asyncio.gather(*(first_key(client, doc) for _ in range(1000)))
+
+    monkeypatch.setattr(Machine, "subscribe", slow_subscribe)
+    monkeypatch.setattr(alone[1].logic.reads, "clock_ns", lambda: len(served) * MS)
+    ann, bob = (alone.open_client(caller=name) for name in ("ann", "bob"))
+    many = alone.spawn(burst(ann))
+    assert alone.complete(first_key(bob, doc)) == 1
+    alone.ask(0, doc.stamp())
+
+    assert len(served) < 1000
+    assert alone.complete(many) == [1] * 1000
 
 
 def test_a_subscription_advances_however_short_its_slices_are(alone, monkeypatch):

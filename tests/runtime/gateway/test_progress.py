@@ -1,6 +1,7 @@
 """The gateway tells quiet subscribers how far the events have got, but never past one that they lack."""
 
 import struct
+from random import Random
 
 from harnesses.socketless_connections import (
     SocketlessConnections,
@@ -92,3 +93,27 @@ def test_a_client_advances_only_the_subscriptions_that_have_all_their_events():
     assert quiet.position == (9000, 0, 1)
     assert slow.position == slow.events[-1].position == (EVENTS_QUEUED_MAX + 1, 0, 1)
     assert paging.position == unanswered.position == (1, 0, 1)
+
+
+def test_subscriptions_that_share_a_number_or_a_connection_end_separately():
+    gateway, random = SocketlessConnections(), Random(1)
+    connections = [gateway.open() for _ in range(3)]
+    names = [(owner, number) for owner in range(3) for number in range(1, 3)]
+    live = set()
+    for index in range(10, 400):
+        owner, number = name = random.choice(names)
+        session = session_id(owner + 1)
+        if random.random() < 0.6:
+            gateway.feed(connections[owner], subscribe(session, number, number))
+            gateway.deliver(subscribed(session, number))
+            live.add(name)
+        else:
+            gateway.feed(connections[owner], frames.unsubscribe(session, number))
+            live.discard(name)
+        for connection in connections:
+            gateway.take(connection)
+        actor = random.choice([QUIET, BUSY])
+        gateway.deliver(event_at(index, actor))
+
+        received = {(at, actor) for at, each in enumerate(connections) if gateway.take(each)}
+        assert received == {each for each in live if each[1] == actor}
