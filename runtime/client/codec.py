@@ -409,6 +409,10 @@ def _event_key(kind: type | TextKey, encoded: bytes) -> Key:
         ) from error
 
 
+_declaration_of = lru_cache(maxsize=256)(complete_declaration)
+"""It inspects the class's code, which takes longer than all else in a subscription."""
+
+
 @frozen(eq=False)
 class EventFilter:
     """Which events a subscription wants: those of one actor class or all, of one key or all, of some
@@ -437,7 +441,7 @@ class EventFilter:
     ) -> "EventFilter":
         """Build the filter from the caller's arguments."""
         messages = () if message is None else message if isinstance(message, tuple) else (message,)
-        declared = None if actor is None else complete_declaration(actor)
+        declared = None if actor is None else _declaration_of(actor)
         classes = messages or (declared.emits if declared else ())
         for emitted in classes:
             if not is_message(emitted):

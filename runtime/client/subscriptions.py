@@ -109,6 +109,11 @@ class Subscriptions:
     starting: set[int] = field(factory=set[int], init=False)
     """The numbers of the subscriptions that start from now and have no answer yet."""
     _by_number: dict[int, Subscription] = field(factory=dict[int, Subscription], init=False)
+    _by_key: dict[bytes, dict[int, Subscription]] = field(
+        factory=dict[bytes, dict[int, Subscription]], init=False
+    )
+    """The same, so that an event costs no more if many other keys are followed. The empty key has
+    those that follow all."""
     _last_number: int = field(default=0, init=False)
     _retaining: Subscription | None = field(default=None, init=False)
     _retained_left: int = field(default=0, init=False)
@@ -147,7 +152,7 @@ class Subscriptions:
     def unsubscribe(self, subscription: Subscription) -> None:
         """End a subscription."""
         self.starting.discard(subscription.number)
-        if self._by_number.pop(subscription.number, None) and self.flowing:
+        if self._remove(subscription) and self.flowing:
             self.out.append(frames.unsubscribe(self.session, subscription.number))
 
     def next_event(self, subscription: Subscription) -> frames.EventFrame | None:
@@ -275,9 +280,25 @@ class Subscriptions:
             if self._retaining is not None and self._retaining_part and not self._retained_left:
                 self._fall_behind(self._retaining)
             events = events[count:]
-        for subscription in list(self._by_number.values()):
-            if subscription.live and (selected := subscription.select(events)):
-                self._queue(subscription, selected)
+        for key, of_key in self._by_followed_key(events).items():
+            for subscription in list(self._by_key.get(key, {}).values()):
+                if subscription.live and (selected := subscription.select(of_key)):
+                    self._queue(subscription, selected)
+
+    def _by_followed_key(
+        self, events: list[frames.EventFrame]
+    ) -> dict[bytes, list[frames.EventFrame]]:
+        """The events that the subscriptions of each key must look at."""
+        if not events:
+            return {}
+        followed = self._by_key
+        if len(followed) == 1:  # `select` is quicker than sorting them.
+            return dict.fromkeys(followed, events)
+        by_key = {b"": events}
+        for event in events:
+            if event.key and event.key in followed:
+                by_key.setdefault(event.key, []).append(event)
+        return by_key
 
     def take_progress(self, position: Position) -> None:
         """A live subscription has queued all that it was sent: one without room is stopped."""
@@ -311,11 +332,20 @@ class Subscriptions:
         self.unsubscribe(subscription)
         subscription.wake()
 
+    def _remove(self, subscription: Subscription) -> bool:
+        """Returns whether it was there."""
+        of_key = self._by_key.get(subscription.key, {})
+        of_key.pop(subscription.number, None)
+        if not of_key:
+            self._by_key.pop(subscription.key, None)
+        return self._by_number.pop(subscription.number, None) is not None
+
     def _ask(self, subscription: Subscription) -> None:
-        self._by_number.pop(subscription.number, None)
+        self._remove(subscription)
         self._last_number += 1
         subscription.number = self._last_number
         subscription.live = subscription.behind = False
+        self._by_key.setdefault(subscription.key, {})[subscription.number] = subscription
         self._by_number[subscription.number] = subscription
         if self.flowing:
             self._send(subscription)

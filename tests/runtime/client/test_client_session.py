@@ -796,3 +796,23 @@ def test_a_resumed_session_knows_which_commands_of_the_killed_process_were_appli
         replied = [outcome.body for outcome in outcomes if isinstance(outcome, frames.Reply)]
         assert sorted(replied) == cluster.applied[len(before) :]
     assert not_applied, "every command of every killed process was applied"
+
+
+def test_an_event_is_offered_only_to_the_subscriptions_that_may_want_it(monkeypatch) -> None:
+    session = opened()
+    filters = [(1, b"k"), (2, b"k"), (1, b""), *((1, b"%d" % key) for key in range(50))]
+    own, of_other_class, of_all, gone, *others = subscriptions = [
+        session.subscribe(actor, key, (0, 0, 0), lambda: None) for actor, key in filters
+    ]
+    for subscription in subscriptions:
+        session.receive(subscribed(session, subscription.number))
+    session.subscriptions.unsubscribe(gone)
+    offered, select = [], type(own).select
+    monkeypatch.setattr(type(own), "select", lambda *both: offered.append(both[0]) or select(*both))
+
+    events = [event(6), event(7, key=b"0"), event(8, key=b"1"), event(9), event(10, key=b"")]
+    session.subscriptions.take_events(events)
+
+    assert set(offered) == {own, of_other_class, of_all, others[0]}
+    received = [drain(session, each) for each in subscriptions[:5]]
+    assert received == [[6, 9], [], [6, 7, 8, 9, 10], [], [8]]
