@@ -65,11 +65,20 @@ static inline int write_run(uint8_t **at, const uint8_t *end, const uint8_t *run
     return target != NULL;
 }
 
-/* The head of a str or bytes: its length has one byte after `head`, or two after the next head. */
+/* A length that takes two bytes after `head`, or else four after the head that follows it. */
+static inline int write_wide_length(uint8_t **at, const uint8_t *end, uint8_t head, size_t length)
+{
+    if (length <= UINT16_MAX)
+        return write_number(at, end, head, length, 2);
+    return length <= UINT32_MAX && write_number(at, end, head + 1, length, 4);
+}
+
+/* The head of a str or bytes. `head` is the one for a length of one byte. */
 static inline int write_length(uint8_t **at, const uint8_t *end, uint8_t head, size_t length)
 {
-    return length <= UINT8_MAX ? write_number(at, end, head, length, 1)
-                               : length <= UINT16_MAX && write_number(at, end, head + 1, length, 2);
+    if (length <= UINT8_MAX)
+        return write_number(at, end, head, length, 1);
+    return write_wide_length(at, end, head + 1, length);
 }
 
 static inline int write_str(uint8_t **at, const uint8_t *end, const void *text, size_t length)
@@ -93,13 +102,13 @@ static inline int write_float(uint8_t **at, const uint8_t *end, double number)
 static inline int write_array_head(uint8_t **at, const uint8_t *end, size_t count)
 {
     return count < 16 ? write_number(at, end, (uint8_t)(0x90 | count), 0, 0)
-                      : count <= UINT16_MAX && write_number(at, end, 0xdc, count, 2);
+                      : write_wide_length(at, end, 0xdc, count);
 }
 
 static inline int write_map_head(uint8_t **at, const uint8_t *end, size_t count)
 {
     return count < 16 ? write_number(at, end, (uint8_t)(0x80 | count), 0, 0)
-                      : count <= UINT16_MAX && write_number(at, end, 0xde, count, 2);
+                      : write_wide_length(at, end, 0xde, count);
 }
 
 /* `kind`: the value's `kind_of`, or 0 to decline it. */

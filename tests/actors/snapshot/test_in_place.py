@@ -13,9 +13,11 @@ import pytest
 from samples.edge_values import SAMPLES, nestings
 
 from leftfold import Table, state
+from leftfold.actors import _native
 from leftfold.actors.codec import integers, set_order
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 from leftfold.actors.snapshot.large_fields import SPLIT_ITEMS, encode_part
+from leftfold.actors.snapshot.layouts import Layout
 from leftfold.actors.snapshot.table_runs import Run, runs
 
 
@@ -48,6 +50,22 @@ def test_every_type_is_written_in_place_with_the_bytes_of_msgspec(sample):
         (run,) = runs(table, int, cls, encode_part, verify=False)
         assert type(run) is Run, hint
         assert run.payload == integers.encode([table[1]]), hint
+
+
+@pytest.mark.parametrize("size", [65_535, 65_536, 70_000])
+@pytest.mark.parametrize(
+    ("hint", "make"),
+    [
+        (str, lambda size: "x" * size),
+        (bytes, bytes),
+        (list[int], lambda size: list(range(size))),
+        (dict[int, int], lambda size: dict.fromkeys(range(size), 1)),
+    ],
+)
+def test_strict_mode_clears_values_of_any_length_in_c(hint, make, size):
+    cls = holder_of(hint)
+    instance = cls(make(size))
+    assert _native.encodes_in_place(Layout(cls).place, instance, integers.encode(instance))
 
 
 @dataclass
