@@ -1,11 +1,12 @@
 """Old cluster versions only replay, so only the code that applies entries may ask for their rules."""
 
 import ast
+import re
 from pathlib import Path
 
 from paths import ROOT
 
-from leftfold.actors.protocol.rules import OLDEST_LIVE, Rule, Rules
+from leftfold.actors.protocol.rules import DEFINITIONS_CHANGED_IN, OLDEST_LIVE, Rule, Rules
 
 OLD_RULES = {
     name
@@ -42,3 +43,11 @@ def test_each_way_of_asking_is_found():
         "Rules(version).transactions, self.rules.timers_paced, state.uuid_keys"
     )
     assert old_rules_in(source) == {"jobs", "transactions", "timers_paced"}
+
+
+def test_code_is_imported_again_only_for_the_versions_that_change_its_classes():
+    """A needless one would convert the whole state when a cluster reaches it."""
+    sources = "\n".join(path.read_text() for path in (ROOT / "actors").rglob("*.py"))
+    asked = re.findall(r"Definitions\.rules\.(\w+)", sources)
+
+    assert {vars(Rules)[name].since for name in asked} == set(DEFINITIONS_CHANGED_IN)

@@ -2,6 +2,7 @@
 
 import pytest
 from simulated_cluster import Cluster, build_of
+from simulated_cluster.builds import Loader
 
 from leftfold.actors.protocol.rules import NEWEST, OLDEST_LIVE
 
@@ -142,3 +143,33 @@ def test_crashes_during_the_first_entries_on_old_data_lose_nothing(seed):
         reached = {OLDEST_LIVE if seed % 2 else NEWEST}
         cluster.run_until(lambda: versions(cluster) == reached, "the version has risen")
         cluster.converge()
+
+
+def test_old_code_that_cannot_reach_the_floor_waits_for_corrected_code(monkeypatch):
+    load = Loader.load
+
+    def load_with_new_meaning(loader, record):
+        app = load(loader, record)
+        return refused().app if app is summing().app and record.rules >= OLDEST_LIVE else app
+
+    monkeypatch.setattr(Loader, "load", load_with_new_meaning)
+    with Cluster(summing().with_rules(5)) as cluster:
+        store_old_data(cluster)
+        for replica in cluster:
+            replica.start(summing())
+        leader = cluster.leader()
+        cluster.run(2)
+        last_index = leader.machine.state.index
+        cluster.run(2)
+
+        (warning,) = leader.said("cannot move from cluster version 5 to 15")
+        assert "total" in warning
+        assert versions(cluster) == {5}
+        assert leader.machine.state.index == last_index
+
+        for replica in list(cluster):
+            cluster.restart(replica, summing(2))
+        cluster.wait_until_ready()
+        assert add(cluster, 1) == 7
+        cluster.converge()
+        assert versions(cluster) == {NEWEST}
