@@ -26,7 +26,8 @@ LARGE_OUTPUTS_BYTES_MAX = 64 << 20
 LARGE_REPLIES_BYTES_MAX = 256 << 20
 """The large replies that all sessions keep. Beyond it, the older ones are forgotten."""
 LARGE_DROPPED_BYTES_MAX = 64 << 20
-"""Limits each of: large dropped results, large dropped timers, one class's large given-up effects."""
+"""Limits large dropped timers. Before cluster version 16, it also limited large dropped results, and one
+class's large given-up effects."""
 NOTE_BYTES_MAX = 240
 """How much of the error of an effect, a post or an imported message is kept."""
 HOLDS_MAX = 64
@@ -56,8 +57,10 @@ MIGRATION_OUTPUTS_MAX = 20_000_000
 RAISED_MAX = {"outputs_per_command_max": MIGRATION_OUTPUTS_MAX, "timers_max": 100_000_000}
 """How far an App may raise a limit."""
 HOLD_BYTES, HOLD_AGE_NS = 256 << 20, 7 * 86_400 * SECOND_NS
-"""The default limits of a hold."""
+"""The default limits of a hold before cluster version 16. Since then, it has none."""
 HOLD_BYTES_MAX = 4 << 30
+"""The highest limit that an operator can choose."""
+NO_LIMIT = (1 << 63) - 1
 
 ANSWER_BYTES_MAX = 8 << 20
 """The answer to a query. It is not in the log, so changing this needs no rule."""

@@ -351,7 +351,10 @@ class Folded:
     def retry_dropped(self, *, timers: bool = False) -> None:
         """Redeliver the messages in `dropped`. With `timers=True`, redeliver rejected timers
         instead."""
-        self.ask_system((requests.RetryDroppedTimers if timers else requests.RetryDropped)(None))
+        if timers:
+            self.ask_system(requests.RetryDroppedTimers(None))
+        else:
+            requests.retry_all_dropped(self.ask_system, len(self.machine.state.timers.dropped))
         self.advance()
 
     def upgrade(self, app: App) -> None:

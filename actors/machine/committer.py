@@ -121,7 +121,8 @@ class Committer:
         has_room = state.streams.has_room_for(name, with_reserve=self._rules.shared_limits_refused)
         if name not in state.streams.holds and has_room:
             before = (*self._context.position, number - 1)
-            state.streams.holds[name] = Hold(before, before, renewed_ns=state.clock_ns)
+            hold = Hold(before, before, renewed_ns=state.clock_ns)
+            state.streams.holds[name] = hold.unlimited() if self._rules.owed_work_kept else hold
             state.streams.protect(state.events)
         stamp = (state.time_ns, *self._context.position, number)
         self._emit(POST, b"", POST, encode_body(attrs.evolve(post, stamp=stamp)), number)
@@ -149,7 +150,7 @@ class Committer:
             is_result = timer.message_id == EFFECT
             version = UNSET if is_result else self.versions.get(timer.message_id, 0)
             item = Dropped(timer, failure.replicated, version)
-            timers.drop(item, bounds_bytes=self._rules.messages_enlarged)
+            timers.drop(item, self._rules)
         elif failure is not None and timer.id in timers.schedules:
             position = self._context.position
             timers.park_run(timer, failure.replicated, position, self.timers_max, self._rules)

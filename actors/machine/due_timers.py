@@ -100,6 +100,10 @@ class DueTimers:
         else:
             self.fire(body.pace, body.rooms)
 
+    def fire_only_attempts(self) -> None:
+        """While timers wait for memory, end only leases and backoffs, so that workers can go on."""
+        self._end_leases_and_backoffs(self.count_max)
+
     def _fire_past_ticks(self, pace: Pace, rooms: int) -> None:
         """Like `fire`, but in a backlog, the timers that do not skip get the room to themselves."""
         turn, room = self._turn(pace, rooms), rooms * ENTRY_ROOM
@@ -144,19 +148,19 @@ class DueTimers:
 
     def _finish(self, turn: Turn, *, is_full: bool) -> None:
         if is_full:
-            self._end_leases_and_backoffs(turn)
+            self._end_leases_and_backoffs(OUT_OF_TURN_MAX)
         is_overrun = (is_full or turn.ticks_give_way) and self._is_any_due(turn.time_ns)
         self.state.overrun_ns = turn.time_ns if is_overrun else 0
         self._tell_outlook(turn, is_full=is_full)
         self._release(self._new_effects)
 
-    def _end_leases_and_backoffs(self, turn: Turn) -> None:
-        """Fire those timers of effects out of turn."""
+    def _end_leases_and_backoffs(self, count: int) -> None:
+        """Fire up to this many of those timers of effects out of turn."""
         table = self.state.timers.by_id
-        count_max = len(self.fired) + OUT_OF_TURN_MAX
+        count_max = len(self.fired) + count
         while len(self.fired) < count_max:
             timer = table.first_of_attempts()
-            if timer is None or timer.deadline_ns > turn.time_ns:
+            if timer is None or timer.deadline_ns > self.state.time_ns:
                 return
             table.hold(timer.id)
             if timer.owner in self.state.quarantined:

@@ -256,7 +256,7 @@ class Machine:
                 self.steps_taken = visits.run(batch)
                 return
             case Sweep():
-                sweeps.apply(state, body)
+                sweeps.apply(state, body, rules)
             case Entropy(secret) if rules.secure_random:
                 state.random_key = mix_entropy(state.random_key, secret)
                 if state.uuid_key:

@@ -102,7 +102,7 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     instances, name = state.actors.setdefault(actor.id, Table()), (actor.id, record.key)
     quarantine = record.quarantine
     # Replicas may disagree about which of its timers and results were dropped.
-    state.timers.forget_dropped(lambda timer: (timer.actor_type, timer.key) == name)
+    state.timers.forget_dropped_of(name)
     state.first_events.remove(name)  # They may also disagree about whether it was ever deleted.
     # It moves to the end, since it may not have been there on each replica.
     instance = instances.pop(record.key, None)

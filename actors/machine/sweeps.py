@@ -9,19 +9,24 @@ that an exporter still needs stay, and so do parked timers and jobs that are deb
 which is the oldest.
 """
 
+import sys
+
 from attrs import evolve
 
 from ..machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Mark
 from ..machine_state.pending_effects import CANCELLED_NS
 from ..machine_state.state import State
+from ..protocol.rules import Rules
 from ..protocol.time_bodies import Sweep
 
 KEPT_SHARE = 4
+OWED_PER_ENTRY = 1_000
+"""An entry forgets at most this many dropped results and given-up effects. More entries follow."""
 EXPIRED_TEXT = b"the reply has expired, since the cluster forgets old data"
 EXPIRED_REASON = "the reason has expired, since the cluster forgets old data"
 
 
-def apply(state: State, sweep: Sweep) -> None:
+def apply(state: State, sweep: Sweep, rules: Rules) -> None:
     """Set the period, and remove what has expired."""
     if not sweep.period_ns:
         state.forgetting = Forgetting()
@@ -33,7 +38,8 @@ def apply(state: State, sweep: Sweep) -> None:
     cutoff_ns = now_ns - sweep.period_ns // KEPT_SHARE
     state.events.expire(cutoff_ns)
     state.jobs.expire(cutoff_ns)
-    state.timers.forget_dropped(lambda timer: timer.deadline_ns <= cutoff_ns)
+    state.timers.expire_dropped_timers(cutoff_ns)
+    state.timers.expire_owed(cutoff_ns, OWED_PER_ENTRY if rules.owed_work_kept else sys.maxsize)
     oldest_ns = _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns)
     mark = forgetting.swept = _mark(state, state.index, oldest_ns)
     progress_ns = max(now_ns - marks[-1].time_ns, oldest_ns - marks[-1].oldest_ns)
@@ -43,6 +49,26 @@ def apply(state: State, sweep: Sweep) -> None:
         del marks[0]
     first_seen_ns = sweep.oldest_ns or oldest_ns
     forgetting.absent = {id: forgetting.absent.get(id, first_seen_ns) for id in sweep.absent}
+
+
+def is_unfinished(state: State) -> bool:
+    """Whether the last sweep has left expired results or effects to the entries after it."""
+    if not state.forgetting.period_ns:
+        return False
+    cutoff_ns = _last_cutoff_ns(state.forgetting)
+    # This is asked after every entry, so the cheap test comes first.
+    has_left_some = state.forgetting.swept.oldest_ns <= cutoff_ns
+    return has_left_some and state.timers.oldest_owed_ns() <= cutoff_ns
+
+
+def proceed(state: State) -> None:
+    """Forget the next of those."""
+    if is_unfinished(state):
+        state.timers.expire_owed(_last_cutoff_ns(state.forgetting), OWED_PER_ENTRY)
+
+
+def _last_cutoff_ns(forgetting: Forgetting) -> int:
+    return forgetting.swept.time_ns - forgetting.period_ns // KEPT_SHARE
 
 
 def note_jump(state: State, index: int, time_ns: int) -> None:
@@ -107,5 +133,5 @@ def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
         _, forgetting.exporter = min(waiting, default=(None, ""))
     elif parked_ns <= cutoff_ns:
         forgetting.parked_timer = timer
-    dropped_ns = (item.timer.deadline_ns for item in state.timers.all_dropped())
-    return min(replies_ns, events_ns, parked_ns, *dropped_ns)
+    dropped_ns = (item.timer.deadline_ns for item in state.timers.dropped_timers.values())
+    return min(replies_ns, events_ns, parked_ns, state.timers.oldest_owed_ns(), *dropped_ns)

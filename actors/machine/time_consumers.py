@@ -13,7 +13,8 @@ from attrs import define
 from ..app import App
 from ..machine_state.state import State
 from ..protocol.rules import Rules
-from ..protocol.time_bodies import TimeBody, TimersOnly
+from ..protocol.time_bodies import MemoryWait, TimeBody, TimersOnly
+from . import sweeps
 from .due_timers import DueTimers
 from .execution import Executor
 from .replay_only.listed_timers import fire_listed
@@ -81,6 +82,8 @@ def _fire_timers(entry: TimeEntry) -> None:
         fire_listed(timers, body.pace if entry.rules.timers_paced else None)
     elif isinstance(body, TimersOnly):
         timers.fire_for_requests(body)
+    elif isinstance(body, MemoryWait):
+        timers.fire_only_attempts()
     else:
         timers.fire(body.pace)
 
@@ -107,12 +110,21 @@ def _run_wills(entry: TimeEntry) -> None:
     requests.run_wills(len(entry.timers.fired), wait_ns or 0)
 
 
+def _sweep_deadline_ns(state: State) -> int | None:
+    return state.forgetting.swept.time_ns if sweeps.is_unfinished(state) else None
+
+
+def _continue_sweep(entry: TimeEntry) -> None:
+    sweeps.proceed(entry.state)
+
+
 CONSUMERS = (
     Consumer(_sessions_deadline_ns, _expire_sessions, may_be_renewed=True),
     Consumer(_throttles_deadline_ns, _ease_throttles),
     Consumer(_timers_deadline_ns, _fire_timers),
     Consumer(_receipts_deadline_ns, _expire_receipts, may_be_renewed=True),
     Consumer(_wills_deadline_ns, _run_wills, may_be_renewed=True),
+    Consumer(_sweep_deadline_ns, _continue_sweep),
 )
 
 

@@ -138,6 +138,14 @@ class RetainedEvents:
     def __len__(self) -> int:
         return len(self.kept)
 
+    def __iter__(self) -> Iterator[bytes]:
+        """Every kept event, oldest first. It copies only a few at a time, since they may fill memory."""
+        position = self.floor
+        while run := self.read(position, ANSWER_BYTES_MAX):
+            slots = [*_slots_of(run)]
+            yield from slots
+            position = position_of(slots[-1])
+
     @property
     def floor(self) -> Position:
         """The position of the newest event that is no longer kept."""

@@ -1,9 +1,8 @@
 """The replicated state of streams: a retention hold for each exporter, a position for each importer.
 
-A hold keeps the events that its exporter has not written yet, beyond those that are kept anyway. It
-has a limit in bytes and one in time, so that a forgotten exporter cannot fill memory and disk. A
-hold that exceeds either is dropped: it no longer retains anything, and stays in the list with the
-reason.
+A hold keeps the events that its exporter has not written yet, beyond those that are kept anyway. An
+operator may give a hold of events a limit in bytes or in time. One that exceeds either is dropped: it
+no longer retains anything, and stays in the list with the reason.
 
 A source's position changes in the same step as the command that its message became
 (machine/requests/imports.py), so each message is applied exactly once. Its origin says where it was read
@@ -24,10 +23,11 @@ from ..limits import (
     HOLDS_MAX,
     HOLDS_RESERVE,
     KNOWN_SOURCES_MAX,
+    NO_LIMIT,
     SECOND_NS,
     SOURCES_MAX,
 )
-from ..post import Stamp
+from ..post import Stamp, is_hold_of_posts
 from ..protocol.failure import shortened
 from ..protocol.rejection import reason_in
 from ..protocol.rules import Rules
@@ -86,6 +86,20 @@ class Hold:
     renewed_ns: int = 0
     """On the session clock, which stops while the cluster is down."""
     dropped: str = ""
+
+    @property
+    def limit_bytes(self) -> int | None:
+        """`bytes_max`, if it is a limit."""
+        return None if self.bytes_max == NO_LIMIT else self.bytes_max
+
+    @property
+    def limit_s(self) -> float | None:
+        """`age_max_ns` in seconds, if it is a limit."""
+        return None if self.age_max_ns == NO_LIMIT else self.age_max_ns / SECOND_NS
+
+    def unlimited(self) -> "Hold":
+        """The same hold, which is never dropped."""
+        return evolve(self, bytes_max=NO_LIMIT, age_max_ns=NO_LIMIT, dropped="")
 
 
 @frozen
@@ -237,6 +251,12 @@ class Streams:
         """Retain the events that the holds need. Call it whenever the holds change."""
         positions = [hold.position for hold in self.holds.values() if not hold.dropped]
         events.kept.hold(min(positions, default=None))
+
+    def lift_limits_of_posts(self, events: RetainedEvents) -> None:
+        """From here on, keep every post, even if its hold was dropped."""
+        for name in filter(is_hold_of_posts, self.holds):
+            self.holds[name] = self.holds[name].unlimited()
+        self.protect(events)
 
     def drop_holds(self, events: RetainedEvents, time_ns: int, clock_ns: int) -> dict[str, str]:
         """Drop the holds that have exceeded a limit; returns the reason for each."""

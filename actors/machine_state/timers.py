@@ -25,6 +25,7 @@ from ..table import Table
 from .effect_index import EffectIndex
 from .effect_throttles import Throttles
 from .pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, PendingEffect, Phase, decode_effect
+from .shelves import Shelf
 from .timer_causes import cause_of, with_cause
 
 ORDINAL_SHIFT = 14
@@ -42,9 +43,10 @@ PAGE_TIMERS = 256
 PARKED_RUNS_MAX = 100
 """A schedule with this many parked runs is parked itself, so that it cannot fill the table."""
 DROPPED_MAX = 1_000
-"""Beyond this many dropped results, or dropped timers, the oldest is forgotten."""
+"""Beyond this many dropped timers, the oldest is forgotten: an app may reject them on purpose. Before
+cluster version 16, this also applied to dropped results."""
 GIVEN_UP_MAX = 10_000
-"""The most given-up effects that are kept. It applies to each class, so that none displaces another."""
+"""Before that version, only this many given-up effects of each class were kept."""
 SMALL_DROPPED_BYTES_MAX = 64 << 10
 """No timer or effect was longer before cluster version 13. With its result, it had up to twice that."""
 
@@ -164,20 +166,20 @@ class _TimersView(ValuesView[Timer]):
         return chain.from_iterable(self._mapping.pages())
 
 
-def _append(dropped: dict[Any, Dropped], name: object, item: Dropped, items_max: int) -> None:
-    dropped.pop(name, None)
-    dropped[name] = item
-    if len(dropped) > items_max:
-        del dropped[next(iter(dropped))]
+_decode_shelved = msgspec.msgpack.Decoder(tuple[int, Dropped]).decode
 
 
-def _forget_oldest_large(dropped: dict[Any, Dropped], small_bytes_max: int) -> None:
+def _new_shelf() -> Shelf[Any]:
+    return Shelf(_decode_shelved)
+
+
+def _forget_oldest_large(shelf: Shelf[Any], small_bytes_max: int) -> None:
     large_bytes = 0
-    for name, item in [*reversed(dropped.items())]:
-        if len(item.timer.body) > small_bytes_max:
-            large_bytes += len(item.timer.body)
+    for name in reversed([*shelf]):
+        if (size_bytes := len(shelf[name].timer.body)) > small_bytes_max:
+            large_bytes += size_bytes
             if large_bytes > LARGE_DROPPED_BYTES_MAX:
-                del dropped[name]
+                del shelf[name]
 
 
 @define(repr=False)
@@ -195,20 +197,12 @@ class Timers:
     """How the recurring timers recur, by timer id."""
     parked: dict[int, Parked] = field(factory=dict[int, Parked])
     """Why timers are parked, by timer id. These timers stay in `by_id`, and are never due."""
-    dropped: dict[int, Dropped] = field(factory=dict[int, Dropped], kw_only=True)
+    dropped: Shelf[int] = field(factory=_new_shelf, kw_only=True)
     """The dropped results and returned posts, by timer id, oldest first."""
-    dropped_timers: dict[int, Dropped] = field(factory=dict[int, Dropped], kw_only=True)
-    """The dropped timers, apart so that they never displace a result. A schedule has only its last run."""
-    given_up: dict[int, dict[str, Dropped]] = field(
-        factory=dict[int, dict[str, Dropped]], kw_only=True
-    )
+    dropped_timers: Shelf[int] = field(factory=_new_shelf, kw_only=True)
+    """The latest dropped timers. A schedule has only its last run."""
+    given_up: dict[int, Shelf[str]] = field(factory=dict[int, Shelf[str]], kw_only=True)
     """The effects that were given up, by message id and key, oldest first. No class is empty."""
-    _dropped_for: dict[tuple[int, bytes], list[int | str]] = field(
-        factory=dict[tuple[int, bytes], list[int | str]], init=False, eq=False
-    )
-    """Includes the ids and keys of each living actor's dropped items, so that no deletion searches."""
-    _noted_count: int = field(default=0, init=False, eq=False)
-    """How many of those were noted since `_collect_owners` began. Some may be gone."""
 
     def __repr__(self) -> str:
         """It can reach a reply of an old cluster version, so it keeps its released form."""
@@ -262,35 +256,30 @@ class Timers:
             self.schedules[schedule.timer_id] = evolve(schedule, failed_runs=(*failed, run.id))
         self.park(run, failure)
 
-    def drop(self, item: Dropped, *, bounds_bytes: bool = False) -> None:
-        """Remember a timer, a result or an effect, which was taken out. With `bounds_bytes`, a large
-        one may displace older large ones."""
-        if item.is_given_up:
-            effect = decode_effect(item.timer.body)
-            name = effect.key
-            self.forget_given_up(name)  # A named key may be used again.
-            dropped = self.given_up.setdefault(effect.message_id, {})
-            _append(dropped, name, item, GIVEN_UP_MAX)
-        else:
-            name = item.timer.id
-            dropped = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
-            _append(dropped, name, item, DROPPED_MAX)
-        small_bytes_max = SMALL_DROPPED_BYTES_MAX * (2 if dropped is self.dropped else 1)
-        if bounds_bytes and len(item.timer.body) > small_bytes_max:
-            _forget_oldest_large(dropped, small_bytes_max)
-        self._note_owner(name, item)
-        if self._noted_count > 4 * DROPPED_MAX + 2 * GIVEN_UP_MAX * len(self.given_up):
-            self._collect_owners()
+    def drop(self, item: Dropped, rules: Rules) -> None:
+        """Keep a timer, a result or an effect, which was taken out. It may displace older ones."""
+        shelf = self.shelve(item)
+        if rules.owed_work_kept and shelf is not self.dropped_timers:
+            return
+        if len(shelf) > (GIVEN_UP_MAX if item.is_given_up else DROPPED_MAX):
+            shelf.forget_oldest()
+        small_bytes_max = SMALL_DROPPED_BYTES_MAX * (2 if shelf is self.dropped else 1)
+        if rules.messages_enlarged and len(item.timer.body) > small_bytes_max:
+            _forget_oldest_large(shelf, small_bytes_max)
 
-    def _note_owner(self, name: int | str, item: Dropped) -> None:
-        self._dropped_for.setdefault(item.timer.owner, []).append(name)
-        self._noted_count += 1
-
-    def _collect_owners(self) -> None:
-        self._dropped_for, self._noted_count = {}, 0
-        for dropped in self._shelves():
-            for name, item in dropped.items():
-                self._note_owner(name, item)
+    def shelve(self, item: Dropped) -> Shelf[Any]:
+        """Add an item at the end of its shelf, and return that."""
+        if not item.is_given_up:
+            shelf = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
+            shelf.pop(item.timer.id, None)
+            shelf[item.timer.id] = item
+            return shelf
+        effect = decode_effect(item.timer.body)
+        self.forget_given_up(effect.key)  # A named key may be used again.
+        if effect.message_id not in self.given_up:
+            self.given_up[effect.message_id] = _new_shelf()
+        self.given_up[effect.message_id][effect.key] = item
+        return self.given_up[effect.message_id]
 
     def find_given_up(self, key: str) -> Dropped | None:
         """The effect with this key that was given up, if it is kept."""
@@ -299,49 +288,77 @@ class Timers:
     def forget_given_up(self, key: str) -> bool:
         """Remove it, and return whether it was kept."""
         for id, kept in self.given_up.items():
-            if kept.pop(key, None):
+            if key in kept:
+                del kept[key]
                 if not kept:
                     del self.given_up[id]
                 return True
         return False
 
-    def _shelves(self) -> list[dict[Any, Dropped]]:
-        """The tables of dropped items, in the same order on every replica."""
+    def _shelves(self) -> list[Shelf[Any]]:
+        """All dropped items, in the same order on every replica."""
         given_up = (self.given_up[id] for id in sorted(self.given_up))
         return [self.dropped, self.dropped_timers, *given_up]
 
     def orphan_dropped(self, owner: tuple[int, bytes]) -> None:
         """Mark the dropped items of an actor that was deleted."""
-        names = self._dropped_for.pop(owner, ())
-        for dropped in self._shelves() if names else ():
-            for name in names:
-                # Another actor may have used a named key since.
-                if (item := dropped.get(name)) and item.timer.owner == owner:
-                    dropped[name] = evolve(item, is_orphaned=True)
+        for shelf in self._shelves():
+            shelf.orphan(owner)
 
     def forget_orphaning(self) -> None:
         """Remove the marks of `orphan_dropped`, which older cluster versions do not record."""
-        for item in self.all_dropped():
-            self.drop(evolve(item, is_orphaned=msgspec.UNSET))
+        for item in [*self.all_dropped()]:
+            self.shelve(evolve(item, is_orphaned=msgspec.UNSET))
 
     def forget_causes(self) -> None:
         """Make each timer its own cause, since older cluster versions record no other."""
         for timer in self.by_id.values():
             if timer.cause is not msgspec.UNSET:
                 self.restore(evolve(timer, cause=msgspec.UNSET))
-        for id, item in self.dropped_timers.items():
+        for id, item in [*self.dropped_timers.items()]:
             self.dropped_timers[id] = evolve(item, timer=evolve(item.timer, cause=msgspec.UNSET))
 
-    def all_dropped(self) -> list[Dropped]:
-        """Return the dropped results, the dropped timers, and the effects that were given up."""
-        return [item for dropped in self._shelves() for item in dropped.values()]
+    def all_dropped(self) -> Iterator[Dropped]:
+        """Yield the dropped results, the dropped timers, and the effects that were given up."""
+        return chain.from_iterable(shelf.values() for shelf in self._shelves())
 
-    def forget_dropped(self, is_gone: Callable[[Timer], bool]) -> None:
-        """Remove the dropped items for which `is_gone` is true."""
-        for dropped in self._shelves():
-            for id in [id for id, item in dropped.items() if is_gone(item.timer)]:
-                del dropped[id]
+    def forget_dropped_of(self, owner: tuple[int, bytes]) -> None:
+        """Remove the dropped items of all actors that have had this key. It reads every item."""
+        for shelf in self._shelves():
+            for name in [name for name, item in shelf.items() if item.timer.owner == owner]:
+                del shelf[name]
+        self._forget_empty_classes()
+
+    def _forget_empty_classes(self) -> None:
         self.given_up = {id: kept for id, kept in self.given_up.items() if kept}
+
+    def _owed_shelves(self) -> list[Shelf[Any]]:
+        """The shelves without a limit. Their deadlines say when each item was added, so they ascend."""
+        return [shelf for shelf in self._shelves() if shelf is not self.dropped_timers]
+
+    def oldest_owed_ns(self) -> int:
+        """When the oldest dropped result or given-up effect was added; NEVER_NS if there is none."""
+        items = filter(None, (shelf.oldest() for shelf in self._owed_shelves()))
+        return min((item.timer.deadline_ns for item in items), default=NEVER_NS)
+
+    def expire_owed(self, cutoff_ns: int, count_max: int) -> None:
+        """Forget up to this many of those that were added by this time."""
+        for shelf in self._owed_shelves():
+            while count_max and (item := shelf.oldest()) and item.timer.deadline_ns <= cutoff_ns:
+                shelf.forget_oldest()
+                count_max -= 1
+        self._forget_empty_classes()
+
+    def expire_dropped_timers(self, cutoff_ns: int) -> None:
+        """Forget the dropped timers that were due by this time."""
+        for id, item in [*self.dropped_timers.items()]:
+            if item.timer.deadline_ns <= cutoff_ns:
+                del self.dropped_timers[id]
+
+    @property
+    def owed_count(self) -> int:
+        """How many effects and results wait for a worker or an operator."""
+        return len(self.effects.by_key) + sum(map(len, self._owed_shelves()))
 
     def unpark(self, id: int) -> None:
         """Make a parked timer due again."""

@@ -517,6 +517,10 @@ class Rules:
     """`to=None` fails, `context.rng` is secret, and a violated constraint does not quote the value. In
     a build that was written for this version, a client's query applies the guards of nested queries,
     and a function's web event needs receivers. Before, each gave away more than a guard had offered."""
+    owed_work_kept = Rule(16)
+    """Given-up effects, dropped results and holds of posts have no limit, and a hold of events needs
+    none. A release must not harm a dropped result, and a TIME entry may be a `MemoryWait`. Before, the
+    cluster bounded its memory by forgetting the oldest items, and by dropping holds."""
 
 
 def __getattr__(name: str) -> int:

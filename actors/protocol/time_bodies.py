@@ -208,6 +208,23 @@ class TimersOnly(TimeBody):
 
 @kind
 @frozen
+class MemoryWait(TimeBody):
+    """Lets time pass while timers wait for memory. It runs no method of the app: sessions expire, and
+    the leases and backoffs of effects end."""
+
+    RULE = "owed_work_kept"
+    _BODY: ClassVar = b"memory"
+
+    def encode(self) -> bytes:
+        return self._BODY
+
+    @classmethod
+    def read(cls, body: bytes, rules: Rules) -> Self | None:
+        return cls() if body == cls._BODY else None
+
+
+@kind
+@frozen
 class Unpaced(TimeBody):
     """The empty body: fires as many due timers as an entry may, whatever they cost."""
 

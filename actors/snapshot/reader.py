@@ -357,7 +357,7 @@ class Reader:
 
     def _dropped(self, payload: memoryview) -> None:
         for item in records.decode_dropped(payload):
-            self.state.timers.drop(item)
+            self.state.timers.shelve(item)
 
     def _schedules(self, payload: memoryview) -> None:
         schedules = records.decode_schedules(payload)

@@ -201,7 +201,7 @@ class Writer:
         yield from self._items(Kind.WILLS, state.wills.by_owner.values(), records.decode_wills)
         if state.forgetting.period_ns:
             yield records.record(Kind.FORGETTING, encode_body(state.forgetting))
-        yield from self._items(Kind.EVENTS, state.events.all(), records.decode_events)
+        yield from self._items(Kind.EVENTS, state.events, records.decode_events)
 
     def header(self) -> Header:
         """What is in the state, and which classes wrote it."""

@@ -288,18 +288,32 @@ class ListDropped(Command[ParkedRows]):
     skip: Count = 0
 
 
+DROPPED_PER_REQUEST = 1_000
+"""Before cluster version 16, no more were kept."""
+
+
 @system_message(64, since=7)
 class RetryDropped(Command[Affected]):
-    """Deliver one of those again; with None, all that can be."""
+    """Deliver one of those again; with None, all that can be of the next DROPPED_PER_REQUEST."""
 
     id: int | None
+    skip: Count = added(since=16, default=0, repr=False)
+    """How many of the oldest to pass over, since they cannot be delivered."""
 
 
 @system_message(65, since=7)
 class DiscardDropped(Command[Affected]):
-    """Forget one of those; with None, all."""
+    """Forget one of those; with None, the oldest DROPPED_PER_REQUEST."""
 
     id: int | None
+
+
+def retry_all_dropped(ask: Callable[[RetryDropped], Affected], total: int) -> int:
+    """Retry this many dropped results, in as many requests as it takes. Returns how many could be."""
+    retried = 0
+    for passed in range(0, total, DROPPED_PER_REQUEST):
+        retried += ask(RetryDropped(None, skip=passed - retried)).count
+    return retried
 
 
 @system_message(110, since=8)
@@ -431,6 +445,8 @@ class KeepHold(Command[HoldPosition]):
     sink_end: SinkEnd | None
     bytes_max: Annotated[int, Meta(ge=1, le=HOLD_BYTES_MAX)]
     age_max_ns: Count
+    limits_bytes: bool = added(since=16, default=True, repr=False)
+    """If not, `bytes_max` is only for older cluster versions, whose holds need a limit."""
 
 
 @system_message(10)

@@ -16,7 +16,6 @@ from ...actors.limits import SECOND_NS
 from ...actors.machine.requests.effect_rows import backlog_warning, count_effects
 from ...actors.machine_state.state import State
 from ...actors.machine_state.streams import Hold
-from ...actors.machine_state.timers import GIVEN_UP_MAX
 from ...actors.plain.contents import ignore_result
 from ...actors.protocol.slot_layout import EVENT
 from ...actors.system_messages.effect_requests import EffectCount
@@ -125,9 +124,9 @@ def _hold_fields(state: State, hold: Hold) -> Fields:
     oldest = state.events.read(hold.position, 1)
     return {
         "waiting_bytes": state.events.kept.bytes_after(hold.position),
-        "bytes_max": hold.bytes_max,
+        "bytes_max": hold.limit_bytes,
         "oldest_s": EVENT.unpack_from(oldest)[-1] / SECOND_NS if oldest else None,
-        "age_max_s": hold.age_max_ns / SECOND_NS,
+        "age_max_s": hold.limit_s,
         "is_dropped": bool(hold.dropped),
     }
 
@@ -142,5 +141,4 @@ def _given_up_text(count: EffectCount, new: int) -> str:
     what = f"1 {count.name} effect was" if new == 1 else f"{new:,} {count.name} effects were"
     if not count.given_up:
         return f"{what} given up. None is kept for a retry."
-    limit = " That is the limit, so older ones are lost." if count.given_up >= GIVEN_UP_MAX else ""
-    return f"{what} given up. `leftfold effects --given-up` lists {count.given_up:,}.{limit}"
+    return f"{what} given up. `leftfold effects --given-up` lists {count.given_up:,}."

@@ -72,6 +72,7 @@ from ..replica.running_command import (
     APPLYING,
     EVENT_BYTES,
     IDLE,
+    OWED_COUNT,
     RUNNING,
     RunningCommand,
 )
@@ -258,8 +259,7 @@ class Logic:
             elif kind == slots.ASK_ORDINALS:
                 self._send_ordinals(unpack_ask_ordinals(slot))
             elif kind == slots.MEMORY:
-                asked_ns = monotonic_ns()
-                self._write(self.applied, pack_memory(reusable_bytes(), monotonic_ns() - asked_ns))
+                self._report_memory()
             elif kind == slots.BUILD:
                 self._report_preparation(slot)
             elif kind == slots.ASK_CULPRIT:
@@ -558,6 +558,11 @@ class Logic:
 
     def _write_to_journal(self, slot: bytes) -> None:
         self._write(self.snapshot, slot)
+
+    def _report_memory(self) -> None:
+        asked_ns = monotonic_ns()
+        self.running_command.words[OWED_COUNT] = self.machine.state.timers.owed_count
+        self._write(self.applied, pack_memory(reusable_bytes(), monotonic_ns() - asked_ns))
 
     def _collect_children(self) -> None:
         for task, child in (

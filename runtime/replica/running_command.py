@@ -22,7 +22,7 @@ from attrs import define
 
 from ...actors.protocol.slot_layout import COMMAND, FRAME_BYTES_MAX, SlotType, Status, reply_slot
 
-WORDS = 11
+WORDS = 12
 (
     INDEX,
     ORDINAL,
@@ -35,11 +35,12 @@ WORDS = 11
     BUILD_ENTRY,
     GATEWAY_TURNS,
     MEMORY_PERCENT,
+    OWED_COUNT,
 ) = range(WORDS)
-"""EVENT_BYTES and MAY_ARCHIVE are for consensus/memory_room.py: the size of the retained events, and
-whether the app both emits events and has commands that free memory. BUILD_ENTRY is the index of the
-last entry that may change the build. GATEWAY_TURNS is the gateway's heartbeat, which is not among the
-metrics because those stand still on a full disk."""
+"""EVENT_BYTES, MAY_ARCHIVE and OWED_COUNT are for consensus/memory_room.py: the size of the retained
+events, whether the app both emits events and has commands that free memory, and `Timers.owed_count`.
+BUILD_ENTRY is the index of the last entry that may change the build. GATEWAY_TURNS is the gateway's
+heartbeat, which is not among the metrics because those stand still on a full disk."""
 QUERY_BYTES_MAX = FRAME_BYTES_MAX
 COSTS_AT = WORDS * 8 + QUERY_BYTES_MAX
 COSTS_BYTES_MAX = 64 * 1024

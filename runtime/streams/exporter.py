@@ -5,8 +5,9 @@ exporter, sink and leader may die at any time, and two exporters never write the
 retention hold only keeps the cluster from dropping events: it follows the sink, which is the source
 of truth. Only a file whose events have all been rotated away is taken to end where the hold says.
 
-If events are missing, or the sink ends with one that this cluster never emitted, the exporter exits
-with the reason, and an operator decides where to resume.
+If events are missing, even at the first start, or a table or a file has been emptied, or the sink
+ends with an event that this cluster never emitted, the exporter exits with the reason, and an operator
+decides where to resume.
 """
 
 import asyncio
@@ -19,7 +20,7 @@ from typing import TypeVar
 
 from attrs import define, field
 
-from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES, SECOND_NS
+from ...actors.limits import HOLD_BYTES, NO_LIMIT, SECOND_NS
 from ...actors.machine_state.streams import Hold, SinkEnd
 from ...actors.post import is_hold_of_posts
 from ...actors.system_messages.system_requests import (
@@ -67,8 +68,8 @@ class Exporter:
     sink: Sink
     record_of: Callable[[RawEvent], Record | None]
     hold_name: str
-    hold_bytes_max: int = HOLD_BYTES
-    hold_age_max_ns: int = HOLD_AGE_NS
+    hold_bytes_max: int = NO_LIMIT
+    hold_age_max_ns: int = NO_LIMIT
     after: Position = BEFORE_ALL
     """The operator has chosen to skip the events up to here."""
     accept_gap: bool = False
@@ -236,9 +237,10 @@ class Exporter:
         known = [end for end in (self._end, hold and hold.sink_end) if end is not None]
         former_end = max(known, key=lambda end: end.position, default=None)
         self._end = await self._find_end(former_end)
-        is_new = hold is None and self._end is None and self.after == BEFORE_ALL
+        # The first post creates its hold, so without one, the events that are gone held no post.
+        has_no_posts = is_hold_of_posts(self.hold_name) and self._is_first(hold)
         self.position = max(self.after, await self._position_of(hold))
-        await self._move_hold(accept_gap=is_new or self.accept_gap)
+        await self._move_hold(accept_gap=has_no_posts or self.accept_gap)
         self.accept_gap, self._is_synced = False, True
         if self._end is None and former_end is not None:
             self.cluster.report(
@@ -247,6 +249,10 @@ class Exporter:
                 f"{position_text(former_end.position)}. It is refilled with those after "
                 f"{position_text(self.position)}.",
             )
+
+    def _is_first(self, hold: Hold | None) -> bool:
+        """Whether this export has never run, and is to begin with the first event."""
+        return hold is None and self._end is None and self.after == BEFORE_ALL
 
     async def _find_end(self, former_end: SinkEnd | None) -> SinkEnd | None:
         """Where the sink ends, or where it ended before its last events were rotated away."""
@@ -347,7 +353,9 @@ class Exporter:
         self, position: Position, end: SinkEnd | None, *, accept_gap: bool = False
     ) -> Position | None:
         """Returns where the hold is now; None if the events after `position` are gone."""
-        limits = self.hold_bytes_max, self.hold_age_max_ns
+        limits_bytes = self.hold_bytes_max != NO_LIMIT
+        bytes_max = self.hold_bytes_max if limits_bytes else HOLD_BYTES
+        limits = bytes_max, self.hold_age_max_ns, limits_bytes
         request = KeepHold(self.hold_name, position, accept_gap, end, *limits)
         return (await self.cluster.ask_or_end(request)).position
 
@@ -364,6 +372,12 @@ class Exporter:
     async def _gap(self) -> OperatorError:
         overview = await self.cluster.query(ReadOverview())
         hold, floor = overview.holds.get(self.hold_name), position_text(overview.floor)
+        if self._is_first(hold):
+            return OperatorError(
+                f"{self.sink.location} would lack the events up to {floor}, which the cluster no "
+                "longer keeps. Nothing was written. To begin with the oldest event that it has, add "
+                "--accept-gap, for this start only."
+            )
         has_all_unsent = hold is not None and hold.position >= overview.floor
         if has_all_unsent and self._end is None and is_hold_of_posts(self.hold_name):
             return OperatorError(

@@ -23,7 +23,7 @@ from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
 from .address import parse_url
 from .records import Record
-from .stream import TIMEOUT_S, SinkMoved, SinkWarning, Unacceptable
+from .stream import TIMEOUT_S, EndUnknown, SinkMoved, SinkWarning, Unacceptable
 
 CREATE = """
 CREATE TABLE {} (
@@ -73,6 +73,7 @@ class Table:
         self._may_add_audience = True
         self._was_blocked = False
         self._backend = 0
+        self._end: SinkEnd | None = None
 
     async def open(self, *, writing: bool) -> None:
         timeout_ms = round(TIMEOUT_S * 1000)
@@ -116,7 +117,14 @@ class Table:
 
     async def end(self) -> SinkEnd | None:
         row = await (await self._connection.execute(self._sql(LAST))).fetchone()
-        return None if row is None else SinkEnd(row[:3], row[3])
+        self._end = None if row is None else SinkEnd(row[:3], row[3])
+        return self._end
+
+    def end_after_rotation(self, known: SinkEnd) -> SinkEnd:
+        """See `Rotates`. Whoever has emptied the table may have used its rows."""
+        if self._end is None:
+            raise EndUnknown("no row shows where it ended. Put its last row back")
+        return self._end
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:
         try:

@@ -4,12 +4,12 @@ are deleted."""
 import json
 import os
 import resource
-from contextlib import ExitStack, contextmanager
+from contextlib import contextmanager
 from functools import partial
 
 import pytest
 import redis
-from apps import archives
+from apps import archives, beacons
 from apps.albums import Photo
 from campaign_length import in_long
 from fix_desk import Member
@@ -194,10 +194,7 @@ def test_three_full_replicas_archive_half_of_their_actors_and_take_commands_agai
         assert 0 < len(refused) < len(half), "nothing is exported yet"
         assert "until an exporter has caught up" in str(outcomes[-1])
 
-        with open(os.devnull, "r+") as null, ExitStack() as stack:
-            exporter = start_command(export, [null] * 3, APPS)
-            stack.callback(exporter.wait)
-            stack.callback(exporter.kill)
+        with in_background(*export):
             archive(client, refused)
             wait_until(lambda: is_accepted(client, 50_000, command), "commands are accepted again")
             assert len(fill(client, command, 60_000)) > len(stored) // 4
@@ -207,6 +204,65 @@ def test_three_full_replicas_archive_half_of_their_actors_and_take_commands_agai
         running.agree()
         died = [event for member in running.replicas.values() for event in member.events("died")]
         assert len(died) == 3, running.output()
+
+
+@contextmanager
+def in_background(*arguments, variables=None):
+    with open(os.devnull, "r+") as null:
+        process = start_command(arguments, [null] * 3, APPS, variables)
+        try:
+            yield
+        finally:
+            process.kill()
+            process.wait()
+
+
+@pytest.mark.sampled
+def test_ticks_without_an_exporter_or_a_worker_wait_for_memory_and_nothing_is_lost(tmp_path):
+    events, reports, beacon = tmp_path / "events.jsonl", tmp_path / "reports", beacons.Beacon
+    reports.touch()
+    with (
+        limited_cluster(tmp_path, "option", "beacons:app") as running,
+        BlockingClient.connect(running.addresses, deadline_s=DEADLINE_S) as client,
+    ):
+        connect = "--connect", ",".join(f"{host}:{port}" for host, port in running.addresses)
+        export = "export", "beacons:app", "--to", events, "--format", "beacons:number", *connect
+        first = leftfold(*export, "--once", cwd=APPS)
+        assert not first.returncode and "keeps later events" in first.stdout + first.stderr
+        client.ask("b", beacon.start())
+
+        def leaders(name):
+            return running.counters(running.leader())[name]
+
+        wait_until(lambda: leaders("memory_full"), "memory is full")
+        wait_until(lambda: leaders("timers_late_ms") > 3_000, "timers wait")
+        count = client.query("b", beacon.count())
+        with pytest.raises(MemoryFull, match="MiB of events wait for an exporter"):
+            client.ask("b", beacon.stop())
+        assert 0.8 < leaders("memory_in_use_bytes") / OPTION_BYTES < 0.99
+        assert client.query("b", beacon.count()) == count, "requests do not wait for these ticks"
+
+        with in_background(*export):
+            wait_until(lambda: is_accepted(client, "b", beacon.dim()), "it catches up")
+            wait_until(lambda: client.query("b", beacon.count()) > count, "the ticks go on")
+            wait_until(lambda: is_accepted(client, "b", beacon.stop()), "commands are accepted")
+        count = client.query("b", beacon.count())
+        assert not leftfold(*export, "--once", cwd=APPS).returncode
+        with events.open() as lines:
+            assert [json.loads(line)["fields"] for line in lines] == [*range(1, count + 1)]
+        wait_until(
+            lambda: not json.loads(leftfold("effects", "--json", *connect).stdout)["total"],
+            "all effects are given up",
+        )
+        with in_background("work", "beacons:app", *connect, variables={"REPORTS": str(reports)}):
+
+            def is_all_reported():
+                leftfold("effects", "--retry", "all", "--class", "Report", "--given-up", *connect)
+                return {*map(int, reports.read_text().split())} == {*range(10, count + 1, 10)}
+
+            wait_until(is_all_reported, "every effect has run")
+        running.agree()
+        assert not any(member.events("died") for member in running.replicas.values())
 
 
 @pytest.mark.sampled

@@ -2,11 +2,12 @@
 
 import re
 import sys
+from shlex import quote
 from typing import Annotated
 
 from cyclopts import Parameter
 
-from ...actors.limits import HOLD_AGE_NS, HOLD_BYTES, HOLD_BYTES_MAX, SECOND_NS
+from ...actors.limits import HOLD_BYTES_MAX, NO_LIMIT, SECOND_NS
 from ...actors.post import CLUSTER_NAME, CLUSTER_NAME_RULE, hold_name
 from ...actors.system_messages.system_requests import NameCluster
 from ...runtime.builds.load_app import load_app, load_function
@@ -35,8 +36,8 @@ def export(
     format: str = "",
     posts_to: str = "",
     sender: Annotated[str, Parameter(name="--as")] = "",
-    hold_mib: Annotated[int, between(1, HOLD_BYTES_MAX // MIB)] = HOLD_BYTES // MIB,
-    hold_days: Annotated[float, between(0.001, 3_660)] = HOLD_AGE_NS // DAY_NS,
+    hold_mib: Annotated[int | None, between(1, HOLD_BYTES_MAX // MIB)] = None,
+    hold_days: Annotated[float | None, between(0.001, 3_660)] = None,
     after: str = "",
     accept_gap: bool = False,
     once: bool = False,
@@ -68,14 +69,14 @@ def export(
     sender
         With --posts-to: the name of this cluster, to which failed posts are returned.
     hold_mib
-        How many MiB of events the cluster retains for this export while it lags.
+        Let the cluster drop unexported events once they exceed this many MiB. Posts are never dropped.
     hold_days
-        How many days the cluster retains events for this export while no exporter runs.
+        Let the cluster drop unexported events after this many days without an exporter.
     after
         Skip the events up to this position, INDEX.ORDINAL.NUMBER.
     accept_gap
-        Start even if events expired before they were exported. If the output file and its rotated
-        files have lost all their events, the export starts over.
+        Start even if events expired before they were exported, as for a first export of an older
+        cluster. If the table or the file has been emptied, write all retained events again.
     once
         Exit when all events have been written.
     json
@@ -102,8 +103,8 @@ def export(
             sink,
             records,
             hold_name(posts_to) if posts_to else short_name(sink.location),
-            hold_mib * MIB,
-            round(hold_days * DAY_NS),
+            NO_LIMIT if hold_mib is None else hold_mib * MIB,
+            NO_LIMIT if hold_days is None else round(hold_days * DAY_NS),
             position,
             accept_gap,
             once,
@@ -114,6 +115,8 @@ def export(
             if sender:
                 await service.cluster.ask_or_end(NameCluster(sender))
             await exporter.run()
+            if not posts_to:
+                service.report("info", _hold_note(exporter.hold_name))
 
         service.run(
             run,
@@ -121,6 +124,13 @@ def export(
             lambda: {"written": exporter.written, "position": position_text(exporter.position)},
         )
     return 0
+
+
+def _hold_note(name: str) -> str:
+    return (
+        "The cluster keeps later events in memory for the next run. If there is none, end that with "
+        f"`leftfold streams --release {quote(name)}`."
+    )
 
 
 def _check_posts(posts_to: str, sender: str, format: str) -> None:

@@ -10,6 +10,7 @@ import attrs
 from ...actors.limits import SECOND_NS
 from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.system_requests import (
+    DROPPED_PER_REQUEST,
     NO_KEY,
     DiscardDropped,
     DiscardDroppedTimers,
@@ -21,6 +22,7 @@ from ...actors.system_messages.system_requests import (
     RetryDropped,
     RetryDroppedTimers,
     RetryParked,
+    retry_all_dropped,
 )
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
@@ -84,7 +86,7 @@ def parked(
             if total and not ((dropped or dropped_timers) and id is None):
                 count = client.ask(NO_KEY, (RetryParked if retry else DiscardParked)(id)).count
             if dropped_total and not count and (dropped or id is not None):
-                count = client.ask(NO_KEY, (RetryDropped if retry else DiscardDropped)(id)).count
+                count = _change_dropped(client, id, dropped_total, is_retry=bool(retry))
             if timers_total and not count and (dropped_timers or id is not None):
                 request = (RetryDroppedTimers if retry else DiscardDroppedTimers)(id)
                 count = client.ask(NO_KEY, request).count
@@ -120,6 +122,16 @@ def parked(
         print("Timers that were dropped, because their handlers raised Rejected:")
         _show(timer_rows, timers_total, "dropped")
     return 0
+
+
+def _change_dropped(client: BlockingClient, id: int | None, total: int, *, is_retry: bool) -> int:
+    """Retry or discard one dropped result, or all. Returns how many that were."""
+    if id is not None:
+        return client.ask(NO_KEY, (RetryDropped if is_retry else DiscardDropped)(id)).count
+    if is_retry:
+        return retry_all_dropped(lambda request: client.ask(NO_KEY, request), total)
+    batches = range(0, total, DROPPED_PER_REQUEST)
+    return sum(client.ask(NO_KEY, DiscardDropped(None)).count for _ in batches)
 
 
 def _parse_id(text: str) -> int | None:

@@ -211,13 +211,14 @@ groups:
             (
               leftfold_hold_waiting_bytes / leftfold_hold_limit_bytes > 0.5
               or leftfold_hold_oldest_age_seconds / leftfold_hold_limit_seconds > 0.5
+              or leftfold_hold_waiting_bytes / on (job, instance) group_left leftfold_consensus_memory_limit_bytes > 0.1
             )
             and leftfold_hold_dropped == 0
             and on (job, instance) leftfold_leads == 1
           )
         labels: {severity: critical}
         annotations:
-          summary: "The hold {{ $labels.hold }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of a limit."
+          summary: "The hold {{ $labels.hold }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of its limit, or of memory."
           runbook: docs/operations/monitoring.md#leftfoldholdnearlimit
       - alert: LeftfoldHoldDropped
         expr: >-

@@ -55,11 +55,15 @@ HOLD_GAUGES: tuple[Gauge, ...] = (
     ),
     (
         "limit_bytes",
-        "The backlog size at which an export's retention hold is dropped.",
+        "The backlog size at which an export's retention hold is dropped. No sample without a limit.",
         lambda each: each["bytes_max"],
     ),
     ("oldest_age_seconds", "Age of the oldest unexported event.", lambda each: each["age_s"]),
-    ("limit_seconds", "The age at which the hold may be dropped.", lambda each: each["age_max_s"]),
+    (
+        "limit_seconds",
+        "The age at which the hold may be dropped. No sample without a limit.",
+        lambda each: each["age_max_s"],
+    ),
     (
         "dropped",
         "1 if the hold has exceeded a limit, and keeps no events.",

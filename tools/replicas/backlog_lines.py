@@ -41,8 +41,8 @@ def hold_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
     """The holds whose exporters are a minute or more behind."""
     for name, hold in report["holds"].items() if report else ():
         if not hold["is_dropped"] and (age_s := now_s - (hold["oldest_s"] or now_s)) >= 60:
-            limit = _duration(hold["age_max_s"])
-            yield f"hold {name!r}: an event has waited for {_duration(age_s)}, of at most {limit}"
+            limit = f", of at most {_duration(hold['age_max_s'])}" if hold["age_max_s"] else ""
+            yield f"hold {name!r}: an event has waited for {_duration(age_s)}{limit}"
 
 
 def certificate_lines(status: dict[str, Any], now_s: float) -> Iterator[str]:

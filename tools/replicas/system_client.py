@@ -12,7 +12,6 @@ import msgspec
 from attrs import define, field
 
 from ...actors.errors import Rejected
-from ...actors.limits import SECOND_NS
 from ...actors.protocol import error_texts
 from ...actors.protocol.error_texts import explained_dead_letter
 from ...actors.protocol.plain_text import one_line
@@ -82,8 +81,8 @@ def overview_fields(overview: Overview) -> dict[str, Any]:
         name: {
             "position": position_text(hold.position),
             "waiting_bytes": overview.held_bytes[name],
-            "bytes_max": hold.bytes_max,
-            "age_max_s": hold.age_max_ns / SECOND_NS,
+            "bytes_max": hold.limit_bytes,
+            "age_max_s": hold.limit_s,
             "dropped": hold.dropped or None,
             "has_lost_events": hold.position < overview.floor,
         }
@@ -106,7 +105,8 @@ def overview_lines(fields: dict[str, Any]) -> Iterator[str]:
             lost = "events are lost" if hold["has_lost_events"] else "no event is lost yet"
             yield f"{line}; DROPPED, since {hold['dropped']}; {lost}"
         else:
-            yield f"{line}; {hold['waiting_bytes'] / MIB:.1f} of {hold['bytes_max'] / MIB:g} MiB pending"
+            limit = f" of {hold['bytes_max'] / MIB:g}" if hold["bytes_max"] else ""
+            yield f"{line}; {hold['waiting_bytes'] / MIB:.1f}{limit} MiB pending"
     for name in fields["sources"] or ():
         source = fields["sources"][name]
         line = (

@@ -10,8 +10,10 @@ from math import ceil
 from attrs import Factory, define, frozen
 
 from ...app import App
+from ...limits import NO_LIMIT
 from ...machine_state.jobs import StoredJob
 from ...machine_state.state import State
+from ...machine_state.streams import Hold
 from ...protocol.time_bodies import Batch
 from .waits import Waits
 
@@ -33,13 +35,19 @@ OVERRUN_MAX = 4
 """But an estimate always rises so far that a batch like the last one overruns by at most this factor."""
 HOLD_SHARE = 4
 """Jobs wait while 1/N of a hold's limit is used. That leaves the rest to clients' commands."""
+UNLIMITED_SHARE_BYTES = 64 << 20
+"""Without a limit, they wait at this backlog, so that no job outruns an exporter until memory is full."""
+
+
+def _share_of(hold: Hold) -> int:
+    return UNLIMITED_SHARE_BYTES if hold.bytes_max == NO_LIMIT else hold.bytes_max // HOLD_SHARE
 
 
 def awaited_hold(state: State) -> str | None:
     """Return the exporter that jobs have to wait for, if any."""
     kept = state.events.kept
     for name, hold in state.streams.holds.items():
-        room = hold.bytes_max // HOLD_SHARE
+        room = _share_of(hold)
         if not hold.dropped and kept.size_bytes > room and kept.bytes_after(hold.position) > room:
             return name
     return None
@@ -86,7 +94,7 @@ class Pacer:
             self._app = app
             self.forget()
         holds = waits.state.streams.holds.values()
-        hold_shares = [hold.bytes_max // HOLD_SHARE for hold in holds]
+        hold_shares = [*map(_share_of, holds)]
         bytes_max = min([BATCH_BYTES, *hold_shares])
         awaits_exporter = awaited_hold(waits.state) is not None
 

@@ -350,7 +350,7 @@ class Effects:
             # The deadline tells a sweep how old it is.
             kept = evolve(timer, deadline_ns=self.state.time_ns)
             item = Dropped(kept, "", is_given_up=True)
-            timers.drop(item, bounds_bytes=self.executor.rules.messages_enlarged)
+            timers.drop(item, self.executor.rules)
 
     def _options(self, effect: PendingEffect) -> EffectOptions:
         return options_of(self.app.messages[effect.message_id])

@@ -17,7 +17,7 @@ from ...system_messages import effect_requests
 from ...system_messages import system_requests as requests
 from ..execution import Executor
 from .effect_rows import class_names, row_of
-from .pages import page_of
+from .pages import ROWS_MAX
 
 
 @define(eq=False)
@@ -30,16 +30,18 @@ class GivenUpEffects:
 
     def rows(self, request: effect_requests.ListGivenUp) -> requests.EffectRows:
         """A page of one class."""
-        items = self.state.timers.given_up.get(request.message_id, {}).values()
+        shelf = self.state.timers.given_up.get(request.message_id)
+        if shelf is None:
+            return requests.EffectRows([], 0)
         names = class_names(self.app)
-        page = page_of(items, request.skip, request.count)
+        page = (shelf[key] for key in shelf.names(request.skip, min(request.count, ROWS_MAX)))
         rows = [
             evolve(
                 row_of(self.app, names, item.timer), phase="given up", obstacle=self._obstacle(item)
             )
             for item in page
         ]
-        return requests.EffectRows(rows, len(items))
+        return requests.EffectRows(rows, len(shelf))
 
     def retry(self, request: effect_requests.RetryGivenUp) -> requests.Affected:
         """Retry abandoned effects. Those that cannot run stay, and a request for only such an

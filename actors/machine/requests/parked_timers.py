@@ -4,7 +4,7 @@ Each of them is a timer whose method has failed and was rolled back (transaction
 it due again, and it is parked again if it still fails.
 
 One whose method has raised `Rejected` is *dropped* instead. That may be what the
-author meant, so no new build retries it, and it does not keep a build from removing its class.
+author meant, so no new build retries it.
 """
 
 from collections.abc import Collection, Iterable
@@ -14,6 +14,7 @@ from attrs import define, evolve
 from ...app import App
 from ...errors import Rejected
 from ...machine_state.pending_effects import EFFECT, decode_effect
+from ...machine_state.shelves import Shelf
 from ...machine_state.state import State
 from ...machine_state.timers import Dropped, Timer
 from ...protocol import wordings
@@ -55,7 +56,7 @@ class ParkedTimers:
     ) -> requests.ParkedRows:
         """A page of dropped results or dropped timers."""
         dropped = self._dropped(request)
-        page = page_of(dropped.values(), request.skip)
+        page = (dropped[id] for id in dropped.names(request.skip, PAGE_ROWS))
         items = ((item.timer, item.failure) for item in page)
         rows = self._rows(items, self.executor.observers.drops)
         return requests.ParkedRows(rows, len(dropped))
@@ -79,7 +80,8 @@ class ParkedTimers:
     ) -> requests.Affected:
         """Make them due. Those that cannot be delivered stay, and asking for one is rejected."""
         dropped, count = self._dropped(request), 0
-        for id in _chosen(request.id, dropped):
+        skip = request.skip if isinstance(request, requests.RetryDropped) else 0
+        for id in _chosen_dropped(request.id, dropped, skip):
             try:
                 self.state.timers.restore(self._deliverable(dropped[id]))
             except Rejected:
@@ -95,12 +97,12 @@ class ParkedTimers:
     ) -> requests.Affected:
         """Forget them."""
         dropped = self._dropped(request)
-        ids = _chosen(request.id, dropped)
+        ids = _chosen_dropped(request.id, dropped)
         for id in ids:
             del dropped[id]
         return requests.Affected(len(ids))
 
-    def _dropped(self, request: object) -> dict[int, Dropped]:
+    def _dropped(self, request: object) -> Shelf[int]:
         timers = self.state.timers
         return timers.dropped_timers if isinstance(request, ABOUT_TIMERS) else timers.dropped
 
@@ -157,3 +159,7 @@ class ParkedTimers:
 
 def _chosen(id: int | None, ids: Collection[int]) -> list[int]:
     return [*ids] if id is None else [id] if id in ids else []
+
+
+def _chosen_dropped(id: int | None, shelf: Shelf[int], skip: int = 0) -> list[int]:
+    return shelf.names(skip, requests.DROPPED_PER_REQUEST) if id is None else _chosen(id, shelf)

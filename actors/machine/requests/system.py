@@ -16,10 +16,10 @@ from ...app import App
 from ...codec.integers import encode_64_bits
 from ...codec.message_codec import record_codec
 from ...errors import Rejected
-from ...limits import ANSWER_BYTES_MAX, HOLD_BYTES, HOLDS_MAX, OUTSIDE_BYTES_MAX
+from ...limits import ANSWER_BYTES_MAX, HOLD_BYTES, HOLDS_MAX, NO_LIMIT, OUTSIDE_BYTES_MAX
 from ...machine_state.state import State
 from ...machine_state.streams import Hold
-from ...post import EncodedCommand, by_id, posts_in
+from ...post import EncodedCommand, by_id, is_hold_of_posts, posts_in
 from ...protocol.assigned_ids import ACTOR, Claim, assign
 from ...protocol.failure import shortened
 from ...protocol.slot_layout import Status, events_of
@@ -138,36 +138,49 @@ def _read_events(state: State, request: requests.ReadEvents) -> requests.Events:
     return requests.Events(run, state.events.floor)
 
 
-def _keep_hold(state: State, request: requests.KeepHold) -> requests.HoldPosition:
-    check_name(request.name)
-    if not state.streams.has_room_for(request.name):
-        raise Rejected(f"there are {HOLDS_MAX} holds: release one whose exporter has ended")
-    if request.position[0] >= state.index:
-        raise Rejected("the log has not reached this position")
-    position = max(request.position, state.events.floor)
-    if position != request.position and not request.accept_gap:
-        return requests.HoldPosition(None)
-    before = state.streams.holds.get(request.name)
-    state.streams.holds[request.name] = Hold(
-        position if before is None else before.start,
-        position,
-        request.sink_end,
-        request.bytes_max,
-        request.age_max_ns,
-        state.clock_ns,
-    )
-    state.streams.protect(state.events)
-    return requests.HoldPosition(position)
+@frozen
+class Holds:
+    """Answers exporters' and operators' requests about retention holds."""
 
+    app: App
+    state: State
+    executor: Executor
 
-def _release_hold(state: State, request: requests.ReleaseHold) -> Done:
-    if request.checked is not None:
-        newer = events_of(state.events.read(request.checked, HOLD_BYTES))
-        if any(posts_in(newer, request.name)):
-            raise Rejected("a post has just been added to this hold, so it is still in use")
-    hold = state.streams.holds.pop(request.name, None)
-    state.streams.protect(state.events)
-    return Done(hold is not None)
+    def keep(self, request: requests.KeepHold) -> requests.HoldPosition:
+        """Create, move or renew a hold."""
+        state = self.state
+        check_name(request.name)
+        if not state.streams.has_room_for(request.name):
+            raise Rejected(f"there are {HOLDS_MAX} holds: release one whose exporter has ended")
+        if request.position[0] >= state.index:
+            raise Rejected("the log has not reached this position")
+        position = max(request.position, state.events.floor)
+        if position != request.position and not request.accept_gap:
+            return requests.HoldPosition(None)
+        before = state.streams.holds.get(request.name)
+        hold = Hold(
+            position if before is None else before.start,
+            position,
+            request.sink_end,
+            request.bytes_max if request.limits_bytes else NO_LIMIT,
+            request.age_max_ns,
+            state.clock_ns,
+        )
+        is_owed = is_hold_of_posts(request.name) and self.executor.rules.owed_work_kept
+        state.streams.holds[request.name] = hold.unlimited() if is_owed else hold
+        state.streams.protect(state.events)
+        return requests.HoldPosition(position)
+
+    def release(self, request: requests.ReleaseHold) -> Done:
+        """Remove a hold. That takes no memory."""
+        state = self.state
+        if request.checked is not None:
+            newer = events_of(state.events.read(request.checked, HOLD_BYTES))
+            if any(posts_in(newer, request.name)):
+                raise Rejected("a post has just been added to this hold, so it is still in use")
+        hold = state.streams.holds.pop(request.name, None)
+        state.streams.protect(state.events)
+        return Done(hold is not None)
 
 
 def _overview(state: State, _: requests.ReadOverview) -> requests.Overview:
@@ -257,8 +270,8 @@ COMMANDS: Methods = {
     job_requests.RetryJob: (JobRequests, JobRequests.retry),
     job_requests.ResumeJob: (JobRequests, JobRequests.resume),
     job_requests.DiscardJob: (JobRequests, JobRequests.discard),
-    requests.KeepHold: (None, _keep_hold),
-    requests.ReleaseHold: (None, _release_hold),
+    requests.KeepHold: (Holds, Holds.keep),
+    requests.ReleaseHold: (Holds, Holds.release),
     requests.ImportMessage: (Imports, Imports.take),
     requests.BeginSource: (Origins, Origins.begin),
     requests.ResumeSource: (Origins, Origins.resume),

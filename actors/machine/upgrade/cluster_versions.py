@@ -176,7 +176,7 @@ def _repair_types(switch: Switch) -> None:
 def _give_up_outdated_timers(switch: Switch) -> None:
     # Older rules noticed only at a retry that a build had removed an argument of a dropped timer.
     dropped = switch.state.timers.dropped_timers
-    for id, item in dropped.items():
+    for id, item in [*dropped.items()]:
         try:
             switch.old_app.decode_whole(item.timer.message_id, item.timer.body, item.version or 0)
         except MemoryError:
@@ -263,6 +263,10 @@ def _forget_origins(switch: Switch) -> None:
     switch.state.streams.forget_origins()
 
 
+def _lift_limits_of_posts(switch: Switch) -> None:
+    switch.state.streams.lift_limits_of_posts(switch.state.events)
+
+
 def _raise_version_of_previous_build(switch: Switch) -> None:
     previous = BuildRecord.read(switch.state.previous_build)
     oldest = FIRST if switch.rules.rollbacks_never_lower_version else CODE_COMPATIBLE_SINCE
@@ -309,6 +313,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("jobs_follow_runs", When.ENDS, _let_jobs_interleave),
         ("timers_ordered", When.ENDS, _forget_overrun),
         ("sources_recognized", When.ENDS, _forget_origins),
+        ("owed_work_kept", When.BEGINS, _lift_limits_of_posts),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

@@ -11,6 +11,11 @@ The invariant: whatever is refused, there is room for the commands that free mem
 actors' data as events, so in an app that could do that, the room for retained events always counts as
 taken. Beyond that room, events wait for an exporter, and so do those commands once little is left.
 
+Timers go on while memory is full, since they may free some. But the cluster drops nothing that it owes,
+so those that emit events or start effects would use up the reserve. So during a refusal, all timers wait
+(../proposing/time_entries.py) while an exporter is behind, or once logic has grown by a `step`. None
+overtakes another.
+
 Memory is measured at each housekeeping. If the growth per command could use up the room
 between two of those, the leader is *paced*: it takes no more commands than will fit. Python then
 measures before each entry. The fast path goes on until it has taken that many, or logic has worked
@@ -26,7 +31,14 @@ from ....actors.limits import Limits
 from ....shm import Counters, Producer
 from ...protocol.memory_slots import ASK_MEMORY
 from ...replica.memory_use import GIB, MemoryGauge, Usage, usage_text
-from ...replica.running_command import EVENT_BYTES, MAY_ARCHIVE, MEMORY_PERCENT, PID, RunningCommand
+from ...replica.running_command import (
+    EVENT_BYTES,
+    MAY_ARCHIVE,
+    MEMORY_PERCENT,
+    OWED_COUNT,
+    PID,
+    RunningCommand,
+)
 from .memory_growth import MemoryGrowth
 
 RESERVE_SHARE, RESERVE_BYTES_MAX = 10, 2 * GIB
@@ -57,7 +69,9 @@ WARNINGS = {
     NEARLY_FULL: "Near the limit, commands will be refused.",
 }
 REMEDY = "Delete actors, or give every replica more memory."
-EXPORT_REMEDY = "Commands that free memory are refused too, until an exporter has caught up: see `leftfold streams`."
+OWED_COUNT_NAMED = 1_000
+"""From this many on, effects and results are named as a cause."""
+EXPORT_REMEDY = "Commands that free memory are refused too, until an exporter has caught up."
 
 
 class Thresholds(NamedTuple):
@@ -71,7 +85,8 @@ class Thresholds(NamedTuple):
     """Commands are also refused once this much is taken, since the holes evidently do not fit."""
     step: int
     """How much more may be taken each time that deleting ends a refusal, to try the new holes. It is
-    also how many bytes of events may always wait for an exporter."""
+    also how many bytes of events may always wait for an exporter, and what timers may add during a
+    refusal."""
     last_resort: int
     """No such step goes beyond this. The rest is for commands that free memory."""
 
@@ -109,6 +124,8 @@ class MemoryRoom:
     """Why commands are refused; empty while there is room."""
     waits_for_export: bool = field(default=False, init=False)
     """Whether the commands that free memory are refused as well."""
+    timers_wait: bool = field(default=False, init=False)
+    """Whether timers wait too."""
     is_paced: bool = field(default=False, init=False)
     commands_max: int = field(default=0, init=False)
     """While paced: how many commands may be unapplied."""
@@ -116,10 +133,16 @@ class MemoryRoom:
     """While paced: how long logic may work before memory is measured again, whatever it runs."""
     usage: Usage = field(default=Usage(0, 0, 0, ""), init=False)
     _reusable_bytes: int = field(default=0, init=False)
+    _event_bytes: int = field(default=0, init=False)
     _allowed_bytes: int = field(default=0, init=False)
     """What the kernel's figure may reach, if deleting has lifted a refusal without lowering it."""
     _full_at_bytes: int = field(default=0, init=False)
     """The most that was in use during this refusal."""
+    _timers_max_bytes: int = field(default=0, init=False)
+    """What logic may use during this refusal, before timers wait."""
+    _settled_index: int = field(default=0, init=False)
+    """The last entry from before this refusal or this term. Timers are not blamed for those."""
+    _applied_index: int = field(default=0, init=False)
     _peak_bytes: float = field(default=FIRST_GUESS_BYTES, init=False)
     _grown_bytes: int = field(default=0, init=False)
     _grown_commands: int = field(default=16, init=False)
@@ -134,9 +157,17 @@ class MemoryRoom:
     _pause_ns: int | None = field(default=0, init=False)
     """The least time between two questions; None while one is unanswered."""
 
-    def poll(self, now_ns: int, applied_index: int, commands: int | None) -> None:
+    @property
+    def is_tight(self) -> bool:
+        """Whether memory must be measured before each entry of timers."""
+        taken, logic, limit, _ = self.usage
+        return level_of(taken, logic, limit) != ROOMY
+
+    def poll(
+        self, now_ns: int, applied_index: int, commands: int | None, last_index: int = 0
+    ) -> None:
         """Measure. `commands` counts those that this replica has proposed and applied; it is None
-        unless the replica serves as the leader."""
+        unless the replica serves as the leader. `last_index` is the end of its log."""
         logic = 0 if self.running is None else self.running.words[PID]
         if not logic:
             return
@@ -150,17 +181,32 @@ class MemoryRoom:
         grown_bytes = self.usage.logic_bytes - before.logic_bytes if before.limit_bytes else 0
         # What logic has returned to the kernel was probably among the reusable memory.
         self._reusable_bytes = max(0, self._reusable_bytes + min(0, grown_bytes))
+        self._note_events(grown_bytes)
         if commands is not None:
             self._grown_bytes += max(0, grown_bytes)
             if not self.refusal and commands > self._commands:
                 self._note_growth(commands - self._commands)
             self._commands = commands
-        self._decide(now_ns)
+        if not self.refusal or commands is None:
+            self._settled_index = last_index
+        is_settling = (
+            not self.refusal or commands is None or self._applied_index < self._settled_index
+        )
+        self._applied_index = applied_index
+        self._decide(now_ns, is_settling=is_settling)
         self._ask_logic(now_ns, applied_index)
 
     def measured(self, reusable_bytes: int, took_ns: int) -> None:
         """Take logic's answer, which the next poll uses."""
         self._reusable_bytes, self._pause_ns = reusable_bytes, ASK_TIME_SHARE * took_ns
+
+    def _note_events(self, grown_bytes: int) -> None:
+        """New events that have not made logic grow have filled holes. They can fill all of them before
+        logic is asked again."""
+        assert self.running is not None
+        before, self._event_bytes = self._event_bytes, self.running.words[EVENT_BYTES]
+        filled_bytes = max(0, self._event_bytes - before - max(0, grown_bytes))
+        self._reusable_bytes = max(0, self._reusable_bytes - filled_bytes)
 
     def _event_figures(self) -> tuple[int, int]:
         """The room that is set aside for more events, and the size of those beyond that room."""
@@ -180,12 +226,14 @@ class MemoryRoom:
         faded_bytes = self._peak_bytes * 0.5 ** (commands / half_life)
         self._peak_bytes = max(faded_bytes, self._grown_bytes / self._grown_commands)
 
-    def _decide(self, now_ns: int) -> None:
+    def _decide(self, now_ns: int, *, is_settling: bool) -> None:
         taken, logic, limit, source = self.usage
         at, (set_aside, unexported) = Thresholds.of(limit), self._event_figures()
         taken += set_aside
         reusable = min(self._reusable_bytes, logic)
         in_use, margin = taken - reusable, at.margin if self.refusal else 0
+        if is_settling:
+            self._timers_max_bytes = logic - reusable + at.step
         if taken < at.taken_max and not self.refusal:
             self._allowed_bytes = 0
         if self.refusal:
@@ -198,7 +246,7 @@ class MemoryRoom:
         self.waits_for_export = unexported > at.step and taken >= at.taken_max
         if self.waits_for_export:
             self._export_lag_ns = now_ns
-        remedy = EXPORT_REMEDY if self.waits_for_export else REMEDY
+        remedy = self._remedy(at)
         if in_use >= at.full - margin:
             self._refuse(f"Memory is full: {amounts}. {remedy}", in_use)
         elif taken >= ceiling or now_ns - self._export_lag_ns < CAUGHT_UP_NS:
@@ -212,9 +260,30 @@ class MemoryRoom:
         elif self.refusal:
             self.refusal = ""
             self.report({"warning": "There is room in memory again; commands are accepted."})
+        has_grown = logic - reusable > self._timers_max_bytes or in_use >= at.last_resort
+        self.timers_wait = bool(self.refusal) and (has_grown or self._has_event_backlog(at))
         self._pace(at.step if self.refusal else ceiling - taken)
         self._publish(in_use, logic - reusable, amounts)
         self.counters.counters["memory_growth_bytes"].set(self._growth.measure(now_ns, logic))
+
+    def _has_event_backlog(self, at: Thresholds) -> bool:
+        assert self.running is not None
+        return self.running.words[EVENT_BYTES] > EVENTS_KEPT_BYTES + at.step
+
+    def _remedy(self, at: Thresholds) -> str:
+        """It names what the cluster owes, if that is much."""
+        assert self.running is not None
+        event_bytes, owed_count = self.running.words[EVENT_BYTES], self.running.words[OWED_COUNT]
+        causes: list[str] = []
+        if self._has_event_backlog(at):
+            size = f"{event_bytes >> 20:,} MiB"
+            causes.append(f"{size} of events wait for an exporter: see `leftfold streams`.")
+        if owed_count >= OWED_COUNT_NAMED:
+            causes.append(
+                f"{owed_count:,} effects and results wait for a worker or a retry: see "
+                "`leftfold effects` and `leftfold parked`."
+            )
+        return " ".join([*causes, EXPORT_REMEDY if self.waits_for_export else REMEDY])
 
     def _pace(self, room_bytes: int) -> None:
         per_command = 1 + int(self._peak_bytes)
@@ -242,7 +311,8 @@ class MemoryRoom:
         self.running.words[MEMORY_PERCENT] = 100 * max(0, in_use_bytes) // full_bytes
         level = level_of(in_use_bytes, logic_bytes, limit)
         if level > self.level and not self.refusal:
-            self.report({"warning": f"Memory is short: {amounts}. {WARNINGS[level]} {REMEDY}"})
+            remedy = self._remedy(Thresholds.of(limit))
+            self.report({"warning": f"Memory is short: {amounts}. {WARNINGS[level]} {remedy}"})
         # A warning is repeated only after usage has fallen well below its threshold.
         self.level = max(level, min(self.level, level_of(in_use_bytes, logic_bytes, 0.9 * limit)))
 

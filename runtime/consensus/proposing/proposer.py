@@ -62,7 +62,8 @@ class Proposer:
         """Have memory measured, along with how many commands it took to use that much."""
         applied = self.counters.counters["commands"].value - self.proposals.commands
         is_known = self.lifecycle.leader and self.lifecycle.serving
-        self.memory.poll(now_ns, self.feed.applied_index, applied if is_known else None)
+        commands = applied if is_known else None
+        self.memory.poll(now_ns, self.feed.applied_index, commands, self.raft.log.last)
 
     # Proposing
 

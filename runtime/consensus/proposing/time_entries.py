@@ -5,6 +5,9 @@ Logic reports its next deadline with the entries that it has applied. So no entr
 deadline until logic has applied the previous one. Logic also says how many timers that entry should
 fire (runtime/logic/timer_pacing.py). Sweeps, entropy and the entry for a full disk fire timers too,
 but are rare, and wait for no other entry.
+
+While timers wait for memory (../admission/memory_room.py), only those rare entries fire any. The others
+are a `MemoryWait`. The deadline then stays due, so they are written at intervals.
 """
 
 from collections import Counter
@@ -12,8 +15,17 @@ from enum import Enum, auto
 
 from attrs import define, field
 
+from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
-from ....actors.protocol.time_bodies import Entropy, Paced, Sweep, TimeBody, TimersOnly, Unpaced
+from ....actors.protocol.time_bodies import (
+    Entropy,
+    MemoryWait,
+    Paced,
+    Sweep,
+    TimeBody,
+    TimersOnly,
+    Unpaced,
+)
 from ...protocol.timer_slots import Paces
 from ..admission.admission import Admission
 from ..idle_digest import IdleDigest
@@ -24,6 +36,7 @@ from ..network import Network
 from .proposer import Proposer
 
 NEVER_NS = 1 << 63
+MEMORY_WAIT_NS = 250_000_000
 
 
 class Reason(Enum):
@@ -70,6 +83,8 @@ class TimeEntries:
     """How many entries Python has proposed for each reason."""
     _is_clock_stopped: bool = field(default=False, init=False)
     """Whether requests were already waiting for timers when the last entry was proposed."""
+    _next_memory_wait_ns: int = field(default=0, init=False)
+    """The earliest time for the next `MemoryWait` that only the deadline calls for."""
 
     def _append(self, reason: Reason, body: bytes, now_ns: int) -> int:
         """Put an entry into the log, and return its index. The caller has checked for room."""
@@ -97,8 +112,17 @@ class TimeEntries:
         """Stop waiting for the entry of an earlier term, which may never be applied."""
         self.newest = 0
 
-    def is_armed(self, now_ns: int) -> bool:
-        """Whether an entry would be proposed at `due_ns`, given room for it."""
+    @property
+    def waits_for_memory(self) -> bool:
+        """Whether timers wait until memory is freed."""
+        proposer = self.proposer
+        return proposer.memory.timers_wait and Rules(proposer.upgrades.active.rules).owed_work_kept
+
+    def is_armed(self, now_ns: int, reason: Reason = Reason.DEADLINE) -> bool:
+        """Whether an entry would be proposed when it is due, given room for it."""
+        is_too_soon = reason is Reason.DEADLINE and now_ns < self._next_memory_wait_ns
+        if is_too_soon and self.waits_for_memory:
+            return False
         return self.newest <= self.feed.applied_index and self._is_open(now_ns)
 
     def _is_open(self, now_ns: int) -> bool:
@@ -107,8 +131,12 @@ class TimeEntries:
 
     def propose(self, reason: Reason, now_ns: int) -> int:
         """Propose an entry for timers, if that is possible. Returns how many were proposed."""
-        if not self.is_armed(now_ns):
+        if not self.is_armed(now_ns, reason):
             return 0
+        if self.proposer.memory.is_tight:  # Timers may fill it long before the next housekeeping.
+            self.proposer.measure_memory(now_ns)
+        if self.waits_for_memory:
+            self._next_memory_wait_ns = now_ns + MEMORY_WAIT_NS
         body = self._usual_body(now_ns).encode()
         if not self.proposer.has_room_for(len(body)):
             return 0
@@ -117,6 +145,8 @@ class TimeEntries:
         return 1
 
     def _usual_body(self, now_ns: int) -> TimeBody:
+        if self.waits_for_memory:
+            return MemoryWait()
         if self.admission.waits_for_timers:
             return TimersOnly.during_wait(self.paces.usual, is_first=not self._is_clock_stopped)
         return Paced(self.paces.usual, self.admission.longest_wait_ns(now_ns))

@@ -14,6 +14,7 @@ START_NS for all but skipping ticks. Cluster version 15 marks no ticks, so by de
 
 Guarantees: log time never stops, so no request is backdated. While requests wait, the session clock
 does stop, so the wait ends no session and no presence. A leader that cannot write holds nothing.
+Nor does one whose timers wait for memory, since the requests that it still takes may free some.
 `request_follows_timers` (runtime/replica/request_costs.h) says which requests wait, and
 fast_path/leader_loop.c leaves them to Python while a timer is due.
 """
@@ -49,7 +50,7 @@ class Phase(Enum):
     """How a leader's requests relate to its timers."""
 
     IDLE = auto()
-    """The replica cannot write, or the app has no timers."""
+    """The replica cannot write, its timers wait for memory, or the app has none."""
     LEARNING = auto()
     """Requests wait until logic has applied the earlier terms, and so knows the timers."""
     IN_ORDER = auto()
@@ -98,7 +99,7 @@ class TimersFirst:
 
     def _next_phase(self, now_ns: int) -> Phase:
         phase = self.phase
-        if not (self.outlook.has_timers and self._can_write):
+        if not (self.outlook.has_timers and self._can_write) or self.time_entries.waits_for_memory:
             return Phase.IDLE
         if phase is Phase.IDLE or phase is Phase.LEARNING:
             if not self._knows_timers:
@@ -182,6 +183,8 @@ class TimersFirst:
         if not self.outlook.has_timers or not self.proposer.is_open():
             return False
         if not self.proposer.floor.is_reached:  # The requests are being refused.
+            return False
+        if self.time_entries.waits_for_memory:
             return False
         time_ns = self.proposer.time_ns(now_ns)
         if time_ns < self.outlook.deadlines.due_ns:

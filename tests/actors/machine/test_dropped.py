@@ -4,9 +4,9 @@ from datetime import timedelta
 
 import pytest
 from dropping import Charge, Order, Wallet, app
+from samples.accounts import try_again
 
 from leftfold import Actor, App, Folded, GaveUp, Rejected, command
-from leftfold.actors.machine import sweeps
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state import timers
@@ -14,9 +14,10 @@ from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.time_bodies import Sweep
+from leftfold.actors.system_messages import system_requests
 from leftfold.actors.system_messages.system_requests import DiscardDropped, RetryDropped
 from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
-from leftfold.testing import AppWarning, Scenario, carry
+from leftfold.testing import AppWarning, Scenario, UpgradeRefused, carry
 
 DROPPED = "W202 Order.charged of Order 'o' was rolled back and dropped.*there is no Wallet 'w'"
 quietly = pytest.mark.filterwarnings("ignore:W202")
@@ -69,9 +70,25 @@ def test_a_timer_and_a_result_of_version_6_are_reported_but_not_kept():
 
 
 @quietly
-def test_only_the_newest_are_kept_and_none_reaches_a_deleted_actor(monkeypatch):
+def test_all_are_kept_and_a_retry_passes_over_those_of_deleted_actors(monkeypatch):
     monkeypatch.setattr(timers, "DROPPED_MAX", 2)
+    monkeypatch.setattr(system_requests, "DROPPED_PER_REQUEST", 2)
     fold = Folded(app)
+    for key in "abcdefg":
+        paid(fold, key)
+    for key in "abe":
+        fold.at(Order, key).cancel()
+    fold.at(Wallet, "w").open()
+    fold.retry_dropped()
+    assert [row.actor for row in fold.dropped] == ["Order 'a'", "Order 'b'", "Order 'e'"]
+    assert fold.actor(Wallet, "w").points == 4
+    fold.check_replay()
+
+
+@quietly
+def test_version_15_keeps_only_the_newest_and_none_reaches_a_deleted_actor(monkeypatch):
+    monkeypatch.setattr(timers, "DROPPED_MAX", 2)
+    fold = Folded(app, rules=15)
     for key in "abc":
         paid(fold, key)
     fold.at(Order, "b").cancel()
@@ -107,7 +124,7 @@ def test_only_version_7_lets_one_reach_a_new_actor_with_the_same_key(
 
 
 @quietly
-def test_a_new_build_neither_retries_them_nor_needs_their_classes():
+def test_a_build_without_their_classes_needs_consent():
     class Order(Actor[str]):
         state: str = ""
 
@@ -115,8 +132,9 @@ def test_a_new_build_neither_retries_them_nor_needs_their_classes():
         def pay(self) -> None: ...
 
     fold = paid(Folded(app))
-    with pytest.warns(AppWarning, match="W206"):
+    with pytest.raises(UpgradeRefused, match="Charge is gone, and has 1 dropped result"):
         fold.upgrade(App(actors=[Order, Wallet]))
+    try_again(fold, drop_values=True)
     with pytest.raises(Rejected, match="no method that can take this timer or result"):
         fold.ask_system(RetryDropped(fold.dropped[0].id))
 
@@ -147,7 +165,7 @@ def test_a_post_that_returns_to_a_deleted_actor_is_reported_but_not_raised():
 def test_a_cluster_that_forgets_old_data_forgets_dropped_results():
     fold = paid(Folded(app))
     for left in (1, 0):
-        sweeps.apply(fold.machine.state, Sweep(40 * 10**9))
+        fold.apply(EntryKind.TIME, Sweep(40 * 10**9).encode())
         assert len(fold.dropped) == left
         fold.advance(seconds=10)
 

@@ -117,7 +117,7 @@ def test_older_cluster_versions_keep_none():
     fold = Folded(app, rules=7)
     fold.at(Subscription, 1).start()
     fold.advance(DAY)
-    assert not fold.machine.state.timers.all_dropped()
+    assert not fold.machine.state.timers.dropped_timers
 
 
 def test_a_return_to_an_older_cluster_version_forgets_them():
@@ -125,4 +125,4 @@ def test_a_return_to_an_older_cluster_version_forgets_them():
     fold.at(Subscription, 1).start()
     fold.advance(DAY)
     fold.apply(EntryKind.UPGRADE, BuildRecord("", 7).encode())
-    assert fold.machine.rules == 7 and not fold.machine.state.timers.all_dropped()
+    assert fold.machine.rules == 7 and not fold.machine.state.timers.dropped_timers

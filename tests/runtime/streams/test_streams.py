@@ -131,7 +131,7 @@ def test_two_exporters_write_each_event_once_and_in_order(link):
 
 
 @pytest.mark.sampled
-@on(*SERVERS)
+@on(*BROKERS, "file")
 def test_a_sink_that_loses_its_events_is_refilled_while_idle(link):
     async def main():
         task = asyncio.create_task(exporter.run())
@@ -147,6 +147,48 @@ def test_a_sink_that_loses_its_events_is_refilled_while_idle(link):
 
     assert sum("It is refilled" in line for line in link.cluster.logged) == 1
     assert link.exported() == [1, 2, 3, 4]
+
+
+@on("postgresql")
+def test_an_emptied_table_stops_the_export_until_the_operator_says_where_it_ended(link):
+    link.emit(3)
+    run(first := link.exporter())
+    link.server.delete(link.name)
+    link.emit(1)
+    with pytest.raises(OperatorError, match=r"is empty, although .*--after.*--accept-gap"):
+        run(link.exporter())
+    assert link.exported() == []
+    run(link.exporter(after=first.position))
+    assert link.exported() == [4]
+
+    link.server.delete(link.name)
+    run(link.exporter(accept_gap=True))
+    assert link.exported() == [1, 2, 3, 4]
+
+
+@on("file")
+def test_a_first_export_that_would_be_incomplete_needs_consent(link):
+    link.emit(7)
+    with pytest.raises(OperatorError, match=r"would lack the events up to .*--accept-gap"):
+        run(link.exporter())
+    assert link.exported() == [] and not link.cluster.fold.machine.state.streams.holds
+    run(link.exporter(accept_gap=True))
+
+    assert link.exported() == [3, 4, 5, 6, 7]
+
+
+@on("file")
+@pytest.mark.parametrize(("rules", "limit_bytes"), [(15, 256 << 20), (16, None)])
+def test_a_hold_has_no_limit_where_the_cluster_version_allows_that(link, rules, limit_bytes):
+    link.cluster = FoldedCluster(ledger.app, limits=FEW, strict=False, rules=rules)
+    run(link.exporter())
+    link.emit(100)
+    link.cluster.fold.advance(seconds=30 * 86_400)
+    link.emit(1)
+    run(link.exporter())
+
+    assert link.exported() == list(range(1, 102))
+    assert link.cluster.fold.machine.state.streams.holds["hold"].limit_bytes == limit_bytes
 
 
 @on(*SERVERS)

@@ -160,6 +160,9 @@ tests:
       - {series: 'leftfold_hold_waiting_bytes{job="bad", instance="1", hold="full"}', values: "0+1x70"}
       - {series: 'leftfold_hold_limit_bytes{job="bad", instance="1", hold="full"}', values: "100x70"}
       - {series: 'leftfold_hold_dropped{job="bad", instance="1", hold="full"}', values: "0x70"}
+      - {series: 'leftfold_hold_waiting_bytes{job="bad", instance="1", hold="unlimited"}', values: "0+2x70"}
+      - {series: 'leftfold_hold_dropped{job="bad", instance="1", hold="unlimited"}', values: "0x70"}
+      - {series: 'leftfold_consensus_memory_limit_bytes{job="bad", instance="1"}', values: "1000x70"}
       - {series: 'leftfold_hold_dropped{job="bad", instance="1", hold="gone"}', values: "1x70"}
       - {series: 'leftfold_dead_letters{job="bad", instance="1", source="orders"}', values: "2x70"}
       - {series: 'leftfold_logic_build_waiting{job="bad", instance="1"}', values: "1x70"}
@@ -191,7 +194,7 @@ tests:
           - {labels: '{alertname="LeftfoldEffectsOverRate", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldEffectsGivenUp", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldExportStalled", job="bad"}', value: 1}
-          - {labels: '{alertname="LeftfoldHoldNearLimit", job="bad"}', value: 2}
+          - {labels: '{alertname="LeftfoldHoldNearLimit", job="bad"}', value: 3}
           - {labels: '{alertname="LeftfoldHoldDropped", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldDeadLetters", job="bad"}', value: 1}
           - {labels: '{alertname="LeftfoldBuildWaiting", job="bad"}', value: 1}

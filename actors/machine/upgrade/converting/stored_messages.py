@@ -14,6 +14,7 @@ from ....machine_state.jobs import StoredCall, StoredJob
 from ....machine_state.pending_effects import EFFECT, Outcome, PendingEffect, decode_effect
 from ....machine_state.receipts import Receipt, Receipts
 from ....machine_state.retained_events import position_of
+from ....machine_state.shelves import Shelf
 from ....machine_state.state import State
 from ....machine_state.timers import Dropped, Timer
 from ....post import EncodedCommand
@@ -116,25 +117,25 @@ def rewrite_dropped(state: State, item: Dropped, messages: list[Message | None])
             dropped[id] = evolve(dropped[id], version=messages[0].version)
 
 
-def given_up_effects(state: State, _: Collection[int]) -> Iterator[Item]:
+def given_up_effects(state: State, messages: Collection[int]) -> Iterator[Item]:
     """Yield the effects that were given up, and can be retried."""
-    for item in state.timers.all_dropped():
-        if item.is_given_up:
+    for id in sorted(state.timers.given_up.keys() & messages):
+        for item in state.timers.given_up[id].values():
             yield Item(item, _messages_of_effect(item.timer))
 
 
 def rewrite_given_up(state: State, item: Dropped, messages: list[Message | None]) -> None:
     """Replace the message of an effect that was given up."""
     effect = decode_effect(item.timer.body)
-    kept = state.timers.given_up.get(effect.message_id, {})
-    if effect.key in kept:
+    kept = state.timers.given_up.get(effect.message_id)
+    if kept is not None and effect.key in kept:
         kept[effect.key] = evolve(kept[effect.key], timer=_timer_with(state, item.timer, messages))
 
 
 def give_up_dropped(state: State, item: Dropped) -> None:
     """Make a dropped timer, result or effect unreadable."""
     timer = item.timer
-    shelves: list[dict[Any, Dropped]] = [state.timers.dropped, state.timers.dropped_timers]
+    shelves: list[Shelf[Any]] = [state.timers.dropped, state.timers.dropped_timers]
     name: object = timer.id
     if timer.message_id == EFFECT:
         effect = evolve(decode_effect(timer.body), version=UNREADABLE_VERSION)
@@ -240,7 +241,7 @@ def _events(state: State, messages: Collection[int], *, are_held: bool) -> Itera
     exported = min(positions, default=None)
     if are_held and exported is None:
         return
-    for slot in state.events.all():
+    for slot in state.events:
         length, _, id, *_, key_bytes, word, _ = EVENT.unpack_from(slot)
         if id in messages and are_held == (exported is not None and position_of(slot) > exported):
             audience_bytes, version = divmod(word, 1 << 16)

@@ -19,8 +19,7 @@ def drops_of_actors(class_name: str, holders: Mapping[Problem, Instances]) -> It
 
 def drops_of_messages(messages: MessageCheck) -> Iterator[Drop]:
     """Yield the lost fields of stored messages, and the timers whose method is gone."""
-    is_guarded = messages.builds.rules.given_up_effects_guarded
-    for part in parts_at_stake(guards_given_up=is_guarded):
+    for part in parts_at_stake(messages.builds.rules):
         if part.stake is Stake.SPARE:  # These are reported as given up.
             continue
         counts = Counter(problem for _, problems in messages.harmed(part) for problem in problems)

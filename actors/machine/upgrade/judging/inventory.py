@@ -12,6 +12,7 @@ from typing import Any
 from attrs import evolve, frozen
 
 from ....machine_state.state import State
+from ....protocol.rules import Rules
 from ....schema.field_compatibility import Schema
 from ..converting import stored_messages
 from ..converting.stored_messages import Item, Message
@@ -21,13 +22,13 @@ ACTORS = ("actors",)
 UNCHECKED = {
     "sessions": "a kept reply goes only to the process that has asked for it, whose code is the same",
     "quarantined timers.parked streams": "they hold errors and positions as text",
-    "timers.schedules timers.effects timers._dropped_for jobs.by_owner": "they refer to other parts",
+    "timers.schedules timers.effects jobs.by_owner": "they refer to other parts",
     "jobs.queues jobs.queued_keys jobs.deleted jobs._running_by_type": "they refer to other parts",
     "build previous_build withdrawn_build unchecked_build build_parts": "they describe code",
     "ids migrations fingerprints build_refusal writer_python": "they describe code",
     "former_events former_keys": "they describe code",
     "actors_count index time_ns jumps_ns digest timers.next_id": "they are leftfold's own numbers",
-    "history forgetting creations timers._noted_count": "they are leftfold's own numbers",
+    "history forgetting creations": "they are leftfold's own numbers",
     "timers.throttles": "it holds times, and names that last for minutes",
     "resumed_ns overrun_ns": "they are times of the log",
     "first_events": "it holds positions in the log",
@@ -198,6 +199,18 @@ HELD_EVENTS = Part(
     rollback_remedy="wait until the exporters have caught up",
     replace=stored_messages.replace_events,
 )
+DROPPED_RESULTS = Part(
+    noun="dropped result",
+    fields="timers.dropped",
+    classes=_effect_and_result_classes,
+    items=stored_messages.dropped_results,
+    stake=Stake.OWED,
+    remedy="keep it until `leftfold parked` lists none, or add a version and an @upcast",
+    rollback_remedy="retry or discard those that `leftfold parked` lists",
+    give_up=stored_messages.give_up_dropped,
+    rewrite=stored_messages.rewrite_dropped,
+    is_empty=lambda state: not state.timers.dropped,
+)
 GIVEN_UP_EFFECTS = Part(
     noun="given-up effect",
     fields="timers.given_up",
@@ -257,16 +270,7 @@ PARTS = (
         rewrite=stored_messages.rewrite_dropped,
         is_empty=lambda state: not state.timers.dropped_timers,
     ),
-    Part(
-        noun="dropped result",
-        fields="timers.dropped",
-        classes=_effect_and_result_classes,
-        items=stored_messages.dropped_results,
-        stake=Stake.SPARE,
-        give_up=stored_messages.give_up_dropped,
-        rewrite=stored_messages.rewrite_dropped,
-        is_empty=lambda state: not state.timers.dropped,
-    ),
+    DROPPED_RESULTS,
     GIVEN_UP_EFFECTS,
     Part(
         noun="leaving command",
@@ -292,8 +296,9 @@ PARTS = (
 )
 
 
-def parts_at_stake(*, guards_given_up: bool) -> list[Part]:
-    """`PARTS`, with the stakes that they have with or without the rule `given_up_effects_guarded`."""
-    if guards_given_up:
-        return list(PARTS)
-    return [evolve(part, stake=Stake.SPARE) if part is GIVEN_UP_EFFECTS else part for part in PARTS]
+def parts_at_stake(rules: Rules) -> list[Part]:
+    """`PARTS`, with the stakes that they have under these rules."""
+    spare = [] if rules.owed_work_kept else [DROPPED_RESULTS]
+    if not rules.given_up_effects_guarded:
+        spare.append(GIVEN_UP_EFFECTS)
+    return [evolve(part, stake=Stake.SPARE) if part in spare else part for part in PARTS]

@@ -31,6 +31,7 @@ from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
 from .former_events import FormerEvents
 from .inventory import (
+    DROPPED_RESULTS,
     EFFECTS,
     EVENTS,
     GIVEN_UP_EFFECTS,
@@ -393,10 +394,9 @@ class StrictJudge:
 
     def _message_obstacles(self) -> Iterator[Obstacle]:
         yield from self._obstacles_in(TIMERS, self._timers_to_name())
-        # A rollback has the rule too if only the outgoing build does.
+        # A rollback has a rule too if only the outgoing build does.
         both = self._builds.rules, rules_of(self.state.build)
-        is_guarded = any(rules.given_up_effects_guarded for rules in both)
-        for part in parts_at_stake(guards_given_up=is_guarded):
+        for part in parts_at_stake(max(both, key=lambda rules: rules.version)):
             if part is TIMERS:
                 continue
             harmed = list(self._unsettled(part))
@@ -416,9 +416,9 @@ class StrictJudge:
             self._give_ups += ((part.give_up, thing) for thing, _ in harmed)
 
     def _gives_up(self, part: Part, problems: set[Problem]) -> bool:
-        """A rollback keeps what is owed, if it only changes values. A given-up effect survives
-        whatever a pending one does."""
-        if part is GIVEN_UP_EFFECTS:
+        """A rollback keeps what is owed, if it only changes values. A given-up effect or a dropped
+        result survives whatever a pending one does."""
+        if part in (GIVEN_UP_EFFECTS, DROPPED_RESULTS):
             return not all(map(self._is_tolerable, problems))
         only_changes = all(problem.harm is Harm.CHANGED for problem in problems)
         return part.stake is Stake.SPARE or not (self._is_rollback and only_changes)
@@ -458,7 +458,7 @@ class StrictJudge:
                 remedy,
                 can_be_dropped,
                 is_change=problem.harm is Harm.CHANGED,
-                offers_consent=part is GIVEN_UP_EFFECTS,
+                offers_consent=part in (GIVEN_UP_EFFECTS, DROPPED_RESULTS),
             )
 
     # Timers

@@ -14,7 +14,7 @@ from ....app import App
 from ....indexes.indexes import DeclaredIndex
 from ....schema.field_compatibility import Schema, heirs_of
 from ..judging.declarations import GONE, Declarations, Problem
-from ..judging.inventory import EFFECTS, Harm, Part, Stake, effect_classes, parts_at_stake
+from ..judging.inventory import EFFECTS, PARTS, Harm, Part, Stake, effect_classes
 from ..judging.key_check import key_risks, key_schema
 from ..judging.stored_classes import StoredClasses
 from ..judging.type_changes import TypeChanges
@@ -140,11 +140,7 @@ def _risks(changes: TypeChanges) -> set[Problem]:
 
 
 def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
-    parts = {
-        part: part.classes(active.schema)
-        for part in parts_at_stake(guards_given_up=True)
-        if part.stake is not Stake.SPARE
-    }
+    parts = {part: part.classes(active.schema) for part in PARTS if part.stake is not Stake.SPARE}
     events = {id for actor in active.schema["actors"].values() for id in actor["emits"]}
     parts[EFFECTS] -= events - effect_classes(active.schema)  # An event is rarely also a result.
     new_messages: dict[tuple[str, str | None], list[str]] = {}

@@ -5,11 +5,13 @@ from apps.unheard import Charge, Mail, Text, User, app
 from attrs import evolve
 
 from leftfold import ActorFailed, Folded, Rejected
+from leftfold.actors.machine import sweeps
 from leftfold.actors.machine_state import timers
 from leftfold.actors.machine_state.pending_effects import Outcome
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import GIVEN_UP_EFFECTS_KEPT
+from leftfold.actors.protocol.rules import GIVEN_UP_EFFECTS_KEPT, OWED_WORK_KEPT
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import MemoryWait, Sweep
 from leftfold.actors.system_messages import effect_requests
 from leftfold.actors.system_messages import system_requests as requests
 
@@ -113,14 +115,15 @@ def test_a_named_key_that_succeeds_later_cannot_be_retried(strict):
     fold.check_replay()
 
 
-def test_each_class_has_its_own_limit(monkeypatch):
+@pytest.mark.parametrize(("rules", "forgotten"), [(OWED_WORK_KEPT - 1, 1), (OWED_WORK_KEPT, 0)])
+def test_only_older_cluster_versions_limit_each_class(monkeypatch, rules, forgotten):
     monkeypatch.setattr(timers, "GIVEN_UP_MAX", 2)
-    fold = Folded(app)
+    fold = Folded(app, rules=rules)
     text = fold.at(User, "ann").text()
     mails = [fold.at(User, "ann").mail() for _ in range(3)]
     fold.advance(seconds=60)
 
-    assert kept(fold) == mails[1:] and kept(fold, Text) == [text]
+    assert kept(fold) == mails[forgotten:] and kept(fold, Text) == [text]
     fold.check_replay()
 
 
@@ -129,7 +132,7 @@ def test_older_cluster_versions_keep_none():
     fold.at(User, "ann").mail()
     fold.advance(seconds=60)
 
-    assert not fold.machine.state.timers.all_dropped()
+    assert not fold.machine.state.timers.given_up
 
 
 def test_a_return_to_an_older_cluster_version_forgets_them():
@@ -137,7 +140,7 @@ def test_a_return_to_an_older_cluster_version_forgets_them():
     record = evolve(BuildRecord.read(fold.machine.state.build), rules=GIVEN_UP_EFFECTS_KEPT - 1)
     fold.apply(EntryKind.UPGRADE, record.encode())
 
-    assert fold.machine.rules == record.rules and not fold.machine.state.timers.all_dropped()
+    assert fold.machine.rules == record.rules and not fold.machine.state.timers.given_up
 
 
 def test_the_counts_follow_the_oldest_pending_effect():
@@ -190,23 +193,44 @@ def test_an_effect_that_its_actor_cancels_afterward_cannot_be_retried(strict):
     fold.check_replay()
 
 
-def test_a_deletion_looks_only_at_the_effects_of_its_own_actor(monkeypatch):
-    class Unsearchable(dict):
-        def items(self):
-            raise AssertionError("deleting many actors would take quadratic time")
-
-    fold, [key, other] = given_up("ann", "bob")
-    by_class, id = fold.machine.state.timers.given_up, fold.app.id_of(Mail)
-    monkeypatch.setitem(by_class, id, Unsearchable(by_class[id]))
-
+def test_a_deletion_orphans_the_effects_of_that_actor_but_not_of_its_successor():
+    fold, [old, other] = given_up("ann", "bob")
     fold.at(User, "ann").leave()
+    new = fold.at(User, "ann").mail()
+    fold.advance(seconds=60)
 
-    assert by_class[id][key].is_orphaned and not by_class[id][other].is_orphaned
+    assert retry(fold, old, other, new) == 2 and kept(fold) == [old]
+    fold.check_replay()
 
 
-def test_a_deletion_finds_its_effects_after_many_others_were_given_up(monkeypatch):
-    monkeypatch.setattr(timers, "DROPPED_MAX", 1)
-    monkeypatch.setattr(timers, "GIVEN_UP_MAX", 2)
+def test_entries_after_a_sweep_forget_what_it_had_no_time_for(monkeypatch):
+    monkeypatch.setattr(sweeps, "OWED_PER_ENTRY", 2)
+    fold, _ = given_up(*"abcdefg")
+    fold.advance(seconds=600)
+    recent = fold.at(User, "ann").mail()
+    fold.advance(seconds=60)
+
+    fold.apply(EntryKind.TIME, Sweep(600 * SECOND_NS).encode())
+    assert len(kept(fold)) == 4
+    fold.advance()
+    assert kept(fold) == [recent]
+    fold.check_replay()
+
+
+def test_a_wait_for_memory_ends_a_backoff_but_gives_nothing_up():
+    fold = Folded(app)
+    key = fold.at(User, "ann").mail()
+    fold.ask_system(requests.LeaseEffect(key))
+    fold.ask_system(requests.FailEffect(key, 1, "down"))
+
+    for seconds in 30, 60:
+        fold.time_ns += seconds * SECOND_NS
+        fold.apply(EntryKind.TIME, MemoryWait().encode())
+        assert [row.phase for row in fold.ask_system(requests.ListEffects()).rows] == ["ready"]
+    fold.check_replay()
+
+
+def test_a_deletion_finds_its_effects_after_many_others_were_given_up():
     fold = Folded(app)
     text = fold.at(User, "ann").text()
     for user in ["ann", "bob"] * 10:

@@ -37,7 +37,8 @@ def retried(fold):
 
 
 def is_lost(fold):
-    ((_, messages),) = given_up_effects(fold.machine.state, ())
+    state = fold.machine.state
+    ((_, messages),) = given_up_effects(state, state.timers.given_up)
     return messages[0].version == UNREADABLE_VERSION
 
 

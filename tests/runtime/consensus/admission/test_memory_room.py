@@ -20,7 +20,7 @@ from leftfold.runtime.protocol.build_slots import ActiveBuild
 from leftfold.runtime.replica.cgroups import memory_limits
 from leftfold.runtime.replica.config import MIB
 from leftfold.runtime.replica.memory_use import MemoryGauge, Usage
-from leftfold.runtime.replica.running_command import EVENT_BYTES, MAY_ARCHIVE, PID
+from leftfold.runtime.replica.running_command import EVENT_BYTES, MAY_ARCHIVE, OWED_COUNT, PID
 
 
 class Replica:
@@ -28,7 +28,7 @@ class Replica:
 
     def __init__(self, limit=1_000):
         self.limit, self.now_ns, self.commands, self.reports, self.asked = limit, 0, 0, [], []
-        self.words = {PID: 1, EVENT_BYTES: 0, MAY_ARCHIVE: 0}
+        self.words = {PID: 1, EVENT_BYTES: 0, MAY_ARCHIVE: 0, OWED_COUNT: 0}
         counters = defaultdict(lambda: SimpleNamespace(set=lambda _: None))
         self.room = MemoryRoom(
             SimpleNamespace(refresh=lambda _: None, read=lambda _: self.usage),
@@ -59,6 +59,36 @@ def test_it_warns_early_refuses_late_and_does_not_flutter():
         "is room",
     ]
     assert all(part in text for part, text in zip(expected, replica.reports, strict=True))
+
+
+def test_timers_wait_once_they_have_used_a_part_of_the_reserve():
+    replica = Replica()
+    used = [899, 910, 920, 921, 915, 921, 870]
+    assert [mib for mib in used if replica.refuses(mib) and replica.room.timers_wait] == [921, 921]
+    assert replica.refuses(980) and replica.room.timers_wait
+
+
+def test_timers_do_not_take_what_an_exporter_frees_until_commands_are_accepted():
+    replica = Replica()
+    replica.words[EVENT_BYTES] = 500 * MIB
+    used = [900, 930, 900, 880, 870]
+    waiting = [mib for mib in used if replica.refuses(mib) and replica.room.timers_wait]
+    assert waiting == [900, 930, 900, 880] and not replica.room.timers_wait
+
+
+def test_events_that_fill_holes_count_before_logic_is_asked_again():
+    replica = Replica()
+    assert not replica.refuses(920, reusable=500)
+    replica.words[EVENT_BYTES] = 490 * MIB
+    assert replica.refuses(920) and replica.room.timers_wait
+
+
+def test_a_refusal_names_what_the_cluster_owes():
+    replica = Replica()
+    replica.words |= {EVENT_BYTES: 500 * MIB, OWED_COUNT: 12_000}
+    assert replica.refuses(900)
+    assert "500 MiB of events wait" in replica.room.refusal
+    assert "12,000 effects and results wait" in replica.room.refusal
 
 
 def test_a_large_limit_holds_back_two_gibibytes():

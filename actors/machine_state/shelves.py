@@ -1,0 +1,102 @@
+"""`Shelf`: dropped timers, dropped results or given-up effects, which wait for an operator.
+
+Guarantees: the items stay in the order in which they were added, and no operation on one item or one
+actor takes longer because the shelf is large. Items are stored encoded, which is compact.
+
+Deleting an actor changes none of its items. Each has a serial number, and is read as orphaned if its
+actor has no entry from that number or an earlier one. The numbers are not replicated.
+"""
+
+from collections.abc import Callable, Iterator, MutableMapping
+from itertools import islice
+from typing import TYPE_CHECKING, TypeVar
+
+import msgspec
+from attrs import evolve
+
+from ..table import Table
+
+if TYPE_CHECKING:
+    from .timers import Dropped
+
+Name = TypeVar("Name", bound=int | str)
+Owner = tuple[int, bytes]
+
+
+def _key_of(owner: Owner) -> bytes:
+    actor_type, key = owner
+    return actor_type.to_bytes(2) + key
+
+
+class Shelf(MutableMapping[Name, "Dropped"]):
+    """Items by the id of their timer, or by the key of their effect."""
+
+    def __init__(self, decode: Callable[[bytes], "tuple[int, Dropped]"]) -> None:
+        self._decode = decode
+        self._encoded = Table[Name, bytes]()
+        self._serial = 0
+        self._first_serials = Table[bytes, int]()
+        """For each living actor that has items: the number of its first."""
+        self._counts = Table[bytes, int]()
+        """How many items each of those has."""
+
+    def __len__(self) -> int:
+        return len(self._encoded)
+
+    def __iter__(self) -> Iterator[Name]:
+        return iter(self._encoded)
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._encoded
+
+    def __getitem__(self, name: Name) -> "Dropped":
+        serial, item = self._decode(self._encoded[name])
+        return item if self._has_owner(serial, item) else evolve(item, is_orphaned=True)
+
+    def __setitem__(self, name: Name, item: "Dropped") -> None:
+        if name in self._encoded:
+            self._uncount(name)
+        self._serial += 1
+        self._encoded[name] = msgspec.msgpack.encode((self._serial, item))
+        if not item.is_orphaned:
+            key = _key_of(item.timer.owner)
+            self._first_serials.setdefault(key, self._serial)
+            self._counts[key] = self._counts.get(key, 0) + 1
+
+    def __delitem__(self, name: Name) -> None:
+        self._uncount(name)
+        del self._encoded[name]
+
+    def _has_owner(self, serial: int, item: "Dropped") -> bool:
+        first = self._first_serials.get(_key_of(item.timer.owner))
+        return not item.is_orphaned and first is not None and first <= serial
+
+    def _uncount(self, name: Name) -> None:
+        serial, item = self._decode(self._encoded[name])
+        if self._has_owner(serial, item):
+            key = _key_of(item.timer.owner)
+            self._counts[key] -= 1
+            if not self._counts[key]:
+                del self._counts[key], self._first_serials[key]
+
+    def orphan(self, owner: Owner) -> None:
+        """Mark the items of an actor that was deleted."""
+        key = _key_of(owner)
+        if key in self._counts:
+            del self._counts[key], self._first_serials[key]
+
+    def names(self, skip: int, count: int) -> list[Name]:
+        """Some names, oldest first. It decodes no item, and counts from the nearer end."""
+        left = max(0, len(self) - skip)
+        count = min(count, left)
+        if skip < left:
+            return [*islice(self._encoded, skip, skip + count)]
+        return [*islice(reversed(self._encoded), left - count, left)][::-1]
+
+    def oldest(self) -> "Dropped | None":
+        """The item that was added first."""
+        return next(iter(self.values()), None)
+
+    def forget_oldest(self) -> None:
+        """Remove that item."""
+        del self[next(iter(self))]
