@@ -12,7 +12,6 @@ from msgspec import inspect
 from pydantic import Field
 
 from leftfold.actors.fields.constraints import StateCheck, checker, members, note_for
-from leftfold.actors.protocol.plain_text import shown
 
 STEPS = [2, 0.5, Decimal("0.25")]
 NUMBERS = [-1, 0, 2, 3, 0.5, 0.75, float("nan"), *map(Decimal, ("0.50", "0.3", "4", "NaN"))]
@@ -49,7 +48,9 @@ def first_problem(rules, value):
                 continue
         except (TypeError, ValueError, ArithmeticError):
             pass
-        return f" must {demand}, and is {shown(value)}"
+        if isinstance(value, str | list | dict):
+            return f" must {demand}, and is a {type(value).__name__} of length {len(value)}"
+        return f" must {demand}"
     return None
 
 

@@ -175,4 +175,4 @@ def test_it_warns_if_no_state_would_be_kept(tmp_path, options, reason):
 @pytest.mark.sampled
 def test_stored_values_that_violate_a_constraint_are_named(check):
     output = check('\n    count: NewType("Debt", Annotated[int, Lt(0)]) = 0\n', code=0)
-    assert re.search(r"Wallet 0\.count must be less than 0, and is 0; .* and 595 more", output)
+    assert re.search(r"Wallet 0\.count must be less than 0; .* and 595 more", output)
