@@ -447,6 +447,8 @@ class StateCheck:
     """
 
     violated: ClassVar["StateCheck | None"] = None
+    culprits: ClassVar[list[object]] = []
+    """The value that a search has found, if any. It may be a key on its own path."""
     _sought: ClassVar[Callable[["StateCheck"], bool] | None] = None
 
     def __init__(self, choices: list[Member]) -> None:
@@ -468,6 +470,7 @@ class StateCheck:
             return
         if problem := check(value):
             StateCheck.violated = self
+            StateCheck.culprits = [value] if is_whole else []
             raise ValueError(f"it{problem}")
 
     @staticmethod
@@ -479,3 +482,4 @@ class StateCheck:
             yield
         finally:
             StateCheck._sought = StateCheck.violated = None
+            StateCheck.culprits = []

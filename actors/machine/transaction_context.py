@@ -50,6 +50,7 @@ from ..notices.limit_warnings import (
 from ..plain.missing_actor import MissingActor
 from ..plain.unsent import unsent_error
 from ..protocol.client_errors import Forbidden
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.error_texts import is_nested_too_deeply
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
@@ -723,6 +724,8 @@ def check_actor(shape: _native.Shape, name: str, instance: object) -> int:
 def _path_text(path: list[Any]) -> str:
     """C lists the steps from the inside out: a field's name, or a key or an index in a tuple."""
     steps = [f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]]
+    if path and type(path[0]) is not str and _is_secret(path[0][0]):
+        steps[-1] = "[a key]"
     return "".join(steps[:PATH_STEPS_MAX]) + ("..." if len(steps) > PATH_STEPS_MAX else "")
 
 
@@ -730,6 +733,12 @@ def _wrong_value_at(path: list[Any], text: str) -> WrongValue:
     error = WrongValue(text)
     error.fields = frozenset(step for step in path if type(step) is str)
     return error
+
+
+def _is_secret(key: object) -> bool:
+    """Whether a key is the value that has violated a constraint. A number may be a list's index."""
+    is_culprit = any(type(each) is type(key) and each == key for each in StateCheck.culprits)
+    return is_culprit and type(key) is not int and RUNNING_ENTRY.rules.access_offered
 
 
 def _named(actor: ActorType, key: bytes) -> str:

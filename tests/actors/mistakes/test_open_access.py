@@ -173,6 +173,12 @@ def test_an_old_build_skips_the_guard_under_the_newest_version(release, paid):
 
 
 SECRETS = """
+    codes: dict[Annotated[str, MinLen(9)], int] = {}
+
+    @command
+    def keep(self, code: str) -> None:
+        self.codes[code] = 1
+
     @command
     def register(self, password: Annotated[str, MinLen(9)], pin: Annotated[int, Gt(9999)]) -> None: ...
 
@@ -195,6 +201,8 @@ def test_a_violated_constraint_does_not_quote_the_value(release):
         account.register("long enough", 4711)
     with pytest.raises(Rejected, match=r"^codes\[a key\] must .* length 7$"):
         account.share({"hunter2": 1})
+    with pytest.raises(CommandFailed, match=r"\.codes\[a key\]: it must"):
+        account.keep("hunter2")
     with pytest.raises(Rejected, match="and is 'hunter2'"):
         Folded(module.app, rules=15).at(module.Account, "a", caller="a").register("hunter2", 12345)
 
