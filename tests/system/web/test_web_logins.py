@@ -540,7 +540,7 @@ def test_a_web_server_and_its_pages_follow_an_upgrade(
     (tmp_path / "rumors.py").write_text(source)
     upgraded = source.replace("@event(id=1,", "@event(id=1, version=1,").replace(
         "class Said:\n    text: str\n",
-        "class Said:\n    words: str\n    likes: int = 0\n\n    @upcast(from_version=0)\n"
+        "class Said:\n    words: str\n    likes: int = 0\n\n    @upcast(from_version=0, drops=['text'])\n"
         "    @staticmethod\n    def renamed(fields):\n        return {'words': fields['text']}\n",
     )
     options = ("--static", str(directory / "pages"))
