@@ -42,6 +42,8 @@ class StartOptions:
     insecure: bool | None = None
     token_file: str | None = None
     had_tokens: bool | None = None
+    standalone_token_file: str | None = None
+    """For an operator's commands on the same machine. The next start does not use it."""
     backup: str | None = None
     backup_every: str | None = None
     backup_keep: str | None = None
@@ -107,10 +109,14 @@ def chosen_election_ms(fields: dict[str, Any]) -> int:
 
 def save(config: ReplicaConfig) -> None:
     """Write the options of this start, if there are any to remember. Raises OSError."""
-    fields = (_member_fields(config) if config.peer_address else {}) | {**config.retention_options}
-    if not fields:
-        return
+    fields: dict[str, Any] = {**config.retention_options}
+    if config.peer_address:
+        fields = _member_fields(config) | fields
+    elif config.token_file:
+        fields["standalone_token_file"] = _absolute(config.token_file)
     path, content = config.directory / START_NAME, (json.dumps(fields, indent=2) + "\n").encode()
+    if not fields and not path.exists():
+        return
     if not path.exists() or path.read_bytes() != content:  # A full disk is no reason not to start.
         replace(path, content)
 

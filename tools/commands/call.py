@@ -1,12 +1,15 @@
 """`leftfold call`: sends one command or query, whose types the cluster supplies."""
 
 import json as json_module
+from collections.abc import Generator
+from contextlib import contextmanager
 from itertools import groupby
 from typing import Annotated
 
 import attrs
 from cyclopts import Parameter
 
+from ...actors.protocol.client_errors import Forbidden
 from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.job_requests import StartJob
 from ...actors.system_messages.operator_requests import (
@@ -60,7 +63,7 @@ def call(
         Print the reply as one line of JSON. When listing methods, print the list as JSON.
     """
     connect = find_cluster(directory, connect).address_list(changes=True)
-    with operator_client(connect) as client:
+    with operator_client(connect) as client, _naming_the_option(caller):
         prepared = client.prepare(PrepareCall([*words], has_key=not each))
         if prepared.command is None:
             _list(_methods(client, prepared.method), json)
@@ -75,6 +78,18 @@ def call(
             print_json(client.query_encoded(prepared.command, caller), is_compact=json)
         else:
             client.print_reply(_send(client, prepared, caller, reason), is_compact=json)
+
+
+@contextmanager
+def _naming_the_option(caller: str) -> Generator[None]:
+    """Most guards refuse a call without a caller."""
+    try:
+        yield
+    except Forbidden as refusal:
+        if caller:
+            raise
+        reason = str(refusal).rstrip(".")
+        raise OperatorError(f"{reason}. To call as a user, add --caller NAME.") from None
 
 
 def _start_job(client: OperatorClient, prepared: PreparedCall, caller: str, reason: str) -> int:

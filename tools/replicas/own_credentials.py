@@ -9,6 +9,8 @@ import contextlib
 import os
 from pathlib import Path
 
+from attrs import evolve
+
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.client_frames import AUTHORITY_VARIABLE, TOKEN_VARIABLE
 from ...runtime.replica.settings_file import SettingsFile
@@ -20,8 +22,10 @@ from .run_settings import configured_access
 def use_credentials_of(directory: Path, config: Path | None = None) -> None:
     """Set the variables that are missing, from the files that this user may read."""
     options = StartOptions.load(directory)
-    if not options.peer_address:  # Only a member remembers its options.
-        options = _configured(directory, config)
+    if not options.peer_address:  # Only a member remembers its certificates.
+        configured = _configured(directory, config)
+        token_file = options.standalone_token_file or configured.token_file
+        options = evolve(configured, token_file=token_file)
     authority = options.tls_authority
     if authority and os.access(authority, os.R_OK):
         os.environ.setdefault(AUTHORITY_VARIABLE, authority)

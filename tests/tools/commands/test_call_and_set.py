@@ -147,6 +147,14 @@ def test_one_client_acts_for_many_users_if_its_token_may(clinic):
     assert json.loads(done.stdout) == [{"caller": "di"}]
 
 
+def test_call_uses_the_replicas_token_file_and_names_the_option_for_a_caller(clinic, monkeypatch):
+    words = "call", "Patient", "eve", "rename", "x", "--dir", clinic.directory
+    monkeypatch.delenv("LEFTFOLD_TOKEN", raising=False)
+
+    assert "--caller NAME" in leftfold(*words).stderr
+    assert leftfold(*words, "--caller", "eve").returncode == 0
+
+
 @pytest.mark.sampled
 def test_a_preview_may_be_larger_than_a_slot(clinic):
     count = 600

@@ -1,11 +1,13 @@
 """`leftfold run` keeps its backups across restarts, and founds no cluster beside them."""
 
 import os
+import shutil
 import signal
 from contextlib import ExitStack
 from datetime import UTC, datetime
 
 import pytest
+from processes.cluster import cluster
 from processes.command import start
 from processes.replica import DEADLINE_S, wait_until
 
@@ -42,10 +44,10 @@ def test_a_replica_without_data_or_peers_does_not_start_beside_backups(tmp_path,
 
 
 def test_only_backups_of_the_same_cluster_keep_members_from_founding_it(tmp_path, backups):
-    def objection(cluster, *ids):
+    def objection(cluster_id, *ids):
         members = {id: f"127.0.0.1:{id}" for id in ids}
         config = ReplicaConfig(directory=tmp_path / "data", app=APP, members=members)
-        return guard_founding(config, backups, cluster).objection_to_founding
+        return guard_founding(config, backups, cluster_id).objection_to_founding
 
     assert "--start-empty" in objection(CLUSTER.upper(), 1, 2, 3)
     assert objection("cd" * 16, 1, 2, 3) == objection("cd" * 16, 1) == ""
@@ -110,3 +112,15 @@ def test_empty_members_found_no_cluster_until_one_is_told_to(tmp_path, backups):
         wait_until(lambda: not health_of(tmp_path / "1").is_serving, "the loss of the quorum")
         with pytest.raises(OperatorError, match="may lack acknowledged commands"):
             run_sql(tmp_path / "1", "select 1")
+
+
+@pytest.mark.campaign
+def test_an_emptied_member_that_may_not_found_the_cluster_copies_from_its_peers(tmp_path):
+    with cluster(tmp_path) as running:
+        running.kill(3)
+        shutil.rmtree(running.path(3))
+        running.bootstrap(3)
+        running.start(3, objection_to_founding="There are backups.")
+        running.wait_ready(3)
+
+        assert running.agree()[0] > 0
