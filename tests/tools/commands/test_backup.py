@@ -307,7 +307,7 @@ def test_members_of_the_old_cluster_are_left_out_and_change_no_state(tmp_path: P
     ("to", "expected"),
     [
         ("29", "it holds 30 to 42"),
-        ("43", "it holds 30 to 42"),
+        ("43", "restore it with --to 42"),
         ("31.0", "restored to a whole entry"),
         ("x", "is neither a position in the log nor a time"),
         ("1969-12-31 14:00Z", "begins later than"),
