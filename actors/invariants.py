@@ -12,13 +12,14 @@ release, and `leftfold replay --invariants` finds the command that broke one.
 import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from functools import cache, partial
+from functools import lru_cache, partial
 from types import CodeType
 from typing import TYPE_CHECKING, Any, TypeVar, get_args, get_origin, get_type_hints
 
 from attrs import frozen
 
 from . import _native
+from .codec.message_codec import CLASSES_MAX
 from .errors import ActorsError, DefinitionError
 from .fields.text_keys import Key
 from .protocol.plain_text import str_of
@@ -77,12 +78,12 @@ def invariants_for(app: "App", module: Mapping[str, Any]) -> list[Invariant]:
     return [function for function in _marked(module) if own.issuperset(_actors_named(function))]
 
 
-@cache
+@lru_cache(CLASSES_MAX)
 def _hints(function: Invariant) -> dict[str, Any]:
     return get_type_hints(function)
 
 
-@cache
+@lru_cache(CLASSES_MAX)
 def _methods_of(cls: type) -> list[Invariant]:
     return _marked(dict(inspect.getmembers_static(cls)))
 

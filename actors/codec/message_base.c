@@ -11,7 +11,8 @@
 
 enum { RECENT_CLASSES = 509 };
 
-/* The address of each class's struct. It holds references to the classes, so that none can take the address of another. */
+/* The address of each class's struct. It holds references to the classes until they are forgotten, so that none can take
+ * the address of another. */
 static PyObject *classes;
 static struct message_class *recent_classes[RECENT_CLASSES];
 static newfunc object_new;
@@ -149,6 +150,24 @@ PyObject *set_by_position(PyObject *module, PyObject *arguments)
     Py_RETURN_NONE;
 }
 
+static PyObject *message_classes(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    return classes ? PyDict_Keys(classes) : PyList_New(0);
+}
+
+/* The struct stays, since a codec may point to it. That codec also keeps the class alive. */
+static PyObject *forget_message_class(PyObject *Py_UNUSED(module), PyObject *type)
+{
+    struct message_class *class = PyType_Check(type) ? find_class((PyTypeObject *)type) : NULL;
+    if (!class)
+        Py_RETURN_NONE;
+    class->keeps_spares = 0;
+    while (class->spares_count)
+        Py_DECREF(class->spares[--class->spares_count]);
+    recent_classes[(uintptr_t)type % RECENT_CLASSES] = NULL;
+    return PyDict_DelItem(classes, type) < 0 ? NULL : Py_NewRef(Py_None);
+}
+
 static PyType_Slot parts[] = {
     {Py_tp_doc, "What every message class inherits."},
     {Py_tp_init, message_init},
@@ -181,6 +200,8 @@ int add_arguments_type(PyObject *module)
     };
     static PyMethodDef functions[] = {
         {"omitted_arguments", get_omitted_arguments, METH_O, "(message): a bit for each argument that its constructor was not given."},
+        {"message_classes", message_classes, METH_NOARGS, "The classes whose instances C constructs."},
+        {"forget_message_class", forget_message_class, METH_O, "(class): leave its construction to attrs, so that it can be freed."},
         {NULL, NULL, 0, NULL},
     };
     argument_names = PyUnicode_InternFromString("__argument_names__");

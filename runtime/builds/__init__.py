@@ -15,5 +15,6 @@ libraries.py          records the versions of a build's libraries, and names tho
 archive_finder.py     imports a build's modules from the log, in a directory of their own
 import_effects.py     keeps the side effects of that import away from the running build
 build_loader.py       loads the application of a build that the log names
+passed_builds.py      frees a build that a replay has passed
 other_release.py      imports another release beside the current one, for tests
 """

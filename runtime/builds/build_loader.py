@@ -44,6 +44,7 @@ from .first_release.first_build import first_name
 from .import_effects import DjangoState, in_child
 from .libraries import changes_since
 from .load_app import import_of, resolve_annotations
+from .passed_builds import free_build
 from .source_archive import BYTES_MAX, DecimalContext, SourceArchive
 
 
@@ -191,6 +192,10 @@ class BuildLoader:
             _restore_modules(last.modules)
             self._loaded = last
             return last.app
+        if last is not None and last is not self._last:
+            passed, last = last.classes, None
+            free_build(passed)
+        known = set(_native.message_classes())
         try:
             app = self._import(build, archive, version)
         except ImportError as error:
@@ -201,7 +206,9 @@ class BuildLoader:
                 f"versions that they ran with. {self.changes(record)}".rstrip()
             ) from error
         assert self._finder is not None
-        self._loaded = ImportedBuild(build, app, self._finder)
+        new = (cls for cls in _native.message_classes() if cls not in known)
+        classes = [cls for cls in new if cls.__module__ in self._finder.imported]
+        self._loaded = ImportedBuild(build, app, self._finder, classes)
         return app
 
     def _load_without_sources(self, build: Build) -> App:
@@ -374,6 +381,8 @@ class ImportedBuild:
     build: Build
     app: App
     finder: "ArchiveFinder"
+    classes: list[type]
+    """The message classes that its modules have defined."""
     modules: dict[str, ModuleType] = field(factory=dict[str, ModuleType], init=False)
     """Its modules, while another build is loaded."""
 

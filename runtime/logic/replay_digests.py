@@ -81,6 +81,8 @@ class ReplayDigests:
         index = entry.index
         self._digests[index & slots.DISTANCE_MAX] = digest
         if entry.kind == EntryKind.COMMANDS:
+            if self._bodies and self._bodies[-1][1] is not app:
+                self._forget_earlier_builds()
             self._bodies.append((index, app, bytes(body[:KEPT_BODY_BYTES_MAX])))
         elif entry.kind == EntryKind.SKIP:
             self._skips.discard(SKIP_BODY.unpack_from(body)[:2])
@@ -102,6 +104,12 @@ class ReplayDigests:
         if self.verdict.finding is Finding.DIFFERS and found_at <= self.verdict.index:
             self.verdict = ReplayVerdict()
         self.agreed = index
+
+    def _forget_earlier_builds(self) -> None:
+        """Keep only the last build's entries, since each entry keeps its build in memory."""
+        _, last, _ = self._bodies[-1]
+        while self._bodies[0][1] is not last:
+            self._bodies.popleft()
 
     def _differs(self, index: int) -> None:
         first = self.agreed + 1

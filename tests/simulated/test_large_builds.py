@@ -70,7 +70,7 @@ def test_a_lone_replica_and_the_tools_replay_with_the_sources_in_the_log():
         first = cluster[1].machine.build
         cluster[1].kill()
         history = open_history(cluster.directory / "1")
-        assert builds.named_builds(history, meter(1).app)[-1][1] == first
+        assert builds.named_builds(history)[-1][1] == first
 
         cluster.restart(cluster[1], meter(10))
         assert add(cluster) == 11

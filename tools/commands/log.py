@@ -60,9 +60,6 @@ def log(
     """
     directory = choose_replica(directory)
     history = open_history(directory, parse_position(from_)[0] if from_ else BEGINNING)
-    decoders = decoders_of(history, app)
-    type_filter = TypeFilter(type)
-    type_filter.check(decoders)
     first, first_ordinal = parse_position(from_) if from_ else (history.first, None)
     last, last_ordinal = parse_position(to) if to else (history.last, None)
     if (
@@ -76,6 +73,9 @@ def log(
             f"The log before entry {history.first} is not retained: omit --from to see the rest. "
             f"{TOO_OLD}"
         )
+    decoders = decoders_of(history, app, first, last)
+    type_filter = TypeFilter(type)
+    type_filter.check(decoders)
     encode = msgspec.json.Encoder().encode
     output, is_empty = sys.stdout.buffer, True
     for entry, body in history.entries(first, last):

@@ -67,7 +67,7 @@ def stat(
     history = open_history(directory, parse_position(from_)[0] if from_ else BEGINNING)
     first = parse_position(from_)[0] if from_ else history.first
     last = parse_position(to)[0] if to else history.last
-    decoders = decoders_of(history, app)
+    decoders = decoders_of(history, app, last, last)
     last_app = None if decoders is None else decoders.at(last)
     ids = None if last_app is None else last_app.ids
     usage = count(history, max(first, history.first), min(last, history.last), ids)

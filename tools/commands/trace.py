@@ -189,7 +189,7 @@ def describe_command(
             "than the log."
         )
     entry, body, ordinal = occurrences[0]
-    decoders = decoders_of(history, name)
+    decoders = decoders_of(history, name, entry.index, entry.index)
     app = None if decoders is None else decoders.at(entry.index)
     lines = list(lines_of(entry, body, app))
     batch = _batch_of(history, entry.index)

@@ -15,12 +15,13 @@ from bisect import bisect_right
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from itertools import chain
+from math import inf
 from pathlib import Path
 from typing import cast
 
 from attrs import define, field
 
-from ...actors import App
+from ...actors import App, Command, Context, actor, handler, message
 from ...actors.errors import DefinitionError
 from ...actors.limits import Limits
 from ...actors.machine.machine import Machine
@@ -42,6 +43,22 @@ from .log_reader import History, open_history
 from .start_point import snapshot_content
 
 NO_BUILD = BuildRecord("", 0)
+DECODERS_MAX = 2
+"""A rollback returns to the previous build. Others are imported again if they are needed."""
+
+
+@message(id=1)
+class _Unused(Command[None]):
+    """An actor class must handle some message."""
+
+
+@actor(id=1, key=int)
+class _Placeholder:
+    """The machine that follows a log's builds needs an App, but runs none of its handlers."""
+
+    @handler
+    def ignore(self, command: _Unused, context: Context) -> None:
+        """Never called."""
 
 
 @define(eq=False)
@@ -59,7 +76,8 @@ class Builds:
     too, until refused_builds.py removes them."""
     stored_ids: tuple[int, dict[str, int]] = field(factory=lambda: (0, dict[str, int]()))
     """The index of the newest snapshot, and its table of ids."""
-    _apps: dict[str, App | None] = field(factory=dict[str, App | None], init=False)
+    _apps: dict[str, App] = field(factory=dict[str, App], init=False)
+    _unavailable: set[str] = field(factory=set[str], init=False)
 
     @property
     def app(self) -> App:
@@ -81,11 +99,10 @@ class Builds:
         """The build of the app in the current directory."""
         return self.start if self.loader is None else self.loader.offered
 
-    def find_activations(self, history: History, app: App) -> None:
-        """Fill in `activations` and `stored_ids`. `app` can be any App. Its time grows with the
-        number of builds."""
-        self.activations = named_builds(history, app)
-        index, stored = _newest_stored(history)
+    def find_activations(self, history: History) -> None:
+        """Fill in `activations` and `stored_ids`. It imports no build."""
+        self.activations = named_builds(history)
+        index, stored = newest_stored(history)
         self.stored_ids = index, (stored.ids if stored else None) or {}
 
     def at(self, index: int) -> App | None:
@@ -94,7 +111,9 @@ class Builds:
         return self._decoder(self.record_at(index))
 
     def _decoder(self, record: BuildRecord) -> App | None:
-        if record.names not in self._apps:
+        if record.names not in self._apps and record.names not in self._unavailable:
+            if len(self._apps) == DECODERS_MAX:
+                del self._apps[next(iter(self._apps))]
             try:
                 app = self.app_of(record)
                 if app.ids and self.only is None:
@@ -104,9 +123,9 @@ class Builds:
                     app = _numbered(self.app_of(record), table)
                 self._apps[record.names] = app
             except OperatorError as error:
-                self._apps[record.names] = None
+                self._unavailable.add(record.names)
                 print(f"leftfold: showing numbers and hex: {error}", file=sys.stderr)
-        return self._apps[record.names]
+        return self._apps.get(record.names)
 
     def ids(self) -> dict[str, int]:
         """The log's table of ids at its end. It imports the builds since the newest snapshot, so
@@ -193,8 +212,7 @@ def builds_of(
         return Builds(app)
     builds = builds_for_replay(history, sources, local_name=local_name)
     if builds.loader is not None:
-        # Any App will do, and the local one has been imported already.
-        builds.find_activations(history, builds.local_app if local_name else builds.app)
+        builds.find_activations(history)
     return builds
 
 
@@ -294,13 +312,17 @@ def _numbered(app: App, table: dict[str, int]) -> App:
 
 def newest_stored_build(history: History) -> BuildRecord | None:
     """The active build of the newest intact snapshot, if there is one."""
-    _, stored = _newest_stored(history)
+    _, stored = newest_stored(history)
     return None if stored is None else BuildRecord.read(stored.active)
 
 
-def _newest_stored(history: History) -> tuple[int, snapshot_format.Builds | None]:
-    """The index of the newest intact snapshot, and what it says about builds."""
+def newest_stored(
+    history: History, up_to: float = inf
+) -> tuple[int, snapshot_format.Builds | None]:
+    """The index of the newest intact snapshot up to an entry, and what it says about builds."""
     for index, file in sorted(history.snapshots.items(), reverse=True):
+        if index > up_to:
+            continue
         with suppress(OperatorError):
             content = snapshot_content(file, history.identity, index)
             kind, _, payload = next(snapshot_format.split(content))
@@ -352,21 +374,25 @@ def _before(history: History) -> tuple[Build, tuple[bytes, bytes, str]]:
 
 
 def named_builds(
-    history: History, app: App, ignored: Iterable[int] = ()
+    history: History,
+    ignored: Iterable[int] = (),
+    snapshot: tuple[int, snapshot_format.Builds] | None = None,
 ) -> list[tuple[int, BuildRecord]]:
     """The entry at which each build in the log becomes active, according to a machine without
-    actors. `app` can be any App; the entries in `ignored` change nothing."""
+    actors. The entries in `ignored` change nothing. With the index and the
+    builds of a `snapshot`, the list begins there."""
     state = empty(Limits())
-    _, (state.build, state.previous_build, state.withdrawn_build) = _before(history)
-    machine = Machine(app, state=state)
+    start, stored = snapshot or (0, _before(history)[1])
+    state.build, state.previous_build, state.withdrawn_build = stored[:3]
+    machine = Machine(App(actors=[_Placeholder]), state=state)
     unchanged = set(ignored)
     for position in history.skips:
         machine.skip(*position)
     activations: list[tuple[int, BuildRecord]] = []
     if machine.build is not None:
-        activations.append((history.first, machine.build))
+        activations.append((start or history.first, machine.build))
     for entry, body in _whole_build_entries(history):
-        if entry.index in unchanged:
+        if entry.index <= start or entry.index in unchanged:
             continue
         state.index = entry.index - 1
         machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)

@@ -53,13 +53,13 @@ SESSION_KINDS = {SlotType.OPEN: "open", SlotType.CLOSE: "close"}
 KINDS = ("command", *SESSION_KINDS.values(), *NAMES.values())
 
 
-def decoders_of(history: History, name: str | None) -> Builds | None:
-    """The app of this name, or the builds that the log names; None, with a note on stderr, if their
-    code is not available.
+def decoders_of(history: History, name: str | None, first: int, last: int) -> Builds | None:
+    """For the entries from `first` to `last`: the app of this name, or the builds that the log names;
+    None, with a note on stderr, if their code is not available.
     """
     try:
         builds = builds_of(history, name)
-        leave_out_refused(builds, history)
+        leave_out_refused(builds, history, first, last)
         return builds
     except OperatorError as error:
         if name is not None:

@@ -2,8 +2,9 @@
 state.
 
 The log does not record a refusal. A snapshot follows each upgrade and shows the active build; where
-there is none, another process replays the entries. It replays only entries that a replica is known
-to have applied, so a handler that never returns cannot hang the caller.
+there is none, another process replays the entries. It begins at the last snapshot before the entries
+that the caller wants. It replays only entries that a replica is known to have applied, so a handler
+that never returns cannot hang the caller.
 """
 
 import subprocess
@@ -15,21 +16,37 @@ from ...actors.protocol.build_record import BuildRecord
 from ...actors.snapshot import format as snapshot_format
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import read_outputs_note
-from .builds import Builds, named_builds
+from .builds import Builds, named_builds, newest_stored
 from .comparing import worker
 from .log_reader import History
 from .start_point import snapshot_content
 
 
-def leave_out_refused(builds: Builds, history: History) -> None:
-    """Correct `builds.activations`. If the replay fails, say so on stderr and change nothing."""
-    first = _first_unconfirmed(builds.activations, history)
-    if first is None:
+def leave_out_refused(builds: Builds, history: History, first: int, last: int) -> None:
+    """Correct `builds.activations` for the entries from `first` to `last`."""
+    if not builds.activations:
         return
-    later = (entry.index for entry, _ in history.build_entries() if entry.index >= first)
+    start, stored = newest_stored(history, first)
+    snapshot = None if stored is None else (start, stored)
+    earlier = [each for each in builds.activations if snapshot and each[0] < start]
+    named = named_builds(history, (), snapshot)
+    if unchanged := _unchanged_entries(named, history, last):
+        named = named_builds(history, unchanged, snapshot)
+    builds.activations = earlier + named
+
+
+def _unchanged_entries(
+    named: list[tuple[int, BuildRecord]], history: History, end: int
+) -> list[int]:
+    """The entries up to `end` that did not activate the build that they name. If the replay fails,
+    it says so on stderr, and returns none."""
+    first = _first_unconfirmed(named, history)
+    if first is None:
+        return []
+    later = (entry.index for entry, _ in history.build_entries() if first <= entry.index <= end)
     last = max((index for index in later if was_applied(history, index)), default=None)
     if last is None:
-        return
+        return []
     log = str(history.directory.resolve()), "-", ".", str(history.reach or "")
     arguments = "unchanged", *log, str(first), str(last)
     process = worker.start("fold_worker", history.identity, Path("."), subprocess.PIPE, *arguments)
@@ -37,9 +54,8 @@ def leave_out_refused(builds: Builds, history: History) -> None:
     if process.returncode:
         reason = worker.error_text(process, errors).splitlines()[-1]
         print(f"leftfold: assuming that no build was refused: {reason}", file=sys.stderr)
-        return
-    unchanged = [int(line) for line in output.splitlines()]
-    builds.activations = named_builds(history, builds.app, unchanged)
+        return []
+    return [int(line) for line in output.splitlines()]
 
 
 def _first_unconfirmed(changes: list[tuple[int, BuildRecord]], history: History) -> int | None:

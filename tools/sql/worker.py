@@ -231,7 +231,7 @@ class Loader:
         filled = {name: LogTable(LOG_TABLES[name], needs) for name in _log_tables(needs)}
         machine = None if needs.tables == frozenset() else self._replay(builds, filled)
         if machine is None:
-            leave_out_refused(builds, self.history)
+            leave_out_refused(builds, self.history, self.index, self.index)
         app: App = builds.app_of(builds.record_at(self.index)) if machine is None else machine.app
         names = converter.names()
         tables: dict[str, Any] = {}

@@ -20,6 +20,7 @@ from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.replica import acknowledged
+from leftfold.tools.benchmarks.paths import release_log
 from leftfold.tools.history.builds import builds_of
 from leftfold.tools.history.comparing.digest_worker import digest_log
 from leftfold.tools.history.fold import fold
@@ -236,3 +237,43 @@ def test_no_tool_takes_a_refused_build_for_the_active_one(tmp_path: Path) -> Non
     assert shop.till("unfit", 7) == {"cents": 300}
     listing = json.loads(shop.run("unfit", "sql", "--dir", LOG, "--at", 7, "--json").stdout)
     assert {"table": "Till", "column": "cents", "type": "BIGINT"} in listing
+
+
+COUNT_BUILDS = """
+import gc, sys
+from pathlib import Path
+from leftfold.actors import App
+from leftfold.tools.history.builds import builds_of
+from leftfold.tools.history.fold import advance_to, new_machine
+from leftfold.tools.history.log_reader import open_history
+
+history = open_history(Path("data"))
+builds = builds_of(history)
+machine = new_machine(history, builds.app, load=builds.load)
+for index in range(1, history.last + 1):
+    advance_to(machine, history, index)
+    builds.at(index)
+print(sum(type(each) is App for each in gc.get_objects()))
+"""
+
+
+@pytest.mark.campaign
+def test_tools_keep_few_builds_and_import_only_those_near_the_position(tmp_path, monkeypatch):
+    project, imports = tmp_path / "project", tmp_path / "imports"
+    noting = f"\nwith open({str(imports)!r}, 'a') as file:\n    print(FEE, file=file)\n"
+    monkeypatch.setattr(release_log, "HEAD", release_log.HEAD + noting)
+    monkeypatch.setattr(release_log, "CLASSES", 1)
+    release_log.write_releases(project, 14)
+    *_, before_last, last = leftfold(
+        "log", "data", "--type", "Account0.deposit0", cwd=project
+    ).stdout.splitlines()
+    assert json.loads(before_last)["key"] == "account-0"
+    index = json.loads(last)["index"]
+
+    for command in ("log", "data", "--from", str(index)), ("trace", "data", f"{index}.0"):
+        imports.write_text("")
+        assert "Account0.deposit0" in leftfold(*command, cwd=project).stdout
+        assert set(imports.read_text().split()) <= {"0", "13"}
+
+    kept = subprocess.check_output([sys.executable, "-c", COUNT_BUILDS], cwd=project)
+    assert int(kept) <= 8

@@ -171,7 +171,7 @@ def _answers(app: str, directory: Path, last: int, skips: list[str]) -> Iterator
     yield flush
 
     if builds is not None and requests.readline():
-        builds.find_activations(history, builds.local_app)
+        builds.find_activations(history)
         report = check_upgrade(history, app, Path.cwd(), last, builds)
         yield msgspec.json.encode(report.to_dict()) + b"\n"
 

@@ -71,7 +71,7 @@ def report_differences(
 def other_build(history: History, app: App, local: Build) -> ForeignEntries | None:
     """The first entries after the newest snapshot that another build wrote and applied, and whose
     sources the log does not have."""
-    builds = Builds(app, activations=named_builds(history, app))
+    builds = Builds(app, activations=named_builds(history))
     newest = max(history.snapshots, default=0)
     build = Build.read(read_header(history.snapshots[newest].stable_path).build if newest else "")
     first = last = more = 0

@@ -325,7 +325,7 @@ def _check_activation(side: Side, app: App, last: int, builds: Builds | None) ->
     shorter = check(last, after=history.last)
     if not shorter.has_begun:
         return shorter
-    after = max(result.first, _last_change_of_build(history, app))
+    after = max(result.first, _last_change_of_build(history))
     count = result.commands
     while count:
         attempt = check(count, after=after)
@@ -337,9 +337,9 @@ def _check_activation(side: Side, app: App, last: int, builds: Builds | None) ->
     return shorter
 
 
-def _last_change_of_build(history: History, app: App) -> int:
+def _last_change_of_build(history: History) -> int:
     """The index of the last entry that may have changed the build; 0 if there is none."""
-    named = (index for index, _ in named_builds(history, app))
+    named = (index for index, _ in named_builds(history))
     # `named_builds` takes a refused attempt for the change, and so misses the one that succeeds.
     tried = (entry.index for entry, _ in history.build_entries() if entry.kind == EntryKind.UPGRADE)
     return max(chain(named, tried), default=0)
