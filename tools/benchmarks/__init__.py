@@ -45,9 +45,13 @@ fix.py           orders over FIX, against QuickFIX
 mirror.py        the state into PostgreSQL, against COPY
 export.py        events into JetStream, and back; with file_loads.py, `import` and `set --from`
 
+Everything else that users call:
+breadth.py       the tools, subscriptions and `Folded` as an app grows, each next to a floor
+
 load/      the apps that are measured, and the clients that load them
 crowds/    buyers who do not wait, and what they visit
 mixes/     the apps of untuned.py, and the calls that they get
+paths/     the groups of breadth.py
 rivals/    the systems that leftfold is compared with
 measure/   measurements that several programs share, and report.py: options and output
 

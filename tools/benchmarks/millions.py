@@ -4,11 +4,12 @@
 
 The replica grows to each size in turn. There it is measured: logic's CPU time to open the last tenth
 of the accounts, its memory, transfers between random accounts by their owners, the same just after a
-snapshot has begun, a snapshot while it is idle, and a restart from that snapshot after kill -9. Ten
+second snapshot has begun, a snapshot while it is idle, and a restart from that snapshot after kill -9. Ten
 million need about 7 GiB of memory, and more while a snapshot is written.
 """
 
 import asyncio
+import os
 import shutil
 import sys
 import tempfile
@@ -51,6 +52,8 @@ ROWS = {
     "transfers_per_s": ("transfers from 1,000 tasks", "{:,.0f} a second"),
     "snapshot_transfer_us": ("a transfer as a snapshot begins, in logic", "{:.1f} µs"),
     "snapshot_transfers_per_s": ("transfers as a snapshot begins", "{:,.0f} a second"),
+    "snapshot_faults": ("logic's page faults meanwhile", "{:,.0f}"),
+    "snapshot_kernel_s": ("its time in the kernel meanwhile", "{:.2f} s"),
     "fork_ms": ("the pause of a fork", "{:,.0f} ms"),
     "snapshot_s": ("a snapshot", "{:.1f} s"),
     "snapshot_mib": ("its size", "{:,.0f} MiB"),
@@ -64,6 +67,12 @@ def _logic_pid(replica: Child) -> int:
 
 def _logic_us(replica: Child) -> float:
     return (cpu_of(_logic_pid(replica)) or 0) / 1e3
+
+
+def _kernel_work(replica: Child) -> tuple[int, float]:
+    """Logic's page faults so far, and its time in the kernel."""
+    fields = Path(f"/proc/{_logic_pid(replica)}/stat").read_text().rpartition(")")[2].split()
+    return int(fields[7]), int(fields[12]) / os.sysconf("SC_CLK_TCK")
 
 
 def _open(replica: Child, first: int, end: int) -> None:
@@ -95,7 +104,7 @@ async def _transfers(replica: Child, accounts: int, seconds: float) -> dict[str,
     return {"transfer_us": cost_us, "transfers_per_s": results["per_s"]}
 
 
-def _wait_out_snapshot(client: AdminClient) -> None:
+def wait_out_snapshot(client: AdminClient) -> None:
     """The replica also begins snapshots by itself."""
     while msgspec.json.decode(client.control(CONTROL_STATUS).body)["snapshot"]["running"]:
         time.sleep(0.1)
@@ -105,17 +114,24 @@ def _transfers_without_and_with_snapshot(
     replica: Child, accounts: int, seconds: float
 ) -> dict[str, float]:
     with AdminClient((HOST, replica.port)) as client:
-        _wait_out_snapshot(client)
+        wait_out_snapshot(client)
+        # A virtual machine gets its memory when it first touches it, which is no cost of a snapshot.
+        client.control(CONTROL_SNAPSHOT)
+        asyncio.run(_transfers(replica, accounts, seconds))
+        wait_out_snapshot(client)
         without = asyncio.run(_transfers(replica, accounts, seconds))
-        _wait_out_snapshot(client)
+        wait_out_snapshot(client)
+        faults, kernel_s = _kernel_work(replica)
         client.control(CONTROL_SNAPSHOT)
         during = asyncio.run(_transfers(replica, accounts, seconds))
+        later_faults, later_kernel_s = _kernel_work(replica)
+    during |= {"faults": later_faults - faults, "kernel_s": later_kernel_s - kernel_s}
     return without | {f"snapshot_{name}": value for name, value in during.items()}
 
 
 def _snapshot(replica: Child) -> dict[str, float]:
     with AdminClient((HOST, replica.port)) as client:
-        _wait_out_snapshot(client)
+        wait_out_snapshot(client)
         with BlockingClient(HOST, replica.port, deadline_s=PATIENCE_S) as writer:
             writer.ask(APP.open_accounts(0, 0))  # Without a new entry, that one would be reused.
         taken = take_snapshot(client, replica.directory)

@@ -7,19 +7,19 @@ from pathlib import Path
 from ....runtime.replica.cpu_time import cpu_time_ns
 
 
-def _family(pid: int) -> Iterator[int]:
+def process_tree(pid: int) -> Iterator[int]:
     """A process and its descendants."""
     yield pid
     for children in Path(f"/proc/{pid}/task").glob("*/children"):
         with suppress(OSError):  # The thread has ended.
             for child in children.read_text().split():
-                yield from _family(int(child))
+                yield from process_tree(int(child))
 
 
 def tree_cpu_ns(pid: int) -> int:
     """The CPU time of a process and of its descendants that still run."""
     total_ns = 0
-    for member in _family(pid):
+    for member in process_tree(pid):
         with suppress(OSError):
             total_ns += cpu_time_ns(member)
     return total_ns

@@ -1,0 +1,79 @@
+"""The paths that no other benchmark times, each next to a floor or a peer from the same run.
+
+    python -m leftfold.tools.benchmarks.breadth [--group NAME ...] [--app NAME ...] [--json]
+
+A ratio that stands out shows where to look next. The groups are in paths/. Times are CPU time, unless
+a row names a wait. The mirror's row needs PostgreSQL's server.
+"""
+
+import tempfile
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Annotated, Any
+
+from attrs import frozen
+from rich.table import Table
+
+from ..terminal.console import stdout_console
+from .measure.report import Directory, Flag, machine, program
+from .paths import releases, subscriptions, testing, tools
+from .paths.apps import SUBJECTS
+from .paths.costs import Row
+
+GROUPS = ("tools", "releases", "subscriptions", "folded", "simulate")
+
+
+@frozen
+class Sizes:
+    """How far the app has grown."""
+
+    actors: Annotated[int, Flag("for the tools")] = 200_000
+    releases: int = 200
+    subscriptions: int = 8_000
+    records: Annotated[int, Flag("in one actor in Folded")] = 100_000
+
+
+def run(
+    sizes: Sizes,
+    groups: Annotated[Sequence[str], Flag("what to measure", "--group", GROUPS)] = GROUPS,
+    apps: Annotated[Sequence[str], Flag("for tools and simulate", "--app", (*SUBJECTS,))] = (
+        *SUBJECTS,
+    ),
+    directory: Directory = None,
+) -> dict[str, Any]:
+    """The rows of these groups."""
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
+        rows = [row for group in groups for row in _rows(group, Path(scratch), sizes, apps)]
+    return {"machine": machine(), "rows": [row._asdict() for row in rows]}
+
+
+def _rows(group: str, scratch: Path, sizes: Sizes, apps: Sequence[str]) -> Iterator[Row]:
+    if group == "releases":
+        yield from releases.measure(scratch, sizes.releases)
+    elif group == "subscriptions":
+        yield from subscriptions.measure(scratch, sizes.subscriptions)
+    elif group == "folded":
+        yield from testing.measure_folded(sizes.records)
+    else:
+        for app in apps:
+            project = scratch / f"{group}-{app}"
+            if group == "tools":
+                rows = tools.measure(project, SUBJECTS[app], sizes.actors)
+            else:
+                rows = testing.measure_simulate(project, SUBJECTS[app])
+            yield from (row._replace(path=f"{app}, {row.path}") for row in rows)
+
+
+def show(results: dict[str, Any]) -> None:
+    """Print each path with its floor, and their ratio."""
+    table = Table("path", "cost", "next to", "its cost", "ratio", box=None)
+    for row in (Row(**fields) for fields in results["rows"]):
+        cost, floor = (f"{amount:,.2f} {row.unit}" for amount in (row.amount, row.floor_amount))
+        table.add_row(row.path, cost, row.floor, floor, f"{row.amount / row.floor_amount:,.1f}")
+    stdout_console().print(table)
+
+
+main = program(run, show)
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,103 @@
+"""What thousands of subscriptions by key cost their own client, and another one."""
+
+import asyncio
+import multiprocessing
+import time
+from collections.abc import Iterator
+from multiprocessing.connection import Connection
+from pathlib import Path
+from typing import Any
+
+from ....runtime.client import BlockingClient, Client
+from ....runtime.errors import OperatorError
+from ....runtime.supervisor.supervisor import read_status
+from ...replicas.child_process import Child
+from ..load import plain_bank_app
+from .costs import Row
+
+Account: Any = plain_bank_app.Account  # Type checkers take its `leftfold` for another package.
+HOST = "127.0.0.1"
+RETAINED_PER_SUBSCRIPTION = 12
+"""With 8,000, nearly as many events as a replica retains."""
+TIMED_EVENTS = 1_000
+PAUSE_S = 0.005
+QUIET_S = 1.0
+
+
+def measure(scratch: Path, count: int) -> Iterator[Row]:
+    """A burst has this many subscriptions. An event is timed with half as many, and a twentieth."""
+    replica = Child(f"{plain_bank_app.__name__}:app", scratch / "subscriptions")
+    replica.start()
+    try:
+        few, many = max(1, count // 20), count // 2
+        few_us, many_us = (asyncio.run(_event_us(replica.port, each)) for each in (few, many))
+        yield Row(f"an event, with {many:,} subscriptions", many_us, "µs", f"with {few:,}", few_us)
+        yield _burst(replica, count)
+    finally:
+        replica.kill()
+
+
+def _emitting(key: str) -> tuple[str, Any]:
+    return key, Account.transfer("bank", 0)
+
+
+async def _event_us(port: int, count: int) -> float:
+    """The client's CPU time for a command and its event."""
+    keys = [f"{count}-{number}" for number in range(count)]
+    async with Client(HOST, port) as client:
+        await client.ask_many(map(_emitting, keys))
+        streams = [client.subscribe(actor=Account, key=key) for key in keys]
+        await asyncio.gather(*map(anext, streams))
+        began_s = time.process_time()
+        for number in range(TIMED_EVENTS):
+            await client.ask(*_emitting(keys[number % count]))
+            await anext(streams[number % count])
+        return (time.process_time() - began_s) / TIMED_EVENTS * 1e6
+
+
+def _burst(replica: Child, count: int) -> Row:
+    keys = [f"user-{number}" for number in range(count)]
+    with BlockingClient(HOST, replica.port) as client:
+        client.ask_many(map(_emitting, ["busy"] * (count * RETAINED_PER_SUBSCRIPTION) + keys))
+    term = read_status(replica.directory)["term"]
+    ours, theirs = multiprocessing.Pipe()
+    other = multiprocessing.get_context("fork").Process(target=_wait, args=(replica.port, theirs))
+    other.start()
+    theirs.close()
+    try:
+        quiet_s = ours.recv()
+        asyncio.run(_subscribe(replica.port, keys))
+        ours.send(None)
+        longest_s = ours.recv()
+    finally:
+        other.kill()
+        other.join()
+    if read_status(replica.directory)["term"] != term:
+        raise OperatorError("The burst of subscriptions has caused an election.")
+    path = f"another client's longest wait, during {count:,} subscriptions"
+    return Row(path, longest_s * 1e3, "ms", "before them", quiet_s * 1e3)
+
+
+async def _subscribe(port: int, keys: list[str]) -> None:
+    async with Client(HOST, port) as client:
+        await asyncio.gather(*(anext(client.subscribe(actor=Account, key=key)) for key in keys))
+
+
+def _wait(port: int, parent: "Connection[Any, Any]") -> None:
+    """Report the longest wait for a deposit: in a quiet second, and then until the parent asks."""
+    with BlockingClient(HOST, port) as client:
+
+        def wait_s() -> float:
+            began_s = time.perf_counter()
+            client.ask("other", Account.deposit(1))
+            return time.perf_counter() - began_s
+
+        waits_s, quiet_until_s = [wait_s()], time.monotonic() + QUIET_S
+        while time.monotonic() < quiet_until_s:
+            time.sleep(PAUSE_S)
+            waits_s.append(wait_s())
+        parent.send(max(waits_s[1:]))
+        waits_s = [wait_s()]
+        while not parent.poll(PAUSE_S):
+            waits_s.append(wait_s())
+        parent.send(max(waits_s))

@@ -1,0 +1,170 @@
+"""The commands that read, copy and check one replica's data, in CPU time.
+
+Most must replay the log, so their floor is a restart from it. That of a command which writes JSON is
+msgspec reading and writing the same lines, and that of PostgreSQL's tables is COPY.
+"""
+
+import asyncio
+import json
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from importlib import import_module
+from pathlib import Path
+
+from attrs import define
+
+from ....runtime.errors import OperatorError
+from ....runtime.replica.cpu_time import cpu_time_ns
+from ....runtime.supervisor.supervisor import read_status
+from ...replicas.child_process import Child, tied_to_parent
+from ..measure.cpu_time import tree_cpu_ns
+from ..rivals import postgresql_bank
+from ..rivals.postgresql_copy import copy_cost, server_pid
+from .apps import APP, REASON, Subject
+from .console_start import console_cost
+from .costs import LEFTFOLD, Row, cost_of, leftfold
+
+RECODE = """
+import sys, msgspec
+decode, encode = msgspec.json.Decoder().decode, msgspec.json.Encoder().encode
+for line in open(sys.argv[1], "rb"):
+    sys.stdout.buffer.write(encode(decode(line)) + b"\\n")
+"""
+REPLAYING = {
+    "replay": "replay data",
+    "log stat": "log stat data",
+    "sql: a count of actors": "sql --dir data 'select count(owner) from Item'",
+    "sql: actors to CSV": "sql --dir data 'select * from Item' -o items.csv",
+    "sql: commands to Parquet": "sql --dir data 'select * from commands' -o commands.parquet",
+    "sql: events to CSV": "sql --dir data 'select * from events' -o events.csv",
+    "backup": "backup data backup",
+    "restore": "restore backup restored",
+}
+
+
+def measure(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
+    """Give a replica in this new directory that many actors, and run each tool."""
+    project.mkdir()
+    (project / "measured.py").write_text(subject.source)
+    replica = Child(APP, project / "data", environment={"PYTHONPATH": str(project)})
+    bench = Bench(project, subject, replica)
+    replica.start()
+    try:
+        bench.load(actors)
+        yield from bench.replaying()
+        yield from bench.writing_json()
+        if not postgresql_bank.missing():
+            yield asyncio.run(bench.in_postgresql())
+    finally:
+        replica.kill()
+    yield bench.reload()
+
+
+@define
+class Bench:
+    """A project with a running replica."""
+
+    project: Path
+    subject: Subject
+    replica: Child
+
+    def load(self, actors: int) -> None:
+        """Open the actors."""
+        key, fields = self.subject.key, self.subject.fields
+        with (self.project / "opening.jsonl").open("w") as file:
+            for number in range(actors):
+                line = {"key": key(number), "message": "Item.open", "fields": fields(number)}
+                print(json.dumps(line), file=file)
+        leftfold(self.project, self._export("events.jsonl"))  # The cluster now holds events for it.
+        leftfold(self.project, f"import {APP} --from opening.jsonl --once --dir data")
+
+    def replaying(self) -> Iterator[Row]:
+        """The tools that read the whole log."""
+        self.replica.kill()
+        self.replica.start()
+        # The other processes spin, so their time says nothing.
+        pids = self.replica.process.pid, read_status(self.replica.directory)["pids"]["logic"]
+        floor = "a restart", sum(map(cpu_time_ns, pids)) / 1e9
+        for name, words in REPLAYING.items():
+            yield Row(name, leftfold(self.project, words).cpu_s, "s", *floor)
+        yield Row("the console", console_cost(self.project).cpu_s, "s", *floor)
+        release = self.project / "release"
+        release.mkdir()
+        (release / "measured.py").write_text(self.subject.source.replace(REASON, "no"))
+        check = leftfold(release, f"upgrade --check {APP} --dir ../data")
+        yield Row("upgrade --check", check.cpu_s, "s", *floor)
+
+    def writing_json(self) -> Iterator[Row]:
+        """`log`, and an export to a file."""
+        costs = {
+            "log": ("log.jsonl", leftfold(self.project, "log data", "log.jsonl")),
+            "export to a file": (
+                "events.jsonl",
+                leftfold(self.project, self._export("events.jsonl")),
+            ),
+        }
+        for name, (file, cost) in costs.items():
+            floor = cost_of([sys.executable, "-c", RECODE, file], self.project)
+            yield Row(name, cost.cpu_s, "s", "msgspec", floor.cpu_s)
+
+    async def in_postgresql(self) -> Row:
+        """The mirror's first load, with its replay and with the server's work."""
+        async with postgresql_bank.empty_database(None) as (url, _):
+            return await asyncio.to_thread(self._mirror, url)
+
+    def _mirror(self, url: str) -> Row:
+        server = server_pid(url)
+        command = [*LEFTFOLD, "mirror", "Item", "--to", url, "--dir", "data"]
+        before_ns = tree_cpu_ns(server)
+        with self._running(command) as mirror:
+            try:
+                _wait_for(mirror, "Mirroring")
+                cpu_s = (tree_cpu_ns(mirror.pid) + tree_cpu_ns(server) - before_ns) / 1e9
+            finally:
+                mirror.terminate()
+        with import_module("psycopg").connect(url) as connection:
+            cursor = connection.execute("SELECT * FROM leftfold.item LIMIT 0")
+            columns = ", ".join(f'"{each.name}" {each.type_display}' for each in cursor.description)
+            with cursor.copy("COPY leftfold.item TO STDOUT") as rows:
+                lines = b"".join(rows).decode().splitlines()
+        copy = copy_cost(url, f"{columns}, PRIMARY KEY (key)", lines)
+        return Row("the mirror's start", cpu_s, "s", "COPY", copy.cpu_s)
+
+    def reload(self) -> Row:
+        """The time from a save until `leftfold dev` serves again, and that of its start."""
+        command = [*LEFTFOLD, "dev", APP, "--dir", "data", "--port", "0", "--no-console"]
+        began_s = time.perf_counter()
+        with self._running(command) as dev:
+            try:
+                _wait_for(dev, "Ready on")
+                saved_s = time.perf_counter()
+                (self.project / "measured.py").write_text(self.subject.source.replace(REASON, "no"))
+                _wait_for(dev, "Ready on")
+                reload_s = time.perf_counter() - saved_s
+            finally:
+                dev.terminate()
+        return Row("dev: the wait after a save", reload_s, "s", "its start", saved_s - began_s)
+
+    def _running(self, command: list[str]) -> subprocess.Popen[str]:
+        return subprocess.Popen(
+            tied_to_parent(command),
+            cwd=self.project,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
+
+    def _export(self, sink: str) -> str:
+        return f"export {APP} --to {sink} --once --dir data"
+
+
+def _wait_for(process: subprocess.Popen[str], text: str) -> None:
+    lines: list[str] = []
+    for line in process.stdout or ():
+        if text in line:
+            return
+        lines.append(line)
+    raise OperatorError(f"A command ended without printing {text!r}: {''.join(lines)}")
