@@ -14,7 +14,7 @@ from .costs import Row, cost_of
 HOLDER: Any = holder_app  # Type checkers take its `leftfold` for another package.
 RECORDS_PER_COMMAND = 20_000
 COMMANDS = 10
-IMPORT = "from leftfold import Folded, simulate; from measured import app; Folded(app)"
+IMPORT = "from leftfold.testing import Folded, simulate; from measured import app; Folded(app)"
 HISTORIES = 100
 
 
