@@ -13,6 +13,7 @@ PALETTE = Path(__file__).parents[1] / "console" / "page" / "palette.css"
 FILES = {
     "app.py.in": "{module}.py",
     "test_app.py.in": "test_{module}.py",
+    "pytest.ini.in": "pytest.ini",
     "leftfold.toml.in": "leftfold.toml",
     "compose.yaml.in": "compose.yaml",
     "README.md.in": "README.md",
@@ -39,6 +40,7 @@ REACT_FILES = {
     },
     "style.css.in": "web/style.css",
 }
+PYTEST_SETTINGS = "pytest.ini", "pytest.toml", "pyproject.toml", "tox.ini", "setup.cfg"
 TYPES, PACKAGE = "web/app.d.ts", "vendor/leftfold.tgz"
 
 
@@ -58,6 +60,8 @@ def new(name: Path, /, *, react: bool = False) -> None:
     generated = [name / TYPES, name / PACKAGE] if react else []
     if (name / "compose.yaml").exists():  # The project works without ours.
         del paths["compose.yaml.in"]
+    if any((name / file).exists() for file in PYTEST_SETTINGS):  # Ours would override them.
+        del paths["pytest.ini.in"]
     if existing := [str(path) for path in (*paths.values(), *generated) if path.exists()]:
         raise OperatorError(f"This would overwrite {', '.join(existing)}: choose another name.")
     usage = _template("react-usage.md.in" if react else "usage.md.in")

@@ -36,7 +36,7 @@ HOLD_TIME = timedelta(minutes=5)
 PAYMENT_TIME = timedelta(hours=12)
 """Retries must end before the provider forgets the payment's key, or they could charge again."""
 SEATS_PER_BUYER_MAX = 6
-ORDERS_SHOWN_MAX = 20
+RECENT_ORDERS_SHOWN = 20
 
 Status = Literal["held", "paying", "paid", "in doubt", "declined", "expired", "cancelled"]
 WITH_SEATS = "held", "paying", "paid", "in doubt"
@@ -166,9 +166,14 @@ def shows() -> list[ShowView]:
 
 @query(web=True, allow="users")
 def my_orders(context: Context) -> list[OrderView]:
+    """Every order that has seats, and the most recent others."""
+    buyer = context.caller
+    recent = Order.find(buyer=buyer, order_by="-expires", limit=RECENT_ORDERS_SHOWN)
+    with_seats = Order.find(buyer=buyer, status__in=WITH_SEATS)
+    orders = {order.key: order for order in (*recent, *with_seats)}
     return [
         OrderView(order.key, order.show, order.seats, order.cents, order.status, order.expires)
-        for order in Order.find(buyer=context.caller, order_by="-expires", limit=ORDERS_SHOWN_MAX)
+        for order in sorted(orders.values(), key=lambda order: order.expires, reverse=True)
     ]
 
 

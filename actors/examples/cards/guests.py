@@ -9,11 +9,16 @@ import re
 from hashlib import blake2b
 
 TOKEN = re.compile(r"[0-9a-f]{32}\.(?P<name>.{1,16})")
+UNPRINTED_IN_NAMES = re.compile(r"[\u00a0\u202f\u3000\u200c\u200d]")
+"""No-break and wide spaces, and the joiners that emoji and some scripts need."""
 
 
 def who(token: str) -> str | None:
     """The guest who has this token, or None if it is malformed."""
     match = TOKEN.fullmatch(token)
-    if match is None or not token.isprintable():
+    if match is None:
+        return None
+    printed = UNPRINTED_IN_NAMES.sub("", match["name"])
+    if not printed.strip() or not printed.isprintable():
         return None
     return f"{match['name']}#{blake2b(token.encode(), digest_size=12).hexdigest()}"

@@ -40,6 +40,14 @@ def test_a_bad_name_is_refused_before_anything_is_written(tmp_path, name, reason
     assert [path.read_text() for path in tmp_path.rglob("*") if path.is_file()] == ["mine"]
 
 
+@pytest.mark.sampled
+def test_the_pytest_settings_of_a_folder_above_do_not_apply(tmp_path):
+    (tmp_path / "pyproject.toml").write_text('[tool.pytest.ini_options]\naddopts = "--unknown"\n')
+    new(tmp_path / "shop")
+
+    subprocess.run([sys.executable, "-m", "pytest", "--co"], cwd=tmp_path / "shop", check=True)
+
+
 def test_an_existing_compose_file_is_kept(tmp_path):
     (tmp_path / "shop").mkdir()
     (tmp_path / "shop/compose.yaml").write_text("mine")

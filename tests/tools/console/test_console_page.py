@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 from apps import betting
 from browsers.chromium import Page, browser
+from browsers.gestures import click, drag_slider, press, shows
 from kanban import Board
 from kanban import app as kanban_app
 from planted import rounding
@@ -39,34 +40,6 @@ def page() -> Iterator[Page]:
         opened = tabs.open()
         opened.call("Emulation.setDeviceMetricsOverride", **DESKTOP)
         yield opened
-
-
-def click(page: Page, selector: str, text: str) -> None:
-    """Click with the mouse on the first such element that contains the text."""
-    find = f"[...document.querySelectorAll({selector!r})].find((item) => item.textContent.includes({text!r}))"
-    page.wait(f"{find}.scrollIntoView({{block: 'nearest'}}) || true")
-    x, y = page.wait(f"(({{x, y}}) => [x + 8, y + 8])({find}.getBoundingClientRect())")
-    for kind in ("mousePressed", "mouseReleased"):
-        page.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
-
-
-def press(page: Page, key: str) -> None:
-    text = {"Enter": "\r"}.get(key, key if len(key) == 1 else "")
-    page.call("Input.dispatchKeyEvent", type="keyDown", key=key, text=text)
-    page.call("Input.dispatchKeyEvent", type="keyUp", key=key)
-
-
-def shows(page: Page, selector: str, text: str) -> None:
-    page.wait(f"document.querySelector({selector!r}).textContent.includes({text!r})")
-
-
-def drag_slider(page: Page, start: float, end: float) -> None:
-    """Drag with the mouse between two fractions of the slider's width."""
-    box = page.run("document.querySelector('#slider').getBoundingClientRect().toJSON()")
-    y = box["y"] + box["height"] / 2
-    for kind, at in (("mousePressed", start), ("mouseMoved", end), ("mouseReleased", end)):
-        x = box["x"] + 8 + at * (box["width"] - 16)
-        page.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
 
 
 def brightness(page: Page, theme: str) -> list[float]:
