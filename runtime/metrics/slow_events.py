@@ -127,12 +127,16 @@ def slow_events(status: Mapping[str, Any]) -> list[SlowEvent]:
 
 def latest_events(status: Mapping[str, Any], count: int) -> list[SlowEvent]:
     """The slow events for a short display, with only the last slow request and each process's last
-    wait for a core: on a busy machine, these would hide all else."""
+    wait for a core: on a busy machine, these would hide all else. A burst has only its latest
+    report."""
     events = slow_events(status)
     last = {(event.kind, event.process): event for event in events}
+    bursts = [event for event in events if event.burst_calls]
+    outdated = {id(event) for event in bursts[:-1] if event.is_ongoing}  # Bursts never overlap.
     shown = [
         event
         for event in events
-        if event.kind not in (CORE_WAIT, REQUEST) or event is last[event.kind, event.process]
+        if id(event) not in outdated
+        and (event.kind not in (CORE_WAIT, REQUEST) or event is last[event.kind, event.process])
     ]
     return shown[max(0, len(shown) - count) :]

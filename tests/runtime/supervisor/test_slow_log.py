@@ -5,6 +5,7 @@ import os
 import time
 
 import pytest
+from msgspec import to_builtins
 from msgspec.structs import replace
 
 from leftfold.runtime.metrics.definitions import schema
@@ -90,6 +91,14 @@ def test_waits_for_a_core_do_not_push_a_call_off_a_display(log):
         log.add(event)
 
     assert latest_events({"slow": log.latest()}, 5) == [CALL, waits[-1]]
+
+
+def test_a_short_display_has_only_the_latest_report_of_each_burst():
+    ended = replace(CALL, burst_calls=9)
+    ongoing = [replace(ended, took_ms=ms, is_ongoing=True) for ms in (100, 200, 400)]
+    events = [*ongoing[:2], ended, *ongoing[1:]]
+
+    assert latest_events({"slow": to_builtins(events)}, 5) == [ended, ongoing[-1]]
 
 
 def test_a_flood_is_counted_and_does_not_hide_a_longer_stall():
