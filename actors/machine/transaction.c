@@ -313,6 +313,16 @@ static inline int keep_changes(struct transaction *self)
     return commit_changes(&self->log);
 }
 
+static inline int call_on_change(struct transaction *self)
+{
+    PyObject *on_change = *context_slot(self, self->on_change_at);
+    if (on_change == Py_None)
+        return 1;
+    PyObject *new_none = PyObject_CallNoArgs(on_change);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
 int commit_transaction(struct transaction *self)
 {
     active_log = NULL;
@@ -320,13 +330,7 @@ int commit_transaction(struct transaction *self)
     if (done && self->has_new_target)
         done = note_new_target(self);
     end_transaction(self);
-    PyObject *on_change = *context_slot(self, self->on_change_at);
-    if (done && on_change != Py_None) {
-        PyObject *new_none = PyObject_CallNoArgs(on_change);
-        done = new_none != NULL;
-        Py_XDECREF(new_none);
-    }
-    return done;
+    return done && call_on_change(self);
 }
 
 PyObject *list_written(const struct undo_log *log, size_t mark)
@@ -414,12 +418,27 @@ int roll_back(struct transaction *self, size_t changes, Py_ssize_t outputs)
     return 1;
 }
 
+/* A tool that follows changes also hears which actors a failed execution has reached. Its error stays set. */
+static int end_followed_failure(struct transaction *self)
+{
+    PyObject *new_type, *new_error, *new_traceback;
+    PyErr_Fetch(&new_type, &new_error, &new_traceback);
+    int is_reported = report_touched(self, self->changes_at);
+    end_transaction(self);
+    if (!is_reported || !call_on_change(self))
+        PyErr_WriteUnraisable(NULL);
+    PyErr_Restore(new_type, new_error, new_traceback);
+    return 1;
+}
+
 int roll_back_transaction(struct transaction *self)
 {
     release_locals(self);
     active_log = NULL;
     fifo_truncate(&self->buffered, 0, 0);
     int done = roll_back(self, 0, 0) && is_whole(self);
+    if (done && !self->is_query && *context_slot(self, self->on_change_at) != Py_None)
+        return end_followed_failure(self);
     if (done && self->is_query && *context_slot(self, self->reads_at) != Py_None) {
         PyObject *new_type, *new_error, *new_traceback;
         PyErr_Fetch(&new_type, &new_error, &new_traceback);

@@ -73,7 +73,7 @@ def test_an_operator_sees_a_pause_and_ends_it(tmp_path):
         return leftfold("effects", "--dir", directory, *options).stdout
 
     def live_lines():
-        return "".join(Live(directory).report([])["effects"])
+        return "".join(Live(directory).report()["effects"])
 
     directory = tmp_path / "data"
     with replica(directory, "neighbors:app") as running:

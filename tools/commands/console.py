@@ -24,6 +24,7 @@ from ..history.log_reader import BEGINNING
 from ..history.moment import parse_moment
 from ..history.older_files import list_history, start_before
 from ..replicas.find_cluster import find_cluster
+from ..replicas.local_cluster import CLUSTER_NAME
 from ..terminal.option_ranges import Pid, Port
 from ..terminal.sigterm import sigterm_as_interrupt
 
@@ -73,10 +74,17 @@ def console(
         identity = find_cluster(directory).directory / IDENTITY_NAME
         while not identity.exists():  # The parent has just started the replica.
             time.sleep(POLL_S)
+    is_cluster = (find_cluster(directory).directory / CLUSTER_NAME).exists()
     directory = choose_log(directory, before)
     first = BEGINNING if since is None else _first_needed(directory, since)
     server_on = partial(
-        ConsoleServer, directory, app=app, secret=take_secret(), since=first, as_json=json
+        ConsoleServer,
+        directory,
+        app=app,
+        secret=take_secret(),
+        follows_cluster=is_cluster,
+        since=first,
+        as_json=json,
     )
     with suppress(KeyboardInterrupt), sigterm_as_interrupt(), _listen(server_on, port) as server:
         ready = json_module.dumps({"event": "ready", "url": server.url})

@@ -10,7 +10,8 @@ the nearest checkpoint.
 server.py        HTTP on loopback; checks the secret, Host and Origin
 secret.py        the secret in the console's link
 queries.py       the page's queries, answered from the index and the checkpoints
-live.py          the metrics of the live tab
+replicas.py      which replica's log and metrics are shown
+live.py          one replica's metrics, for the live tab
 index_files.py   the layout of the index, and the copy of the log's entries next to it
 indexer.py       the process that replays the log and follows it
 field_changes.py which fields each step has changed

@@ -71,7 +71,8 @@ class FieldChanges:
         self.machine.follow_changes(self._changed, self.record_changed)
 
     def record_changed(self) -> None:
-        """Compare the actors that the execution which has just ended may have changed."""
+        """Compare the actors that the execution which has just ended may have changed. If it
+        failed, those are the ones that it reached."""
         changed = self._changed
         if changed and self.first_step is not None:
             step = self.first_step + self.position[1]

@@ -1,7 +1,8 @@
 """The indexer: replays a log once, records each step and what it changed, then follows the log.
 
 Its arguments are DIRECTORY WORK APP PARENT SINCE [--json], where SINCE is an index. It runs with the replica's hash seed
-(history/worker.py) and only reads the replica's directory.
+(history/worker.py) and only reads the replica's directory. While the replica runs, it indexes every
+entry that the replica has acknowledged, and none that is not committed.
 """
 
 import gc
@@ -18,7 +19,9 @@ from attrs import define, field
 
 from ...actors.protocol.slot_layout import EntryKind, Status
 from ...runtime.errors import BuildUnavailable, OperatorError
+from ...runtime.journal.history_files import history_directory
 from ...runtime.protocol.slots import EntryHeader
+from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.identity import FRESH_NAME
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import die_with_parent
@@ -29,9 +32,11 @@ from ..history.comparing.fold_worker import FROM_LOG
 from ..history.decoding import actor_name
 from ..history.fold import begin, check_index
 from ..history.log_reader import History, open_history
+from ..history.log_tail import LogReplaced, read_on
 from ..history.moment import NS_PER_S, time_ns_of
 from ..history.outputs import rejection_text
 from ..history.steps import OK, Step, Steps, Via
+from ..replicas.admin_client import is_running
 from ..terminal.progress_bar import progress
 from .checkpoints import Checkpoints
 from .field_changes import FieldChanges
@@ -44,8 +49,6 @@ from .values import text_of
 UNPUBLISHED_STEPS_MAX = 500_000
 """While it catches up, the indexer publishes its steps whenever they have doubled, or with these."""
 POLL_S = 0.25
-IDLE_FACTOR = 10
-"""Opening a log reads all of it, so the indexer sleeps this many times as long in between."""
 START_WAIT_S_MAX = 3.0
 """A start that takes longer may be stuck, and then the newest entries matter most."""
 EXIT_LOG_REWRITTEN = 4
@@ -86,6 +89,9 @@ class Indexer:
     _since_checkpoint: int = field(default=0, init=False)
     _start: int = field(init=False)
     _start_ns: int = field(init=False)
+    _last: int = field(default=0, init=False)
+    """The entry up to which it is catching up."""
+    _skips: set[tuple[int, int]] = field(init=False)
     _last_term: int | None = field(default=None, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -93,6 +99,7 @@ class Indexer:
         start, position = self.history.earliest or 0, memoryview(bytearray(24)).cast("Q")
         self.machine = begin(self.history, self.builds.app, start, position, load=self.builds.load)
         self._start, self._start_ns = start, time_ns_of(self.history, max(1, start))
+        self._last, self._skips = max(start, _last_final(self.history)), set(self.history.skips)
         self._changes = FieldChanges(self.machine, position, self._rows)
         self._steps = Steps(self.machine)
         self._changes.record_all(0)
@@ -100,7 +107,7 @@ class Indexer:
 
     def catch_up(self, *, as_json: bool = False) -> None:
         """Index the entries that are new."""
-        first, last = self.machine.state.index + 1, self.history.last
+        first, last = self.machine.state.index + 1, self._last
         with progress("indexing", last - first + 1, "entries", as_json=as_json) as advance:
             for entry, body in self.history.entries(first, last):
                 self._index(entry, body)
@@ -115,18 +122,19 @@ class Indexer:
     def follow(self, history: History) -> bool:
         """Continue with a newer reading of the log; return False if it diverges.
 
-        That happens when a later leader overwrote entries, compaction removed some, or an operator
-        skipped a command. The index must not keep what the replica has forgotten, either.
+        That happens when a later leader overwrote the last entries of a replica that had stopped,
+        compaction removed some, or an operator skipped a command. The index must not keep what the
+        replica has forgotten, either.
         """
         index = self.machine.state.index
         terms = [entry.term for entry, _ in history.entries(index, index)]
         is_same = self._last_term is None or terms == [self._last_term]
-        if not is_same or history.first > index + 1 or set(history.skips) - set(self.history.skips):
+        if not is_same or history.first > index + 1 or set(history.skips) - self._skips:
             return False
         is_expired = self._start_ns <= self.machine.state.forgetting.expired.time_ns
         if is_expired and history.kept_from > max(1, self._start):
             return False
-        self.history = history
+        self.history, self._last = history, max(index, _last_final(history))
         self.machine.extend(history)
         return True
 
@@ -273,7 +281,7 @@ class Indexer:
             "first_entry": self._start,
             "first_time_s": self._start_ns // NS_PER_S,
             "indexed_entry": self.machine.state.index,
-            "last_entry": self.history.last,
+            "last_entry": self._last,
             "steps": self.step,
             "build": build.name if build else "",
             "warning": self._warning or self.machine.known_difference,
@@ -303,6 +311,32 @@ def _result_text(step: Step) -> str | None:
     return text_of(step.result)
 
 
+def _last_final(history: History) -> int:
+    """A stopped replica may not have recorded how far its log is committed, so all of it counts."""
+    return history.committed if is_running(history.directory) else history.last
+
+
+def _log_files(directory: Path) -> set[Path]:
+    """The segments and snapshots, including those of the history."""
+    folders = directory / "journal", directory / "snapshots", history_directory(directory)
+    return {file for folder in folders for file in folder.glob("*")}
+
+
+def _read_again(history: History, first: int, *, has_same_files: bool) -> History:
+    """Read only the new records if possible: opening a log reads all of it. Other files mean that the
+    replica may have removed some, which must not stay open."""
+    if has_same_files:
+        with suppress(LogReplaced):
+            read_on(history)
+            return history
+    return open_history(history.directory, first)
+
+
+def _signature(directory: Path) -> object:
+    """Something that changes whenever there may be more to index."""
+    return _journal_signature(directory), Acknowledged.read(directory), is_running(directory)
+
+
 def _journal_signature(directory: Path) -> object:
     """Something that changes when the journal is written to."""
     try:
@@ -325,25 +359,25 @@ def _index_forever(
 ) -> int:
     while (directory / FRESH_NAME).exists() and not _journal_signature(directory):
         time.sleep(POLL_S)  # The replica has just been created.
-    signature, history = _journal_signature(directory), open_history(directory, since)
-    while history.last < 1:
+    while (history := open_history(directory, since)).last < 1:
         time.sleep(POLL_S)
-        signature, history = _journal_signature(directory), open_history(directory, since)
     with (work / ENTRIES).open("ab") as copy:
         indexer = Indexer(history, builds_of(history, app), work, copy, Checkpoints(work), app)
-        pause_s, is_settled = POLL_S, False
+        signature, files, is_settled = None, set[Path](), False
         while True:
             with closing(indexer):  # An error is written to the index, which must not be locked.
                 indexer.catch_up(as_json=as_json)
-            time.sleep(pause_s)
+            time.sleep(POLL_S)
             # Modification times are coarse, so the log is read once more after the last change.
-            while (now := _journal_signature(directory)) == signature and is_settled:
+            while (now := _signature(directory)) == signature and is_settled:
                 time.sleep(POLL_S)
             _wait_while_starting(directory)
-            is_settled, signature, started_s = now == signature, now, time.process_time()
-            if not indexer.follow(open_history(directory, indexer.machine.state.index + 1)):
+            is_settled, signature = now == signature, now
+            files_before, files = files, _log_files(directory)
+            first = indexer.machine.state.index + 1
+            history = _read_again(history, first, has_same_files=files == files_before)
+            if not indexer.follow(history):
                 return EXIT_LOG_REWRITTEN
-            pause_s = max(POLL_S, IDLE_FACTOR * (time.process_time() - started_s))
 
 
 def _with_remedy(error: OperatorError) -> str:

@@ -37,10 +37,10 @@ CHARTS = (
 
 @define
 class Live:
-    """Remembers the last reading of a replica, and of the other replicas in the same directory."""
+    """Remembers the recent readings of a replica."""
 
     directory: Path
-    _windows: dict[Path, Window] = field(factory=dict[Path, Window], init=False)
+    _last_window: Window | None = field(default=None, init=False)
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
     _history: deque[tuple[float, Row]] = field(
         factory=lambda: deque[tuple[float, Row]](maxlen=int(HISTORY_S / SAMPLE_S)), init=False
@@ -50,12 +50,24 @@ class Live:
     )
     _sampled: Reading | None = field(default=None, init=False)
 
+    @property
+    def is_alive(self) -> bool:
+        """Whether the replica was running at the last sample."""
+        return (sampled := self._sampled) is not None and sampled.alive
+
+    @property
+    def is_leader(self) -> bool:
+        """Whether it took itself for the leader then."""
+        return ROLES[self._consensus_counter("role")] == "leader"
+
+    @property
+    def term(self) -> int:
+        """Its term then; 0 if it was not running."""
+        return self._consensus_counter("term")
+
     def sample(self) -> None:
-        """Add a point to the charts if one is due, whether or not a page is open."""
-        now_s = time.monotonic()
-        if self._history and now_s - self._history[-1][0] < SAMPLE_S:
-            return
-        before = self._sampled
+        """Add a point to the charts. Call it every SAMPLE_S, whether or not a page is open."""
+        now_s, before = time.monotonic(), self._sampled
         try:
             self._sampled = now = take_reading(self.directory)
         except OperatorError:
@@ -77,20 +89,15 @@ class Live:
             else:
                 self._recent.clear()
 
-    def report(self, cluster: list[Path]) -> Row:
+    def report(self) -> Row:
         """Rates since the last call. Without traffic, times are those since the replica started."""
         with self._lock:
-            window = self._window(self.directory)
+            window = self._window()
             now, status = window.after, window.after.status
             before = min([window.before, *self._recent], key=lambda reading: reading.at_ns)
             recent = Window(before, now)
             is_busy = before is not now and _has_traffic(recent)
             return {
-                "replicas": [
-                    row
-                    for directory in cluster
-                    if (row := self._replica(directory, window)) is not None
-                ],
                 "members": [attrs.asdict(row) for row in window.after.members],
                 "recent": is_busy,
                 "timers": [*LateTimers.of(recent).lines()],
@@ -122,25 +129,16 @@ class Live:
                 ],
             } | _times(recent if is_busy else Window(now, now))
 
-    def _window(self, directory: Path) -> Window:
-        now, last = take_reading(directory), self._windows.get(directory)
-        before: Reading = now
-        if last is not None and now.alive:
-            age_ns = now.at_ns - last.after.at_ns
-            if age_ns < WINDOW_NS_MIN:  # Several tabs are open.
-                return last
-            before = last.after if age_ns < WINDOW_NS_MAX else now
-        self._windows[directory] = window = Window(before, now)
-        return window
-
-    def _replica(self, directory: Path, own_window: Window) -> Row | None:
+    def summary(self) -> Row | None:
+        """Its row in the table of replicas; None if it has no metrics."""
         try:
-            window = own_window if directory == self.directory else self._window(directory)
+            with self._lock:
+                window = self._window()
         except OperatorError:
             return None
         now = window.after
         return {
-            "name": directory.name,
+            "name": self.directory.name,
             "state": now.state,
             "role": ROLES[now.counter(CONSENSUS, "role")] if now.alive else "",
             "term": now.counter(CONSENSUS, "term"),
@@ -148,6 +146,21 @@ class Live:
             "entries_per_s": window.rate(LOGIC, "entries"),
             "connections": now.counter(GATEWAY, "connections") if now.alive else 0,
         } | _web_load(now)
+
+    def _consensus_counter(self, name: str) -> int:
+        sampled = self._sampled
+        return sampled.counter(CONSENSUS, name) if sampled is not None and sampled.alive else 0
+
+    def _window(self) -> Window:
+        now, last = take_reading(self.directory), self._last_window
+        before: Reading = now
+        if last is not None and now.alive:
+            age_ns = now.at_ns - last.after.at_ns
+            if age_ns < WINDOW_NS_MIN:  # Too short for a rate.
+                return last
+            before = last.after if age_ns < WINDOW_NS_MAX else now
+        self._last_window = Window(before, now)
+        return self._last_window
 
 
 def _has_traffic(window: Window) -> bool:

@@ -1,13 +1,18 @@
 """The order of a column in the grid of actors.
 
-The index holds no types, and keys and Decimals are text there. So text that is a number sorts as
-one: 9 comes before 10. Missing values come first, and containers sort by their size.
+The index holds no types, and keys and Decimals are text there. So text that is a number or a
+duration sorts as one: 9 comes before 10. Missing values come first, and containers sort by their
+size.
 """
 
 from collections.abc import Iterable
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from decimal import Decimal, InvalidOperation
 from heapq import nlargest, nsmallest
 from typing import NamedTuple
+
+import msgspec
 
 from ...actors.indexes.keys import rank_of_parts
 from .values import ABSENT, decoded, is_container, size_of, text_of
@@ -17,6 +22,7 @@ MISSING, NUMBER, TEXT, CONTAINER, LARGE = range(5)
 TOO_LARGE: SortKey = LARGE, 0
 """Of a field that is too large for the index."""
 KNOWN_MAX = 1_024
+EPOCH = datetime.fromtimestamp(0, UTC)
 
 
 class Sorted(NamedTuple):
@@ -33,6 +39,11 @@ def sort_key(value: object) -> SortKey:
         return MISSING, 0
     if isinstance(value, int):
         return NUMBER, value
+    if isinstance(value, datetime):  # One without a zone is text, which sorts as the times do.
+        return NUMBER, (value - EPOCH) // timedelta.resolution
+    if isinstance(value, str) and value.startswith(("P", "-P")):
+        with suppress(msgspec.ValidationError):
+            return NUMBER, msgspec.convert(value, timedelta) // timedelta.resolution
     if isinstance(value, (str, float)):
         try:
             if not (number := Decimal(value)).is_nan():

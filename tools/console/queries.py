@@ -130,7 +130,7 @@ class Queries:
     def actor(self, at: int, actor: str, key: str, path: list[str], search: str = "") -> Row:
         """A value of an actor after a step. What the actor's latest step changed is marked."""
         id = self._id(actor, key)
-        touch = max(self._field(id, name, at)[0] for name in self._recorded_names(actor))
+        touch = self._last_touch(id, actor, at)
         if not self._field(id, EXISTS, at)[1]:
             return {"exists": False, "rows": [], "size": 0, "step": None}
         old, new = (self._fields(id, actor, step) for step in (max(0, touch - 1), touch))
@@ -144,7 +144,11 @@ class Queries:
             )
             for fields in (old, new)
         )
-        rows = values.rows_of(values.listing(before, search), values.listing(after, search))
+        # No app is imported here, so `fingerprint` would not look for sets.
+        rows = values.rows_of(
+            values.listing(before, search, values.marking_sets),
+            values.listing(after, search, values.marking_sets),
+        )
         return view | {"rows": rows, "size": values.size_of(after)}
 
     def change(self, at: int, actor: str, key: str, path: list[str]) -> Row:
@@ -178,7 +182,7 @@ class Queries:
         self,
         at: int,
         actor: str = "",
-        key: str = "",
+        key: str | None = None,
         caller: str = "",
         message: str = "",
         error: str = "",
@@ -189,19 +193,19 @@ class Queries:
         jobs_at: int | None = None,
     ) -> Row:
         """The steps up to `at` that pass the filters, newest first. A filter on the key includes
-        the steps that reached such an actor by way of another one. `internal` includes the
-        requests of leftfold's own programs. With `jobs_at`, each job is one row with its progress
-        at that step, unless a filter picks among its visits."""
+        the steps that reached such an actor by way of another one, even if they were rolled back.
+        `internal` includes the requests of leftfold's own programs. With `jobs_at`, each job is one
+        row with its progress at that step, unless a filter picks among its visits."""
         first = 1 if from_ms is None else self.locate(time_ms=from_ms - 1)["step"] + 1
         last = at if to_ms is None else min(at, self.locate(time_ms=to_ms)["step"])
         terms = {"actor": actor, "key": key, "caller": caller, "message": message, "error": error}
-        if failed or any(terms.values()):
+        if failed or key is not None or any(terms.values()):
             jobs_at = None
         filters = {
             "via is not 'job'": jobs_at is not None,
             "step between :first and min(:last, :indexed)": True,
             OF_THE_APP: not internal,
-            "actor = :actor": actor and not key,
+            "actor = :actor": actor and key is None,
             "caller = :caller": caller,
             "instr(lower(message), lower(:message))": message,
             "status != 'OK'": failed or error,
@@ -211,7 +215,7 @@ class Queries:
         where = " and ".join(text for text, is_used in filters.items() if is_used)
         named: Row = terms | {"first": first, "last": last, "indexed": self._last_step()}
         sources: list[tuple[str, Row]] = [(f"steps where {where}", named)]
-        if key:
+        if key is not None:
             actors = self.database.execute(
                 "select id, actor from actors where actor in (select actor from fields) "
                 "and key = ? and ? in ('', actor)",
@@ -415,6 +419,16 @@ class Queries:
             "order by step desc limit 1",
             (id, name, at),
         ).fetchone() or (0, b"")
+
+    def _last_touch(self, id: int, actor: str, at: int) -> int:
+        """The last step that has reached an actor and was not rolled back."""
+        changed = max(self._field(id, name, at)[0] for name in (EXISTS, *self._field_names(actor)))
+        touched = self._column(
+            "select step from changes cross join steps using (step) where changes.actor = ? "
+            "and field = ? and step > ? and step <= ? and status = 'OK' order by step desc limit 1",
+            *(id, TOUCHED, changed, at),
+        )
+        return max(touched, default=changed)
 
     def _field_names(self, actor: str) -> list[str]:
         return self._column("select field from fields where actor = ? order by rowid", actor)

@@ -35,9 +35,9 @@ from ..replicas.temporary_directory import temporary_directory
 from ..sql import run_sql
 from .index_files import DATABASE, create_index
 from .indexer import EXIT_LOG_REWRITTEN
-from .live import Live
 from .ordering import Sorted
 from .queries import Grid, Queries
+from .replicas import Replicas
 from .values import Row
 
 HOST = "127.0.0.1"
@@ -81,6 +81,7 @@ class ConsoleServer(ThreadingHTTPServer):
         app: str | None = None,
         *,
         secret: str,
+        follows_cluster: bool = False,
         since: int = BEGINNING,
         as_json: bool = False,
     ) -> None:
@@ -92,7 +93,8 @@ class ConsoleServer(ThreadingHTTPServer):
         self.identity = load_identity(directory)
         self.kept = read_kept(directory)
         # The metrics are those of the replica that keeps the state.
-        self.live = Live(self.directory.parent.parent if self.kept else self.directory)
+        replica = self.directory.parent.parent if self.kept else self.directory
+        self.replicas = Replicas(replica, follows_cluster)
         self.generation = 0
         """Counts how often indexing has started. Step numbers are valid in one generation only."""
         self.request_slots = threading.BoundedSemaphore(REQUESTS_MAX)
@@ -121,15 +123,21 @@ class ConsoleServer(ThreadingHTTPServer):
 
     def service_actions(self) -> None:
         """Called on the main thread, which matters: the indexer dies with its parent thread."""
-        self.live.sample()
-        if self._indexer.poll() == EXIT_LOG_REWRITTEN:
+        self.replicas.sample()
+        directory = self.directory if self.kept else self.replicas.source
+        if self._indexer.poll() == EXIT_LOG_REWRITTEN or directory != self.directory:
             with self._lock:
                 self._stop_indexer()
+                if directory != self.directory:
+                    self.directory, self.identity = directory, load_identity(directory)
                 self._start_indexer()
 
     def answer(self, name: str, arguments: dict[str, Any]) -> Row:
         """The answer of one of the ROUTES."""
-        local_routes: dict[str, Callable[..., Row]] = {"live": self._live, "sql": self._sql}
+        local_routes: dict[str, Callable[..., Row]] = {
+            "live": self.replicas.report,
+            "sql": self._sql,
+        }
         if name in local_routes:
             return _call(local_routes[name], arguments)
         with self._lock:
@@ -146,18 +154,12 @@ class ConsoleServer(ThreadingHTTPServer):
                 )
             about = {"app": self.identity.app, "directory": str(self.directory)}
             response |= about | {"generation": generation}
-            if self.kept:
-                note = f"This is the {self.kept}, not today's."
+            note = (
+                f"This is the {self.kept}, not today's." if self.kept else self.replicas.warning()
+            )
+            if note:
                 response["warning"] = f"{note} {response.get('warning') or ''}".strip()
         return response
-
-    def _live(self) -> Row:
-        cluster: list[Path] = []
-        for identity in sorted(self.live.directory.parent.glob("*/identity.json")):
-            with suppress(OperatorError):
-                if load_identity(identity.parent).cluster_id == self.identity.cluster_id:
-                    cluster.append(identity.parent)
-        return self.live.report(cluster or [self.live.directory])
 
     def _sql(self, statement: str | None = None, at: str | None = None) -> Row:
         """Without a statement, the columns of all tables."""

@@ -1,23 +1,24 @@
 """State as rows of text, for live objects and for decoded msgpack alike.
 
-A path is a list of labels: field names, dict keys and list positions. Values are formatted here and
-not in the browser, whose numbers have only 53 bits.
+A path is a list of labels: field names, dict keys, members of sets and list positions. Values are
+formatted here and not in the browser, whose numbers have only 53 bits.
 """
 
 import json
 import re
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import chain, islice
 from typing import Any, Final, cast
 
 import msgspec
 
-from ...actors.codec.integers import decode_untyped, encode, encode_64_bits
+from ...actors.codec.integers import encode, encode_64_bits, read_extension
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.set_order import in_order
 from ...actors.codec.unions import TAG, UNTOUCHED, tag_of, tagged
+from ...actors.protocol.entry_rules import RUNNING_ENTRY
 from ...actors.simulation.source import fields_of, is_record
 
 Row = dict[str, Any]
@@ -34,6 +35,16 @@ COMPARED_BYTES_MAX = 2 << 20
 _decode_parts = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 OTHER_LABEL = re.compile(r"None|True|False|nan|-?inf|-?\d+[.e][-+.e\d]+|-?0x\w+|[\[{].*|.* \(\w+\)")
 """The label of a key that a union may hold beside strings, integers or bytes."""
+SET_EXTENSION = 127
+"""In a fingerprint, the msgpack extension that holds the array of a set's members."""
+ARRAY_32, MAP_32 = b"\xdd", b"\xdf"
+
+
+class Members(list[Any]):
+    """A decoded set, in sorted order. A decoded member may not be hashable."""
+
+
+SETS = set, frozenset, Members
 
 
 def label_of(key: object) -> str:
@@ -56,17 +67,24 @@ def children(value: Any) -> Iterator[tuple[str, Any]]:
         return chain([(TAG, tag)], fields) if (tag := tag_of(value.__class__)) else fields
     if isinstance(value, Mapping):
         mapping = cast(Mapping[Any, Any], value)
-        return ((_label_in(mapping, key), item) for key, item in mapping.items())
+        keys = mapping if isinstance(mapping, dict) else ()  # A Table's are all of one type.
+        return ((_label_among(keys, key), item) for key, item in mapping.items())
     items = cast(Iterable[Any], value) if is_container(value) else ()
-    if isinstance(value, set | frozenset):
-        items = in_order(list(items))
+    if isinstance(value, SETS):
+        members = _members(value)
+        strings = {member for member in members if type(member) is str}
+        return ((_label_among(strings, member), member) for member in members)
     return ((str(index), item) for index, item in enumerate(items))
 
 
-def _label_in(mapping: Mapping[Any, Any], key: object) -> str:
+def _members(value: Any) -> list[Any]:
+    return value if isinstance(value, Members) else in_order(list(value))
+
+
+def _label_among(keys: Container[Any], key: object) -> str:
     """A key that looks like a string beside it, as 1 does beside "1", gets its type as a suffix."""
     label = label_of(key)
-    is_ambiguous = type(key) is not str and isinstance(mapping, dict) and label in mapping
+    is_ambiguous = type(key) is not str and label in keys
     return f"{label} ({type(key).__name__})" if is_ambiguous and label != key else label
 
 
@@ -84,6 +102,9 @@ def child(value: Any, label: str) -> Any:
         is_plain_key = type(next(iter(mapping), "")) in map(type, candidates)
         if is_plain_key and not OTHER_LABEL.fullmatch(label):
             return ABSENT
+    elif isinstance(value, SETS):
+        if label in value:
+            return label
     elif isinstance(value, list | tuple):
         items = cast(Sequence[Any], value)
         return items[int(label)] if label.isdecimal() and int(label) < len(items) else ABSENT
@@ -99,6 +120,42 @@ def value_at(value: Any, path: Iterable[str]) -> Any:
 
 def fingerprint(value: object) -> bytes:
     """Bytes that are equal for equal state; empty for ABSENT."""
+    return marking_sets(value) if RUNNING_ENTRY.sorts_sets else _encoded(value)
+
+
+def marking_sets(value: Any) -> bytes:
+    """The fingerprint of a value that may hold sets, which msgpack alone does not tell from lists."""
+    try:
+        return _marked(value) if _holds_set(value) else _encoded(value)
+    except RecursionError:  # A quarantined actor may hold a cycle.
+        return _encoded(value)
+
+
+def _holds_set(value: Any) -> bool:
+    if isinstance(value, SETS):
+        return True
+    if type(value) in UNTOUCHED or not is_container(value):
+        return False
+    parts = [item for _, item in children(value)] if is_record(value.__class__) else value
+    if isinstance(parts, Mapping):
+        parts = cast(Mapping[Any, Any], parts).values()
+    return not UNTOUCHED.issuperset(map(type, parts)) and any(map(_holds_set, parts))
+
+
+def _marked(value: Any) -> bytes:
+    if isinstance(value, SETS):
+        return encode_64_bits(msgspec.msgpack.Ext(SET_EXTENSION, _encoded([*_members(value)])))
+    if isinstance(value, Mapping):
+        pairs = cast(Mapping[Any, Any], value).items()
+    elif is_record(value.__class__):
+        pairs = children(value)
+    else:
+        return ARRAY_32 + len(value).to_bytes(4) + b"".join(map(marking_sets, value))
+    bodies = [_encoded(key) + marking_sets(item) for key, item in pairs if item is not ABSENT]
+    return MAP_32 + len(bodies).to_bytes(4) + b"".join(bodies)
+
+
+def _encoded(value: object) -> bytes:
     if value is ABSENT:
         return b""
     try:
@@ -115,9 +172,16 @@ def fingerprint(value: object) -> bytes:
 def decoded(body: bytes) -> Any:
     """The value that has this fingerprint."""
     try:
-        return decode_untyped(body) if body else ABSENT
+        return _decode(body) if body else ABSENT
     except (TypeError, msgspec.DecodeError):  # Depending on the version of msgspec.
         return _with_objects_as_keys(body)
+
+
+def _read_extension(code: int, data: memoryview) -> object:
+    return Members(decoded(bytes(data))) if code == SET_EXTENSION else read_extension(code, data)
+
+
+_decode = msgspec.msgpack.Decoder(ext_hook=_read_extension).decode
 
 
 class _Key(dict[Any, Any]):
@@ -134,10 +198,10 @@ def _with_objects_as_keys(body: bytes, is_key: bool = False) -> Any:
         items = [_with_objects_as_keys(bytes(part), is_key) for part in _decode_parts(body)]
         return tuple(items) if is_key else items
     if first >> 4 != 0x8 and first not in (0xDE, 0xDF):
-        return decode_untyped(body)
+        return _decode(body)
     start = {0xDE: 3, 0xDF: 5}.get(first, 1)
     count = int.from_bytes(body[1:start]) if start > 1 else first & 0xF
-    parts = [*map(bytes, _decode_parts(b"\xdd" + (2 * count).to_bytes(4) + body[start:]))]
+    parts = [*map(bytes, _decode_parts(ARRAY_32 + (2 * count).to_bytes(4) + body[start:]))]
     return (_Key if is_key else dict[Any, Any])(
         (_with_objects_as_keys(key, True), _with_objects_as_keys(item, is_key))
         for key, item in zip(parts[::2], parts[1::2], strict=True)
@@ -170,7 +234,9 @@ def size_of(value: Any) -> int:
     return len(value) if is_container(value) else 0
 
 
-def listing(value: Any, search: str = "") -> dict[str, tuple[str | None, int, bytes]]:
+def listing(
+    value: Any, search: str = "", encoded: Callable[[Any], bytes] = fingerprint
+) -> dict[str, tuple[str | None, int, bytes]]:
     """Text, size and fingerprint of the first children whose label contains `search`."""
     items: Iterable[tuple[str, Any]] = children(value)
     if search:
@@ -178,7 +244,7 @@ def listing(value: Any, search: str = "") -> dict[str, tuple[str | None, int, by
         items = [(search, exact)] if exact is not ABSENT and size_of(value) > ROWS_MAX else items
         items = ((label, item) for label, item in items if search in label)
     return {
-        label: (text_of(item), size_of(item), fingerprint(item))
+        label: (text_of(item), size_of(item), encoded(item))
         for label, item in islice(items, ROWS_MAX)
     }
 

@@ -1,18 +1,41 @@
-"""Actors whose keys are tuples."""
+"""Values that are easy to show wrongly: sets, times, durations and a rejection after a call."""
 
-from leftfold import Actor, App, command
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+
+from leftfold import Actor, App, Rejected, command
+
+NOON = datetime(2026, 1, 1, 12, tzinfo=UTC)
 
 
-class Shelf(Actor[tuple[str, int]]):
-    books: int = 0
+@dataclass
+class Box:
+    sizes: set[int]
+
+
+class Shelf(Actor[str]):
+    tags: set[str] = set()  # noqa: RUF012
+    boxes: dict[str, Box] = {}  # noqa: RUF012
+    due: datetime = NOON
+    loan: timedelta = timedelta(0)
 
     @command
-    def fill(self, books: int) -> None:
-        self.books = books
+    def tag(self, tags: list[str]) -> None:
+        self.tags.update(tags)
 
     @command
-    def remove(self) -> None:
-        self.context.delete()
+    def pack(self, size: int) -> None:
+        self.boxes.setdefault("top", Box(set())).sizes.add(size)
+
+    @command
+    def lend(self, seconds: float) -> None:
+        self.loan = timedelta(seconds=seconds)
+        self.due = NOON + self.loan
+
+    @command
+    def regret(self, other: str) -> None:
+        Shelf.at(other).tag(["regretted"])
+        raise Rejected("never mind")
 
 
 app = App(actors=[Shelf])

@@ -162,7 +162,7 @@ def test_the_grid_sorts_and_no_value_breaks_the_layout(page: Page, tmp_path: Pat
         shows(page, "#steps .row .caller", "ann")
         click(page, "#steps .row", "Split")
         shows(page, "#detail .call .target", "Account 9")
-        shows(page, "#detail .call:last-of-type .target", "Account שלום")
+        shows(page, "#detail .call:last-of-type .target", 'Account "שלום')
         press(page, "3")
         click(page, "#tables button", "Account")
         shows(page, "#result", "4 rows")

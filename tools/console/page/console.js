@@ -1,21 +1,24 @@
 // The console's page. The view is a function of `state`, which is kept in the URL, so Back and links
 // work.
 
-import { badge, count, empty, h, link, table, time } from "./dom.js";
+import { badge, count, empty, h, link, named, table, time } from "./dom.js";
 import { liveCards } from "./live.js";
 
 const $ = (selector) => document.querySelector(selector);
 const tabButtons = $("nav").children;
+const filterInputs = [...document.querySelectorAll(":is(input, select)[name]")];
 const POLL_MS = 1000;
+const PRESS_POLL_MS = 50;
 const TABS = ["actors", "commands", "sql", "live"];
 
 // at: a step, or null to follow the end of the log. step: the command that is shown in detail.
 // field: the label, below `path`, whose last change that command is.
 // type, order, descending: the grid of actors. The type is "" for all, or null for `defaultType`.
 // An order is a field's name, or "" for the key.
-// job: the id of the job whose row is open.
+// job: the id of the job whose row is open. replica: the one in the Live tab, or null for the default.
+// inputs: the values of the filters, by name. statement: the one that was last run.
 const INITIAL = { tab: "actors", at: null, actor: null, key: null, path: [], field: null, step: null,
-  type: null, order: "", descending: false, job: null };
+  type: null, order: "", descending: false, job: null, replica: null, inputs: {}, statement: null };
 let state = { ...INITIAL };
 let overview = { steps: 0, types: [] };
 let defaultType = null; // It is set once the log is indexed, so that new commands do not switch the grid.
@@ -57,6 +60,8 @@ function pane(selector, make) {
       const current = drawn;
       const content = await make(JSON.parse(drawn)[1], () => current === wanted)
         .catch((error) => h("p.empty.status", {}, messageOf(error)));
+      // Replacing a button between its press and its release would lose the click.
+      while (element.querySelector("button:active")) await new Promise((resume) => setTimeout(resume, PRESS_POLL_MS));
       const buttons = () => [...element.querySelectorAll("button")];
       const focused = buttons().indexOf(document.activeElement);
       element.replaceChildren(...[content].flat(2).filter(Boolean));
@@ -66,16 +71,27 @@ function pane(selector, make) {
   };
 }
 
-// A list with a button that appends the next page.
-async function paged(load, draw, emptyText, before = []) {
-  const page = await load(before);
-  const all = [...before, ...page.rows];
-  const more = link("Show more", async () => {
-    const rest = await paged(load, draw, emptyText, all);
-    more.replaceWith(...rest);
-    rest[0].focus();
-  });
-  return all.length ? [...await Promise.all(page.rows.map(draw)), ...(page.more ? [more] : [])] : [empty(emptyText)];
+// How many pages of each list are open. A list is the same at every position, so new commands do not
+// fold it. Panes with a list have `expansions` among their inputs.
+const openPages = new Map();
+let expansions = 0;
+
+// The open pages of a list as one, and the button that opens another. `next` gives the parameters
+// for the page after these rows.
+async function paged(route, query, next) {
+  const list = JSON.stringify([route, { ...query, at: null, jobs_at: null }]);
+  const pages = openPages.get(list) ?? 1;
+  const all = await api(route, query);
+  for (let loaded = 1; loaded < pages && all.more; loaded++) {
+    const { rows, more } = await api(route, { ...query, ...next(all.rows) });
+    Object.assign(all, { rows: [...all.rows, ...rows], more });
+  }
+  const showMore = () => {
+    openPages.set(list, pages + 1);
+    expansions++;
+    render();
+  };
+  return { ...all, button: all.more && link("Show more", showMore) };
 }
 
 function go(changes, { replace = false } = {}) {
@@ -93,6 +109,23 @@ function readUrl() {
     state = { ...INITIAL };
   }
   if (!TABS.includes(state.tab)) state.tab = INITIAL.tab;
+  if (state.statement !== null) $("#statement").value = state.statement;
+  if ([...$("#more-filters").querySelectorAll("input")].some(({ name }) => state.inputs[name])) {
+    $("#more-filters").parentElement.open = true;
+  }
+}
+
+const valueProperty = (input) => (input.type === "checkbox" ? "checked" : "value");
+
+function storeInput({ target }) {
+  go({ inputs: { ...state.inputs, [target.name]: target[valueProperty(target)] } }, { replace: true });
+}
+
+function showInputs() {
+  for (const input of filterInputs) {
+    const property = valueProperty(input), value = state.inputs[input.name] ?? "";
+    if (input[property] !== value) input[property] = value; // Assigning would erase half a date.
+  }
 }
 
 function filters(form) {
@@ -104,8 +137,7 @@ function filters(form) {
 // Actors
 
 function openActor(actor, key, more = {}) {
-  $("#item-search").value = "";
-  go({ tab: "actors", actor, key, path: [], field: null, ...more });
+  go({ tab: "actors", actor, key, path: [], field: null, inputs: { ...state.inputs, item: "" }, ...more });
 }
 
 const drawTypes = pane("#types", async ({ at, type }) => {
@@ -120,10 +152,9 @@ const drawTypes = pane("#types", async ({ at, type }) => {
   ];
 });
 
-const drawActors = pane("#actors", async (query) => {
-  const load = (skip) => api("actors", { ...query, skip });
-  const first = await load(0);
-  if (!first.rows.length) return empty("No actors match at this position.");
+const drawActors = pane("#actors", async ({ query }) => {
+  const { rows, fields, button } = await paged("actors", query, (before) => ({ skip: before.length }));
+  if (!rows.length) return empty("No actors match at this position.");
   const heading = (order, label) => {
     const isSorted = order === query.order, descending = isSorted && !query.descending;
     return h("th", { ariaSort: isSorted ? (query.descending ? "descending" : "ascending") : "none" },
@@ -132,8 +163,8 @@ const drawActors = pane("#actors", async (query) => {
   const draw = ({ actor, key, text, cells }) => {
     const open = h(
       "button.row",
-      { title: key },
-      h("span", {}, !query.actor && h("span.dim", {}, `${actor} `), h("b", {}, key)),
+      { title: named(key) },
+      h("span", {}, !query.actor && h("span.dim", {}, `${actor} `), h("b", {}, named(key))),
     );
     open.dataset.actor = JSON.stringify([actor, key]);
     queueMicrotask(() => markChosen(open));
@@ -145,16 +176,11 @@ const drawActors = pane("#actors", async (query) => {
       (cells ?? [text]).map(cell),
     );
   };
-  const body = h("tbody", {}, first.rows.map(draw));
-  const more = link("Show more", async () => {
-    const page = await load(body.rows.length);
-    body.append(...page.rows.map(draw));
-    more.hidden = !page.more;
-  });
-  const columns = query.actor ? first.fields.map((name) => heading(name, name)) : h("th", {}, "state");
+  const body = h("tbody", {}, rows.map(draw));
+  const columns = query.actor ? fields.map((name) => heading(name, name)) : h("th", {}, "state");
   return [
     h("table.grid.values.actors", {}, h("thead", {}, h("tr", {}, heading("", "key"), columns)), body),
-    first.more && more,
+    button,
   ];
 });
 
@@ -171,11 +197,13 @@ const drawTitle = pane("#actor-title", async ({ actor, key, path }) => {
     { title: "Back to the grid", ariaLabel: "Close", onclick: () => openActor(null, null, { step: null }) },
     "×",
   );
-  return [close, h("h2", {}, crumb(`${actor} ${key}`, 0), path.map((label, at) => [" › ", crumb(label, at + 1)]))];
+  const below = path.map((label, at) => [" › ", crumb(named(label), at + 1)]);
+  return [close, h("h2", {}, crumb(`${actor} ${named(key)}`, 0), below)];
 });
 
 // A line may break between the labels of a path, but never within one.
-const labels = (path) => path.flatMap((label, at) => [at > 0 && " › ", h("span.label", { title: label }, label)]);
+const labels = (path) =>
+  path.map(named).flatMap((label, at) => [at > 0 && " › ", h("span.label", { title: label }, label)]);
 const marked = (text, was) => [h("mark", {}, text ?? "(removed)"), was && " ", was && h("del", {}, was)];
 
 const drawFields = pane("#fields", async ({ field, ...query }) => {
@@ -195,7 +223,7 @@ const drawFields = pane("#fields", async ({ field, ...query }) => {
         title: "Find the command that last changed this",
         ariaCurrent: label === field,
         onclick: () => findChange(label, query.at),
-      }, h("span.dim", {}, label), h("span.grow", {}, value(content))),
+      }, h("span.dim", {}, named(label)), h("span.grow", {}, value(content))),
       content.size > 0 && link(`${count(content.size)} ›`, openInside));
   };
   return [
@@ -215,7 +243,8 @@ function stepRow(step, isWide) {
     isWide && h("span.fixed.dim.time", {}, time(step.time_ms).slice(11, 19)),
     isWide && h("span.caller", { title: step.caller ?? "" }, step.caller ?? h("span.dim", {}, "–")),
     (isWide || step.key !== state.key) && h("span.actor", {},
-      (isWide || step.actor !== state.actor) && h("span.dim", {}, `${step.actor} `), step.key),
+      (isWide || step.actor !== state.actor) && h("span.dim", {}, `${step.actor} `),
+      step.actor && named(step.key)),
     h("span.grow.mono", {},
       step.text.startsWith(`${step.actor}.`) ? step.text.slice(step.actor.length + 1) : step.text),
     !isWide && step.caller && h("span.caller.dim", { title: step.caller }, step.caller),
@@ -226,11 +255,13 @@ function stepRow(step, isWide) {
   return row;
 }
 
-const olderSteps = (route, query) => (before) =>
-  api(route, { ...query, at: before.length ? before.at(-1).step - 1 : query.at });
+async function pagedSteps(route, query, draw, emptyText) {
+  const { rows, button } = await paged(route, query, (before) => ({ at: before.at(-1).step - 1 }));
+  return rows.length ? [...await Promise.all(rows.map(draw)), button].filter(Boolean) : [empty(emptyText)];
+}
 
 async function jobDetails({ id, started_by: starter }, at) {
-  const list = (failed) => paged(olderSteps("visits", { at, job: id, failed }), (step) => stepRow(step, true), "None.");
+  const list = (failed) => pagedSteps("visits", { at, job: id, failed }, (step) => stepRow(step, true), "None.");
   const [failures, visits] = await Promise.all([list(true), list(false)]);
   return [
     h("h3", {}, "Started by"), starter ? stepRow(starter, true) : empty("A command before the start of this log."),
@@ -263,13 +294,14 @@ async function jobRow({ job, position, time_ms }, at) {
   return h("div.job", {}, row, details);
 }
 
-const stepList = (query, isWide) => paged(
-  olderSteps("steps", { ...query, jobs_at: query.at }),
+const stepList = (query, isWide) => pagedSteps(
+  "steps",
+  { ...query, jobs_at: query.at },
   (step) => (step.job ? jobRow(step, query.at) : stepRow(step, isWide)),
   "No commands match up to this position.",
 );
-const drawSteps = pane("#steps", (query) => stepList(query, true));
-const drawHistory = pane("#history", async (query) =>
+const drawSteps = pane("#steps", ({ query }) => stepList(query, true));
+const drawHistory = pane("#history", async ({ query }) =>
   query.actor === null ? [] : [h("h3", {}, "Commands that reached it"), await stepList(query, false)]);
 
 // One command
@@ -278,20 +310,20 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
   if (step === null) return [];
   let note;
   if (field !== null) {
-    const name = [...path, field].join(" › ");
+    const name = [...path, field].map(named).join(" › ");
     let change = { resume: step };
     while ("resume" in change && isWanted()) {
       change = await api("change", { at: change.resume, actor, key, path: [...path, field] });
     }
     if (!change.step) return empty(`No earlier command in the log changed ${name}.`);
     step = change.step;
-    note = h("p.note", {}, "This command changed ", h("code", {}, name), ` of ${actor} ${key} from `,
+    note = h("p.note", {}, "This command changed ", h("code", {}, name), ` of ${actor} ${named(key)} from `,
       h("code", {}, change.was ?? "nothing"), " to ", h("code", {}, change.text ?? "nothing"), ". ",
       h("button.link", { id: "earlier", onclick: () => findChange(field, step - 1) }, "Previous change"));
   }
   const detail = await api("explain", { step });
   const actorLink = (target) =>
-    link(`${target.actor} ${target.key}`, () => openActor(target.actor, target.key, { at: step, step }));
+    link(`${target.actor} ${named(target.key)}`, () => openActor(target.actor, target.key, { at: step, step }));
   const part = (title, rows) => rows.length > 0 && [h("h3", {}, title), table("table.values", null, rows)];
   const scheduled = (kind, verbs) => detail.timers.filter((timer) => timer.kind === kind)
     .map((timer) => [actorLink(timer), timer.text, h("span.dim", {}, verbs[timer.change](timer))]);
@@ -302,7 +334,7 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
     h("p.dim", {},
       `${["timer", "effect"].includes(detail.kind) ? ARRIVALS[detail.via] : detail.kind} ${detail.position}`,
       detail.kind === "command" && ARRIVALS[detail.via] && ` (${ARRIVALS[detail.via]})`,
-      detail.key && [" to ", actorLink(detail)],
+      detail.actor && [" to ", actorLink(detail)],
       detail.caller && ` from ${detail.caller}`, ` at ${time(detail.time_ms)}`),
     detail.result && h("p", {},
       detail.via === "operator" ? detail.result : ["It was given ", h("code", {}, detail.result)]),
@@ -333,7 +365,7 @@ function drawCall(call, at) {
       h("span.locals", {}, hits > 1 && `×${hits} `, assignments(values)));
   const element = h("details.call", { open: at < 8 },
     h("summary.mono", {}, h("b", {}, call.name),
-      call.key !== null && [" on ", h("span.target", {}, `${call.actor} ${call.key}`)],
+      call.key !== null && [" on ", h("span.target", {}, `${call.actor} ${named(call.key)}`)],
       h("span.dim", {}, ` ${assignments(call.arguments)}`),
       call.raised ? h("span.status", {}, ` raised ${call.raised}`) : call.result !== "None" && ` → ${call.result}`),
     h("div.source", {}, call.lines.map(line)));
@@ -354,7 +386,13 @@ async function copyTest(step, button, container) {
 
 // SQL
 
+let runs = 0;
+let resultSteps = Infinity; // How many steps the log had when the result was asked for.
+
 const drawResult = pane("#result", async ({ statement, step }) => {
+  resultSteps = overview.steps;
+  if (statement === null) return [];
+  $("#result").replaceChildren(empty("Running…"));
   const at =
     step === null ? null : step ? (await api("summary", { step })).position : String(overview.first_entry || 1);
   const { columns, rows, truncated, position, notes } = await api("sql", { statement, at });
@@ -394,18 +432,24 @@ const drawTables = pane("#tables", async () => {
   ];
 });
 
-async function runStatement() {
-  $("#run").disabled = true;
-  $("#result").replaceChildren(empty("Running…"));
-  await drawResult({ statement: $("#statement").value, step: state.at, run: Date.now() });
-  $("#run").disabled = false;
+function runStatement() {
+  const statement = $("#statement").value;
+  runs++;
+  go({ statement }, { replace: statement === state.statement });
 }
 
 // Live
 
-const drawLive = pane("#live", async () => {
-  const [live, failures] = await Promise.all([api("live"), api("steps", { at: overview.steps, failed: true })]);
-  return liveCards(live, failures.rows, (step) => go({ tab: "commands", step, field: null }));
+const drawLive = pane("#live", async ({ replica }) => {
+  const [live, failures] = await Promise.all([
+    api("live", { replica }),
+    api("steps", { at: overview.steps, failed: true }),
+  ]);
+  return liveCards(live, failures.rows, {
+    chosen: replica,
+    choose: (name) => go({ replica: name }),
+    openStep: (step) => go({ tab: "commands", step, field: null }),
+  });
 });
 
 // The frame
@@ -420,6 +464,7 @@ const drawMoment = pane("#moment", async (step) => {
 function render() {
   const { tab, actor, key, path, field, step } = state;
   const at = now();
+  showInputs();
   document.body.dataset.tab = tab;
   for (const button of tabButtons) button.ariaCurrent = button.dataset.tab === tab;
   for (const section of document.querySelectorAll("section")) {
@@ -432,23 +477,27 @@ function render() {
   $("#timeline").hidden = tab === "live";
   Object.assign($("#slider"), { max: overview.steps, value: at });
   $("#latest").ariaPressed = state.at === null;
-  if (tab === "live") drawLive(Math.floor(Date.now() / POLL_MS));
+  if (tab === "live") drawLive({ replica: state.replica, tick: Math.floor(Date.now() / POLL_MS) });
   if (overview.indexed_entry === undefined) return; // The other tabs need the index.
   drawMoment(at);
   if (tab === "actors") {
     const { order, descending } = state;
     const type = state.type ?? defaultType ?? overview.largest_type ?? "";
     drawTypes({ at, type });
-    drawActors({ at, actor: type, order, descending, ...filters($("#actor-filters")) });
+    drawActors({ query: { at, actor: type, order, descending, ...filters($("#actor-filters")) }, expansions });
     drawTitle({ actor, key, path });
     drawFields({ at, actor, key, path, field, search: $("#item-search").value });
-    drawHistory({ at, actor, key });
+    drawHistory({ query: { at, actor, key }, expansions });
   }
-  if (tab === "commands") drawSteps({ at, ...filters($("#step-filters")) });
+  if (tab === "commands") drawSteps({ query: { at, ...filters($("#step-filters")) }, expansions });
   if (tab === "actors" || tab === "commands") {
     drawDetail(field === null ? { step, field } : { step, field, actor, key, path });
   }
-  if (tab === "sql") drawTables(overview.build);
+  if (tab === "sql") {
+    drawTables(overview.build);
+    drawResult({ statement: state.statement, step: state.at === null ? null : at, runs });
+    $("#outdated").hidden = state.statement === null || state.at !== null || overview.steps <= resultSteps;
+  }
 }
 
 function showProblem(text) {
@@ -480,16 +529,12 @@ async function poll() {
     $("#indexing-text").textContent = last ? `Indexing entry ${count(done)} of ${count(last)}` : "Reading the log";
     if (last > first) $("progress").value = (done - first) / (last - first);
     if (String(types) !== String(before.types)) {
-      for (const select of document.querySelectorAll("select")) {
-        const chosen = select.value;
-        select.replaceChildren(
-          new Option("All types", ""),
-          ...types.map((type) => new Option(type, type, false, type === chosen)),
-        );
-      }
+      $("select").replaceChildren(new Option("All types", ""), ...types.map((type) => new Option(type, type)));
       $("#statement").value ||= `select * from "${overview.largest_type}" limit 20`;
     }
-    if (before.generation && before.generation !== overview.generation) go({ at: null, step: null, field: null });
+    if (before.generation && before.generation !== overview.generation) {
+      go({ at: null, step: null, field: null }, { replace: true }); // The steps have new numbers.
+    }
     render();
   } catch (error) {
     showProblem(messageOf(error));
@@ -542,10 +587,8 @@ function onKey(event) {
 }
 
 for (const button of tabButtons) button.onclick = () => go({ tab: button.dataset.tab });
-for (const form of document.forms) {
-  Object.assign(form, { oninput: render, onsubmit: (event) => event.preventDefault() });
-}
-$("#item-search").oninput = render;
+for (const form of document.forms) form.onsubmit = (event) => event.preventDefault();
+for (const input of filterInputs) input.oninput = storeInput;
 // Browsers limit how often the URL may change, so it follows only when the slider is released.
 $("#slider").oninput = ({ target }) => {
   state.at = target.valueAsNumber;

@@ -23,6 +23,18 @@ export function h(tag, properties, ...children) {
   return element;
 }
 
+const INVISIBLE = /(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}]| (?= )/gu;
+
+// A key or a label. It is quoted if it could otherwise be taken for another one, or for none.
+export function named(key) {
+  const escape = (character) => {
+    const hex = character.codePointAt(0).toString(16);
+    return hex.length > 4 ? `\\u{${hex}}` : `\\u${hex.padStart(4, "0")}`;
+  };
+  const isPlain = !/^$|^[ "]| $/.test(key) && key.search(INVISIBLE) < 0;
+  return isPlain ? key : JSON.stringify(key).replace(INVISIBLE, escape);
+}
+
 export const empty = (text) => h("p.empty", {}, text);
 export const link = (text, onclick) => h("button.link", { onclick }, text);
 export const count = (number) => Math.round(number).toLocaleString("en-US");
@@ -68,11 +80,12 @@ export function chart(title, samples, name, format, spanS, fullScale) {
     const point = `${(spanS - sample.age_s).toFixed(1)} ${(97 - 94 * Math.min(1, sample[name] / top)).toFixed(1)}`;
     return at > 0 && samples[at - 1][name] !== null ? `L${point}` : `M${point}h0`;
   });
+  const scale = known.length ? [format(top), format(top / 2), "0"] : [];
   const latest = samples.at(-1)?.[name] ?? null;
   const attributes = { viewBox: `0 0 ${spanS} 100`, preserveAspectRatio: "none", role: "img", "aria-label": title };
   return h("figure.chart", {},
     h("figcaption", {}, h("h3", {}, title), h("b", {}, latest === null ? "–" : format(latest))),
-    h("div.scale.dim", {}, [format(top), format(top / 2), "0"].map((label) => h("span", {}, label))),
+    h("div.scale.dim", {}, scale.map((label) => h("span", {}, label))),
     svg("svg", attributes, svg("line", { x1: 0, x2: spanS, y1: 50, y2: 50 }), svg("path", { d: path.join("") })),
     h("div.axis.dim", {},
       h("span", {}, `${spanS / 60} min ago`),

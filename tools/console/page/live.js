@@ -1,6 +1,6 @@
 // The Live tab: charts and tables of what the replicas measure. console.js fetches the figures.
 
-import { badge, chart, count, duration, empty, h, link, table, time } from "./dom.js";
+import { badge, chart, count, duration, empty, h, link, named, table, time } from "./dom.js";
 
 const FAILURES_MAX = 8;
 
@@ -12,10 +12,12 @@ function highlighted({ highlights }, ns, text = duration(ns)) {
   return h("span", { className: Object.keys(highlights).find((name) => ns >= highlights[name]) ?? "" }, text);
 }
 
-export function liveCards(live, failures, openStep) {
+// `chosen` is the replica that the user has chosen, or null. `choose` sets that.
+export function liveCards(live, failures, { chosen, choose, openStep }) {
   const since = live.recent ? `last ${Math.round(live.timed_s)} s` : "since the start";
   return [
     h("div", {},
+      live.replicas.length > 1 && replicaChoice(live, chosen, choose),
       h("p", {}, highlighted(live, live.longest_ns, live.diagnosis), " ", h("span.dim", {}, live.unseen)),
       live.timers.map((line) => h("p.slow", {}, line)),
       charts(live)),
@@ -30,6 +32,13 @@ export function liveCards(live, failures, openStep) {
     live.effects.length > 0 && card("Effects", live.effects.map((line) => h("p", {}, line))),
     failuresCard(failures, openStep),
   ];
+}
+
+function replicaChoice({ replicas, shown }, chosen, choose) {
+  const choice = (name, ...label) => h("button", { ariaPressed: name === chosen, onclick: () => choose(name) }, label);
+  return h("div", { id: "replica-choice", role: "group", ariaLabel: "Replica" },
+    choice(null, "Automatic", chosen === null && h("span.dim", {}, ` ${shown}`)),
+    replicas.map(({ name, role, state }) => choice(name, name, h("span.dim", {}, ` ${role || state}`))));
 }
 
 function charts({ history, history_s }) {
@@ -129,7 +138,7 @@ function failuresCard(steps, openStep) {
   const title = "Recent failures and rejections";
   const rows = steps.slice(0, FAILURES_MAX).map((step) => [
     link(step.position, () => openStep(step.step)),
-    `${step.actor} ${step.key}`,
+    step.actor && `${step.actor} ${named(step.key)}`,
     [badge(step.status), " ", step.outcome],
   ]);
   return rows.length ? tableCard(title, ["Position", "Actor", "Error"], rows) : card(title, empty("None."));

@@ -1,0 +1,113 @@
+"""The replicas that the console can see: its own, and those of its cluster in sibling directories.
+
+It says which of them leads, and whether a log is still the cluster's. All of that comes from the
+replicas' files, so it needs no token and costs them nothing.
+"""
+
+import time
+from contextlib import suppress
+from pathlib import Path
+
+from attrs import define, field
+
+from ...runtime.errors import OperatorError
+from ...runtime.replica.identity import IDENTITY_NAME, load_identity
+from ...runtime.replica.start_options import StartOptions
+from ..replicas.health import health_of
+from .live import SAMPLE_S, Live
+from .values import Row
+
+PATIENCE_S = 2.0
+"""A follower hears of a new leader within this time. Leaving it would mean indexing the log again."""
+
+
+@define(eq=False)
+class Replicas:
+    """`sample` runs on the main thread, and the other methods on any."""
+
+    source: Path
+    """The replica whose log is shown."""
+    follows_cluster: bool
+    """Whether the user has named the cluster rather than that replica."""
+    _members: dict[str, Live] = field(factory=dict[str, Live], init=False)
+    """By the name of the directory. It is replaced, never changed."""
+    _cluster_id: object = field(init=False)
+    _due_s: float = field(default=0.0, init=False)
+    _current_at_s: float = field(factory=time.monotonic, init=False)
+    """When no replica was last known to be ahead of the source."""
+
+    def __attrs_post_init__(self) -> None:
+        self._cluster_id = load_identity(self.source).cluster_id
+        self.sample()
+
+    def sample(self) -> None:
+        """Measure all replicas if that is due, and leave a source that the cluster has left behind."""
+        now_s = time.monotonic()
+        if now_s < self._due_s:
+            return
+        self._due_s = now_s + SAMPLE_S
+        self._members = {
+            directory.name: self._members.get(directory.name) or Live(directory)
+            for directory in self._directories()
+        }
+        for member in self._members.values():
+            member.sample()
+        leader = self._leader()
+        if leader is None or not self._why_behind():
+            self._current_at_s = now_s
+        elif self.follows_cluster and now_s - self._current_at_s >= PATIENCE_S:
+            self.source = leader.directory
+
+    def report(self, replica: str | None = None) -> Row:
+        """The live tab for this replica. The default is the one that the user has named, while it
+        runs, and otherwise the leader."""
+        members = self._members
+        default = members[self.source.name]
+        if self.follows_cluster or not default.is_alive:
+            default = self._leader() or default
+        shown = members.get(replica or "", default)
+        rows = [row for member in members.values() if (row := member.summary()) is not None]
+        return shown.report() | {"shown": shown.directory.name, "replicas": rows}
+
+    def warning(self) -> str:
+        """That the source's log may lack what the cluster has acknowledged; empty if it does not."""
+        if not (reason := self._why_behind()):
+            return ""
+        if self.follows_cluster and not any(each.is_alive for each in self._members.values()):
+            return ""
+        warning = f"This data may be out of date. It is that of {self.source.name}: {reason}."
+        leader = self._leader()
+        if leader is None or self.follows_cluster:
+            return warning
+        return f"{warning} For current data, run `leftfold console {leader.directory}`."
+
+    def _directories(self) -> list[Path]:
+        directories = {self.source}
+        for identity in self.source.parent.glob(f"*/{IDENTITY_NAME}"):
+            with suppress(OperatorError):
+                if load_identity(identity.parent).cluster_id == self._cluster_id:
+                    directories.add(identity.parent)
+        return sorted(directories)
+
+    def _leader(self) -> Live | None:
+        """A leader that is frozen or cut off still claims the role, in an older term."""
+        members = self._members.values()
+        newest = max(member.term for member in members)
+        return next((each for each in members if each.is_leader and each.term == newest), None)
+
+    def _why_behind(self) -> str:
+        """Why the cluster may be going on without the source; empty if it cannot be."""
+        try:
+            health = health_of(self.source)
+            if not StartOptions.load(self.source).peer_address:
+                return ""
+        except OperatorError:  # A copy of a directory may have no status.
+            return ""
+        if not health.is_serving:
+            return health.description
+        if health.declines_entries:
+            return "its disk is full"
+        leader = self._leader()
+        if leader is not None and leader.term > self._members[self.source.name].term:
+            return f"it has not heard that {leader.directory.name} leads"
+        return ""
