@@ -277,7 +277,7 @@ def test_the_live_tab_counts_pages_until_their_web_server_is_gone(page: Page, tm
     ):
         messages = first.hello()["schema"]["messages"]
         second.hello()
-        (id,) = (int(id) for id, message in messages.items() if message["name"] == "count")
+        (id,) = (int(id) for id, message in messages.items() if message["name"] == "is_empty")
         query = frames.query(id, first.session, 1, b"wall", b"\x80", 0)
         first.connection.send(query[:4] + LIVE.to_bytes(2, "little") + query[6:])
         page.go(running.url)
