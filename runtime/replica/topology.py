@@ -50,8 +50,7 @@ RINGS = (
         CONSENSUS,
         GATEWAY,
         False,
-        "Raft messages, rejections, notices of waiting, control replies, the roster, "
-        "the frame limit",
+        "Raft messages, rejections, notices of waiting, control replies, the roster",
     ),
     RingRow("bulk_receive", GATEWAY, CONSENSUS, False, "snapshot chunks, catch-up entries"),
     RingRow("bulk_send", CONSENSUS, GATEWAY, False, "snapshot chunks, catch-up entries"),

@@ -40,7 +40,7 @@ app = App(actors=[Member], strict_releases=True)
 
 
 @pytest.mark.campaign
-def test_a_rolling_upgrade_of_leftfold_changes_events_and_constraints_at_one_entry():
+def test_an_upgrade_of_leftfold_changes_events_and_constraints_at_one_entry():
     build = build_of(MEMBERS)
 
     async def leaks(client):
@@ -48,10 +48,11 @@ def test_a_rolling_upgrade_of_leftfold_changes_events_and_constraints_at_one_ent
             return [b"secret" in (await anext(events)).body for _ in range(4)]
 
     with Cluster(build.with_rules(11)) as cluster:
-        for key, replica in enumerate(cluster):
+        for key in range(3):
             cluster.ask(key, build.Member.join(0))
-            cluster.restart(replica, build)
-            cluster.transfer(replica)
+        cluster.stop()
+        for replica in cluster:
+            replica.start(build)
         cluster.run(1)
         cluster.ask(3, build.Member.join(30))
 

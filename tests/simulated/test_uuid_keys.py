@@ -15,14 +15,14 @@ def the_key(cluster, build):
     return key
 
 
-def test_a_rolling_upgrade_creates_it_and_each_term_changes_it():
+def test_an_upgrade_creates_it_and_each_term_changes_it():
     build = build_of("invitations:app")
     with Cluster(build.with_rules(rules.UUIDS_SECRET - 1)) as cluster:
+        assert the_key(cluster, build) == b""
+        cluster.stop()
         for replica in cluster:
-            assert the_key(cluster, build) == b""
-            cluster.restart(replica, build)
-            cluster.transfer(replica)
-        cluster.run_until(lambda: cluster[1].machine.state.uuid_key, "it has a key")
+            replica.start(build)
+        cluster.wait_until_ready()
         keys = {the_key(cluster, build)}
 
         cluster.snapshot(cluster.leader())

@@ -26,11 +26,11 @@ LEDGER = "leftfold.actors.ledger:app"
 SESSION = bytes(range(16))
 EVERYBODY, WRITERS = set(ROLES), set(ROLES) - {"read"}
 GATEWAYS, WORKERS, OPERATORS = {"gateway", "operator"}, {"worker", "operator"}, {"operator"}
-WORK = {1, 2, 3, 4, 8, 9, 11, 15, 42, 43, 66, 157, 158}
+WORK = {1, 2, 3, 4, 8, 9, 11, 15, 42, 43, 66, 157, 158, 181, 182}
 """The numbers of the system requests that workers, exporters and importers send."""
 WEB = {32, 33, 34, 35, 37, 39, 45, 100, 101, 109, 171}
 """The numbers of those that web servers send, and clients that name a caller."""
-PRIVATE = {86, 107, 120}
+PRIVATE = {86, 107, 120, 184}
 """The numbers of the queries that show an actor's fields, or list actors' keys."""
 HARMLESS = {0, 40, 41}
 """The numbers of the commands that only use up a request number."""

@@ -26,6 +26,7 @@ import attrs
 from ...actors.examples.exchange import Cancel, Limit, Market, Reduce
 from ...actors.examples.exchange.order_book import Book
 from ...actors.message import Command
+from ...runtime.errors import OperatorError
 from .distributions import REAL, TICK, Shape, apply_action, fit, quantile
 from .order_files import (
     Action,
@@ -238,7 +239,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             print(*file.notes, sep="\n", end="\n" if file.notes else "", file=sys.stderr)
             return 0
         shape = fit(file.actions())
-    except (OSError, ValueError) as error:
+    except (OSError, ValueError, OperatorError) as error:
         print(error, file=sys.stderr)
         return 1
     for field, value in attrs.asdict(shape, recurse=False).items():

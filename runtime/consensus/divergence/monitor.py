@@ -173,14 +173,11 @@ class DivergenceMonitor:
         return fed >= self.state_checks.proposed
 
     def _stop(self, verdict: Verdict, now_ns: int) -> None:
-        """Stop this divergent leader. It first transfers its leadership to a replica that is right,
-        if there is one; otherwise it tells the others to stop until HAND_OVER_NS is over."""
+        """Stop this divergent leader, once it has had HAND_OVER_NS to pass the lead to a replica
+        that is right."""
         if not self.hand_over_until_ns:
             self.divergent, self.hand_over_until_ns = verdict, now_ns + HAND_OVER_NS
-            target = (
-                0 if verdict.expected is None else self.raft.best_transfer_target(verdict.divergent)
-            )
-            if target:
+            if target := self.raft.best_transfer_target(verdict.divergent):
                 self.raft.transfer(target)
         elif now_ns >= self.hand_over_until_ns:
             raise self._divergence_error(notice_for(self.raft, verdict, self.raft.id))

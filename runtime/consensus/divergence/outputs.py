@@ -4,7 +4,7 @@ second.
 Each follower sends the leader its digests as it applies entries, and the leader compares them with
 its own. At the first entry where two differ, the majority of the voters decides: the replica that
 differs stops, and names the entry and both digests. A leader that differs hands over first. Without
-a majority, all of them stop, since there is no telling which is right.
+a majority, there is no telling which is right, and monitor.py chooses.
 
 A digest covers all outputs up to its entry, so a replica that differed once differs from then on.
 A replica whose state alone differs is found by state.py. The digests of the last WINDOW entries are

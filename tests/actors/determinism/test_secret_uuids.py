@@ -37,9 +37,9 @@ class Urn(Actor[str]):
 app = App(actors=[Urn])
 
 
-def record(entropy: bytes, name: str = "") -> bytes:
+def record(entropy: bytes, name: str = "", rules: int = NEWEST) -> bytes:
     padded = entropy.ljust(ENTROPY_BYTES)
-    return BuildRecord(name, NEWEST, history_id=b"12345678", entropy=padded).encode()
+    return BuildRecord(name, rules, history_id=b"12345678", entropy=padded).encode()
 
 
 def led(entropy: bytes | None) -> Scenario:
@@ -112,7 +112,7 @@ def test_the_first_builds_migrations_get_secret_uuids_and_version_11_drops_the_k
         fold = Folded(app, rules=11)
         fold.at(Urn, "a").draw()
         fold.offered.append(App(actors=[Urn], functions=[assign_code]))
-        fold._activate(record(entropy, "1"), "upgrade")
+        fold._activate(record(entropy, "1", rules=15), "upgrade")
         codes.add(fold.actor(Urn, "a").code)
 
         fold.roll_back()

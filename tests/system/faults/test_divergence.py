@@ -7,9 +7,6 @@ from array import array
 from types import SimpleNamespace
 from typing import cast
 
-import pytest
-
-from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED
 from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
 from leftfold.raft import (
     AppendEntriesReply,
@@ -35,7 +32,6 @@ from leftfold.runtime.consensus.divergence.outputs import (
 )
 from leftfold.runtime.consensus.divergence.state import CHECKS_KEPT, StateChecks
 from leftfold.runtime.consensus.peer_messages import PeerMessages
-from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol.digests import (
     DIGESTS_MAX,
     PART,
@@ -317,24 +313,20 @@ def leader_monitor(raft: Raft, sent: list[object]) -> DivergenceMonitor:
 
 
 def test_a_leader_that_is_wrong_accepts_no_more_commands() -> None:
-    """It refuses them while the replicas search for the first command that differs."""
     divergence = leader_monitor(new_leader(2, 3), [])
-    divergence.output_checks.applied(1, packed(10, 99))
-    divergence.compare(0)
     assert not divergence.suspect
-    for peer in (2, 3):
-        divergence.output_checks.received(Digests(peer, 1, 1, 1, packed(10, 20)))
+    diverge(divergence, r2=20, r3=20)
 
-    divergence.compare(0)
+    divergence.compare(1)
 
-    assert divergence.suspect and not divergence.hand_over_until_ns
+    assert divergence.suspect
     divergence.forget()
     assert not divergence.suspect
 
 
 def diverge(divergence: DivergenceMonitor, **peer_digests: int) -> None:
     """Give the leader digest 10 at entry 1, and the peers these digests. Each replica also sends
-    the digest of the entry's only command."""
+    the digest of the entry's only output, which no actor has caused."""
     divergence.output_checks.applied(1, packed(10))
     values = {int(peer[1:]): digest for peer, digest in peer_digests.items()}
     for peer, digest in values.items():
@@ -342,27 +334,8 @@ def diverge(divergence: DivergenceMonitor, **peer_digests: int) -> None:
     divergence.compare(0)
     for id, digest in {1: 10, **values}.items():
         divergence.first_difference.received(
-            OrdinalDigests(id, 1, 1, 1, 0, True, True, packed(digest))
+            OrdinalDigests(id, 1, 1, 1, 0, True, True, packed(digest << 8 | OutputOrigin.NO_ACTOR))
         )
-
-
-@pytest.mark.parametrize("stops", ["in time", "when it steps down"])
-def test_without_a_majority_the_leader_stops_last(stops: str) -> None:
-    """The leader notifies the others first. Otherwise a replica that missed the message would be
-    left running alone, and never find out."""
-    sent = list[object]()
-    divergence = leader_monitor(new_leader(2, 3), sent)
-    diverge(divergence, r2=20, r3=30)
-
-    for now_ns in (1, 2, HAND_OVER_NS):
-        sent.clear()
-        divergence.compare(now_ns)
-        assert [message.target for message in sent if isinstance(message, Diverged)] == [2, 3]
-    with pytest.raises(OperatorError, match=r"at index 1, ordinal 0.*, so all of them stop"):
-        if stops == "in time":
-            divergence.compare(1 + HAND_OVER_NS)
-        else:
-            divergence.stepped_down()
 
 
 def differing(source: int) -> tuple[DivergenceMonitor, list[object], list[bytes]]:
@@ -371,7 +344,6 @@ def differing(source: int) -> tuple[DivergenceMonitor, list[object], list[bytes]
     logic."""
     sent, to_logic = list[object](), list[bytes]()
     divergence = leader_monitor(new_leader(2, 3), sent)
-    divergence.rules = DIFFERENCES_SETTLED
     divergence.settlement.apply = cast(
         "Producer", SimpleNamespace(write=lambda slot: not to_logic.append(slot))
     )
@@ -419,7 +391,7 @@ def test_one_replica_stops_when_the_sessions_of_all_three_differ() -> None:
     assert not to_logic and not divergence.suspect and not divergence.settlement.entries
 
 
-def test_a_leader_continues_if_a_silent_replica_confirms_its_digest_in_time() -> None:
+def test_a_leader_continues_until_a_silent_replica_confirms_its_digest() -> None:
     raft = new_leader(2)
     divergence = leader_monitor(raft, [])
     for _ in range(SILENT_TIMEOUTS * raft.config.election_ticks):
@@ -427,7 +399,7 @@ def test_a_leader_continues_if_a_silent_replica_confirms_its_digest_in_time() ->
         raft.step(HeartbeatReply(2, 1, 1))
     diverge(divergence, r2=20)
     divergence.compare(1)
-    assert divergence.divergent is not None
+    assert not divergence.suspect, "stopping either replica would cost the quorum"
 
     divergence.output_checks.received(Digests(3, 1, 1, 1, packed(10)))
     divergence.compare(2 + HAND_OVER_NS)

@@ -5,7 +5,6 @@ from types import SimpleNamespace
 import pytest
 from test_divergence import leader_monitor, new_leader, packed
 
-from leftfold.actors.protocol.rules import DIFFERENCES_SETTLED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.snapshot.comparison import GROUPS, Group
 from leftfold.runtime.consensus.divergence.check_timer import PATIENCE_NS_MIN
@@ -33,7 +32,6 @@ class Leader:
     def __init__(self) -> None:
         self.sent = []
         self.monitor = leader_monitor(new_leader(2, 3), self.sent)
-        self.monitor.rules = DIFFERENCES_SETTLED
         self.serving = {2, 3}
         self.now_s = 0
         self.last = 1

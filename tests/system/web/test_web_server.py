@@ -25,7 +25,7 @@ from leftfold.runtime.client.codec import call
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.web.wire.browser_protocol import EVENTS, EVENTS_HEAD, LIVE
 
-TOKEN = "a token of the web server's, longer than those of the replicas: " + "x" * 80
+TOKEN = "a token of the web server's"
 
 
 @pytest.fixture(scope="module")

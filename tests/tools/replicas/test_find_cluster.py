@@ -30,7 +30,7 @@ WAITING = [
 READING = [
     *("status", "stat", "top", "metrics", "profile", "console", "log", "log stat", "trace"),
     *("replay", "diff --from 1", "sql select", "state A a --at 1", f"upgrade --check {APP}"),
-    "kept",
+    *("kept", "mirror A --to postgresql://127.0.0.1:1/reports"),
 ]
 SIGNALLING = ["kill 1", "pause 1"]
 WITH_THEIR_OWN_PATHS = {
