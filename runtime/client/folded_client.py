@@ -20,7 +20,7 @@ from .batch import Item
 from .callers import OWN_CALLER, other_caller
 from .codec import Event, EventFilter, call
 from .errors import ClientClosed, ClientError, EventsLost, Unknown, UnknownMessage
-from .positions import ClusterPosition, position_in
+from .positions import ClusterPosition, check_position, position_in
 from .transport.asyncio_batch import Replies
 
 POLL_S = 0.005
@@ -150,6 +150,7 @@ class FoldedClient:
         after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
     ) -> AsyncGenerator[Event[Any], None]:
+        check_position(after)
         wanted = EventFilter.of(actor, key, message, all_private=all_private)
         now = self._position()
         start = now if after is None else after

@@ -44,6 +44,12 @@ class ClusterPosition(tuple[int, int, int]):
         return ClusterPosition.parse, (self.text,)
 
 
+def check_position(after: object) -> None:
+    """Refuse a saved `text` that was passed in place of its position."""
+    if isinstance(after, str):
+        raise TypeError("`after` is a position, not its text: pass ClusterPosition.parse(text)")
+
+
 @lru_cache(64)
 def position_class(cluster_id: bytes) -> type[ClusterPosition]:
     """Each cluster has its own subclass, so that a position needs no more memory than a tuple."""

@@ -28,7 +28,7 @@ from ..protocol.client_frames import BEFORE_ALL, END_OF_INDEX, OLDEST_RETAINED, 
 from ..protocol.restore_point import last_shared_index, restore_point
 from .errors import EventsLost, Forbidden
 from .key_checks import ids_in, ids_query, unknown_name
-from .positions import ClusterPosition, position_in
+from .positions import ClusterPosition, check_position, position_in
 
 EVENTS_QUEUED_MAX = 4096
 
@@ -134,6 +134,7 @@ class Subscriptions:
         named: Named | None = None,
     ) -> Subscription:
         """Start a stream of events."""
+        check_position(after)
         subscription = Subscription(
             actor_type,
             key,

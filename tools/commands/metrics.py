@@ -9,6 +9,7 @@ import json as json_module
 import queue
 import sys
 import threading
+from contextlib import suppress
 from importlib.resources import files
 from pathlib import Path
 
@@ -84,7 +85,7 @@ def metrics(
     # Not an Event: its `set` would deadlock if the signal came while `wait` holds the lock.
     signals = queue.SimpleQueue[None]()
     try:
-        with on_sigterm(lambda: signals.put(None)):
+        with suppress(KeyboardInterrupt), on_sigterm(lambda: signals.put(None)):
             url = f"http://{address_text((host, server.server_address[1]))}/metrics"
             print(json_module.dumps({"event": "ready", "url": url}) if json else url, flush=True)
             signals.get()

@@ -34,7 +34,7 @@ from paths import ROOT
 from processes.replica import DEADLINE_S, wait_until
 from processes.turns import CLUSTER_TURNS
 
-from leftfold.tools.cli import EXIT_INTERRUPTED, call
+from leftfold.tools.cli import call
 
 TESTS_README = ROOT / "tests/README.md"
 BLOCK = re.compile(
@@ -317,7 +317,7 @@ class Reader:
         for _ in range(count or len(self.servers)):
             server = self.servers[-1]
             server.process.send_signal(signal.SIGINT)
-            assert server.process.wait(DEADLINE_S) in (0, EXIT_INTERRUPTED), server.log.read_text()
+            assert server.process.wait(DEADLINE_S) == 0, server.log.read_text()
             self.servers.pop()
 
 
