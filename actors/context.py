@@ -410,7 +410,7 @@ class Context:
 
     def uuid(self) -> UUID:
         """A version 4 UUID that clients cannot guess. Restoring a backup does not cause UUIDs to
-        repeat. In `Folded`, and before cluster version 13, UUIDs follow from the log position."""
+        repeat. In `Folded`, UUIDs follow from the log position."""
         if self._mode == "query":
             self._check_handler("rng")
         return UUID(int=self._public_rng().getrandbits(128), version=4)
@@ -441,8 +441,8 @@ class Context:
         """Run a command on the actor with this key now, and return its reply.
 
         If the command raises, its changes are rolled back and the exception propagates to your
-        handler. If you catch the exception, your handler's own changes are kept. `guarded` works as
-        in `query`, but leaving it out gets no warning.
+        handler. If you catch the exception, your handler's own changes are kept. With
+        `guarded=True`, the command's guard applies, as in `query`.
         """
         raise NotImplementedError
 

@@ -178,12 +178,10 @@ def former(actor: object) -> Any:
 
     The values are copies. Objects in them use the new build's classes, matched by name. An object
     becomes a `SimpleNamespace` if its class is gone or has lost fields. A member of a removed enum
-    becomes its plain value. With strict releases, enum members and NamedTuple fields are matched by
-    name too.
+    becomes its plain value. Enum members and NamedTuple fields are matched by name too.
 
     If a field is unchanged, or an upcaster has converted it, read it from the actor itself.
-    Otherwise the build may be refused. Apps without strict releases may also read unchanged fields
-    through `former`, and get their current values.
+    Otherwise the build is refused.
     """
     return _previous("former").fields_of(actor)
 

@@ -9,6 +9,7 @@ commands/          one file per command, named after it
 history/           reads logs and snapshots, and replays them to any position
 sql/               runs SQL over the state and the log, in a worker process with DuckDB
 mirror/            keeps PostgreSQL tables equal to the state
+tables/            reads CSV and JSON files of rows, for the commands that load them
 corrections/       sets values in bulk, from a file
 console/           the page of `leftfold console`, and the index behind it
 simulation/        `leftfold.testing.simulate`: its processes and files

@@ -22,7 +22,6 @@ from leftfold.names import (
     RECORDS,
     SECTIONS,
     SOURCE_MODULES,
-    SUPERSEDED,
     UNLISTED_ARGUMENTS,
     names_of,
 )
@@ -80,7 +79,7 @@ SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Limits", "Retry", "SqlLimits
 """The classes that users construct, but whose `__init__` attrs writes."""
 SECTION_NOTES = {
     "Exceptions of clients": "If a handler raises [`Rejected`](#rejected), so does the client.",
-    "Message classes": "They are for apps with [message classes](../guides/message-classes.md).",
+    "Message classes": "They are for apps with [message classes](message-classes.md).",
 }
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -120,8 +119,6 @@ def _section_blocks(module: str, names: list[str]) -> Iterator[str]:
     for name, value in values.items():
         if is_root or value not in _root_values():
             yield f"### {prefix}{name}"
-            if is_root and (successor := SUPERSEDED.get(name)):
-                yield f"**Superseded** by [`{successor}`](#{successor.lower()})."
             yield from _name_blocks(name, value)
     if "Client" in values:
         yield from _client_member_blocks()

@@ -63,7 +63,7 @@ named_callers.c    the commands and queries for which a client names a caller
                    test_guards_in_c.py
 import_calls.c     an imported command that is next in its source
                    repeats `take` in requests/imports.py
-                   test_imports.py
+                   requests/test_imports.py
 web_calls.c        the commands and queries within a web server's requests
                    repeats `run_imported` and `run_query` in execution.py
                    test_guards_in_c.py

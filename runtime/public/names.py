@@ -47,14 +47,6 @@ SECTIONS = {
 SOURCE_MODULES = ("leftfold.actors", "leftfold.runtime.client", "leftfold.actors.testing")
 """Where `leftfold` finds its names, in search order. An application needs only the first."""
 
-SUPERSEDED = {
-    "actor": "Actor",
-    "handler": "command",
-    "on_timer": "timer",
-    "on_returned": "returned",
-}
-"""What new code uses instead of these names of `leftfold`. They keep working, without a warning."""
-
 UNLISTED_ARGUMENTS = ("strict_releases", "deny_by_default")
 """Stored builds pass these, so they are still accepted. New code needs none."""
 

@@ -75,7 +75,6 @@ ELSEWHERE = {
         r"making-a-release: (cp|systemctl|leftfold upgrade( --back)?$)"
         r"|restoring: (systemctl|mv|sed|chown)|troubleshooting: leftfold \w+$"
     ): "system/test_systemd.py::test_the_runbook_of_",
-    r"deploy: # /etc/nginx": "system/test_systemd.py::test_an_effect_runs",
     r"monitoring: # signups": "system/test_logs_and_spans.py::test_the_manual_follows_a_request",
     r"monitoring: # prometheus": "tools/metrics/test_prometheus.py::test_the_manuals_config",
     r"workers: leftfold effects": "system/test_effect_backlogs.py::test_a_class_is_given_up",
@@ -470,7 +469,7 @@ def test_a_migration_moves_timers_and_schedules(reader: Reader):
 def test_recipes(reader: Reader):
     reader.follow()
 
-    assert state(reader, "Race", "monza")["speed"] == 25
+    assert state(reader, "Room", "study") == {"degrees": 21}
 
 
 @pytest.mark.campaign
@@ -560,6 +559,12 @@ def test_effects(reader: Reader):
     reader.follow()
 
     wait_until(lambda: state(reader, "User", "bob")["receipt"] == "not sent", "it is given up")
+
+    import newsletters
+
+    fold = Folded(newsletters.app)
+    fold.at(newsletters.Team, "acme").publish(["ann@example.com"])
+    assert fold.effects == [newsletters.SendIssue("acme", "ann@example.com")]
 
 
 @pytest.mark.campaign

@@ -1,4 +1,4 @@
-"""The units of `leftfold deploy systemd` under a real systemd, with the manual's nginx in front, and
+"""The units of `leftfold deploy systemd` under a real systemd, with its nginx.conf in front, and
 the manual's runbooks for them."""
 
 import json

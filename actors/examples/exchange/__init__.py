@@ -13,8 +13,8 @@ changed. A subscriber that starts from a `Depth` and applies them has the curren
 
 Order ownership, credit checks and trading hours are left to the application.
 
-This app is written with message classes, whose decorators `@actor` and `@handler` are superseded. For
-today's style, with `Actor` and `@command`, read the card game in ../cards/ or the venue in ../fx/.
+This app is written with message classes. For the manual's style, with `Actor` and `@command`,
+read the card game in ../cards/ or the venue in ../fx/.
 """
 
 import attrs
