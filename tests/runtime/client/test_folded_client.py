@@ -67,7 +67,7 @@ async def transcript(client):
                 seen.append((event.key, event.message))
 
     async with asyncio.timeout(DEADLINE_S), client:
-        with pytest.raises(TypeError, match="pass ClusterPosition.parse"):
+        with pytest.raises(TypeError, match=r"pass ClusterPosition\.parse"):
             client.subscribe(after=f"{'0' * 32}:7.0.1")
         await note(client.query("a", Room.length()))
         await note(client.ask("a", Room.say("one")))
