@@ -59,8 +59,8 @@ def export(
     connect
         Connect to the replicas at these addresses instead: HOST:PORT, separated by commas.
     stream
-        The name of the stream or table. Default: `APP_events`, such as `bank_events`. For posts, it
-        is `SENDER_to_RECEIVER`, with the clusters' names.
+        The name of the stream or table. Default: the App's `name` and `_events`, or `app_events`. For
+        posts, it is `SENDER_to_RECEIVER`, with the clusters' names.
     format
         The function that formats each event, as module:function. It returns bytes, a string
         or any JSON value. If it returns None, the event is skipped.

@@ -204,6 +204,8 @@ tests:
   - name: stale tables and a mirror's problem fire; a dead standby does not make the tables stale
     interval: 1m
     input_series:
+      - {series: 'leftfold_up{job="bad", instance="1"}', values: "1x10"}
+      - {series: 'leftfold_leads{job="bad", instance="1"}', values: "1x10"}
       - {series: 'leftfold_mirror_lag_seconds{job="bad", instance="1", target="db"}', values: "0+60x10"}
       - {series: 'leftfold_mirror_problem{job="bad", instance="1", target="db"}', values: "1x10"}
       - {series: 'leftfold_mirror_lag_seconds{job="good", instance="1", target="db"}', values: "1x10"}

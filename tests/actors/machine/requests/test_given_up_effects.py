@@ -203,6 +203,13 @@ def test_a_deletion_orphans_the_effects_of_that_actor_but_not_of_its_successor()
     fold.check_replay()
 
 
+def test_pages_from_either_end_have_the_same_order():
+    fold, keys = given_up(*"abcdefg")
+    for skip in range(9):
+        page = fold.ask_system(effect_requests.ListGivenUp(fold.app.id_of(Mail), skip, 3))
+        assert [row.key for row in page.rows] == keys[skip : skip + 3]
+
+
 def test_entries_after_a_sweep_forget_what_it_had_no_time_for(monkeypatch):
     monkeypatch.setattr(sweeps, "OWED_PER_ENTRY", 2)
     fold, _ = given_up(*"abcdefg")
