@@ -35,6 +35,7 @@ from .access.private_events import decode_audience, is_from_class, sender_in
 from .app import App
 from .clock.instants import datetime_of, instant_ns
 from .codec.message_sizes import outside_bytes_max
+from .codec.parser_limits import too_deep
 from .codec.subclasses import refuse_subclasses
 from .determinism.address_hashes import ReversedSets
 from .determinism.breakpoints import BREAKPOINTS, always_stop
@@ -474,7 +475,10 @@ class Folded:
 
     def slot(self, key: Key, command: object, caller: str = "") -> bytes:
         """The padded slot in which a client would send this as its next request."""
-        id, body = self.app.encode(command)
+        try:
+            id, body = self.app.encode(command)
+        except RecursionError:
+            raise RecursionError(f"{type(command).__qualname__} is {too_deep()}") from None
         refuse_subclasses(command)
         encoded = self.app.route_for(type(command)).actor.encode_key(key)
         type_, request, unanswered = SlotType.COMMAND, self._requests[caller] + 1, 1

@@ -20,6 +20,7 @@ unions.py          unions of classes, tagged by name
 json_values.py     the same values as JSON
 state_json.py      JSON that an operator can type back in
 json_input.py      messages from JSON
+parser_limits.py   the words that refuse too deep a message, or too long an integer
 default_marks.h    the mark on an argument that holds its default; default_marks.c writes and finds it
 unknown_fields.py  the fields in a message that its classes lack
 coercion.py        the lenient reading of scalars in a query string

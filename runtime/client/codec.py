@@ -23,6 +23,7 @@ from ...actors import _native
 from ...actors.access.private_events import has_current_audience
 from ...actors.codec.integers import decoder
 from ...actors.codec.message_codec import codec_for, row_codec
+from ...actors.codec.parser_limits import too_deep
 from ...actors.codec.subclasses import encode_request
 from ...actors.errors import Rejected, UnreadableVersion, UpcastFailed
 from ...actors.fields.annotations import prepare_annotations
@@ -46,7 +47,14 @@ from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_t
 from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
 from .default_marks import default_entries, with_omissions_marked
-from .errors import KeyOutOfRange, UnencodableText, Unreadable, failure_of, unknown_message
+from .errors import (
+    KeyOutOfRange,
+    NestedTooDeeply,
+    UnencodableText,
+    Unreadable,
+    failure_of,
+    unknown_message,
+)
 from .key_checks import NAMED
 from .positions import ClusterPosition, position_class, position_in
 from .request import Request
@@ -265,6 +273,8 @@ def call(key: Key, message: Command[Any]) -> Call:
         return _encoded_call(key, message)
     except UnicodeEncodeError as error:
         raise UnencodableText(*error.args) from None
+    except RecursionError:
+        raise NestedTooDeeply(f"{type(message).__qualname__} is {too_deep()}") from None
 
 
 def _encoded_call(key: Key, message: Command[Any]) -> Call:
@@ -378,7 +388,9 @@ def _decoder(cls: type) -> Callable[[int, bytes], Any]:
             return decode(body).value if unwraps else decode(body)
         except (UnreadableVersion, UpcastFailed) as error:
             raise Unreadable(str(error)) from error
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        except RecursionError as error:
+            raise Unreadable(f"{cls.__qualname__} is {too_deep()}") from error
+        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise Unreadable(
                 f"{cls.__qualname__} has different fields in this client's code: {error}"
             ) from error

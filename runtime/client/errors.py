@@ -175,6 +175,10 @@ class KeyOutOfRange(BadRequest, OverflowError):
     """An integer key beyond 64 bits. Earlier releases raised a plain OverflowError."""
 
 
+class NestedTooDeeply(BadRequest, RecursionError):
+    """A message with too many levels. Earlier releases raised a plain RecursionError."""
+
+
 class UnencodableText(UnicodeEncodeError, BadRequest):
     """A lone surrogate in a key or an argument. Earlier releases raised a plain UnicodeEncodeError,
     whose arguments it takes."""

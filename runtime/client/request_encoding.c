@@ -160,7 +160,7 @@ PyObject *encode_request(PyObject *Py_UNUSED(module), PyObject *const *arguments
     struct call call = {
         .key = arguments[1], .message = arguments[2], .is_query = arguments[3] == Py_True, .caller = arguments[4], .may_call_python = 1};
     PyObject *request = new_encoded(arguments[0], &call);
-    if (!request && PyErr_ExceptionMatches(PyExc_UnicodeEncodeError)) {
+    if (!request && (PyErr_ExceptionMatches(PyExc_UnicodeEncodeError) || PyErr_ExceptionMatches(PyExc_RecursionError))) {
         PyErr_Clear(); /* Python raises it as a BadRequest. */
         Py_RETURN_NONE;
     }

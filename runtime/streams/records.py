@@ -28,6 +28,7 @@ from ...actors.codec.former_names import all_names, renamer_for
 from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_input import NESTING
 from ...actors.codec.json_values import encode_json
+from ...actors.codec.parser_limits import with_digit_limit
 from ...actors.codec.unknown_fields import unknown_field
 from ...actors.fields.arguments import built_from_json
 from ...actors.fields.text_keys import Key
@@ -329,7 +330,7 @@ class MessageReader:
                 unreadable=f"it has more than {sys.getrecursionlimit()} levels of nesting"
             )
         except Exception as error:  # noqa: BLE001 (a validator or a user's format may raise anything)
-            return Content(unreadable=shortened(describe_error(error)))
+            return Content(unreadable=shortened(with_digit_limit(describe_error(error))))
         return content
 
     def _json(self, data: bytes) -> Content:

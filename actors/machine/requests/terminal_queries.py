@@ -27,6 +27,7 @@ from ...codec.json_input import (
     from_plain,
     type_info,
 )
+from ...codec.parser_limits import too_deep, with_digit_limit
 from ...codec.records import is_record
 from ...codec.state_json import to_state
 from ...codec.unknown_fields import unknown_field
@@ -254,8 +255,10 @@ def first_fitting(
                     f"{name} has no field {unknown.name}{_hint(unknown.name, unknown.known)}"
                 )
             return value
-    except (msgspec.DecodeError, RecursionError) as error:
-        errors.append(str(error))
+    except RecursionError:
+        errors.append(f"this is {too_deep()}")
+    except msgspec.DecodeError as error:
+        errors.append(with_digit_limit(str(error)))
     raise Rejected(f"{name} takes {_type_text(info)}: {errors[0]}")
 
 

@@ -23,6 +23,7 @@ static void keep(struct resp_input *input, const struct resp_input_limits *limit
         return;
     if (input->text.length + length > limits->request_bytes_max) {
         discard(input, limits, "ERR the request is too large");
+        input->exceeded = limits->request_bytes_max;
     } else if (*limits->all_bytes + length > limits->all_bytes_max) {
         discard(input, limits, "ERR too many large requests are under way: try again");
     } else {
@@ -51,8 +52,10 @@ static void read_line(struct resp_input *input, const struct resp_input_limits *
         return;
     }
     input->word_left = (uint64_t)number + 2;
-    if (number > limits->word_bytes_max && !input->refused)
+    if (number > limits->word_bytes_max && !input->refused) {
         discard(input, limits, "ERR string exceeds maximum allowed size (proto-max-bulk-len)");
+        input->exceeded = limits->word_bytes_max;
+    }
 }
 
 uint64_t resp_input_add(struct resp_input *input, const struct resp_input_limits *limits,

@@ -17,6 +17,7 @@ struct resp_input {
     uint32_t words;       /* still to come; 0: their number is to come first */
     uint64_t word_left;   /* bytes of the current word, with its end of line */
     const char *refused;  /* why it is discarded */
+    uint32_t exceeded;    /* the limit that it has exceeded, in bytes, or 0 */
 };
 
 /* The limits, and the bytes of all inputs together. */

@@ -168,6 +168,13 @@ static enum taken refuse(struct resp_client *client, const char *reason)
     return TAKEN;
 }
 
+static enum taken refuse_beyond(struct resp_client *client, const char *reason, uint32_t bytes_max)
+{
+    client->aborted |= client->multi;
+    text_print(next_reply(client), "-%s: the limit is %u bytes\r\n", reason, bytes_max);
+    return TAKEN;
+}
+
 static enum taken unknown(struct resp_client *client, const struct resp_request *request)
 {
     struct text quoted = {0};
@@ -297,7 +304,7 @@ static enum taken add_queued(struct resp_client *client, const struct resp_comma
         return refuse(client, "ERR Command not allowed inside a transaction");
     if (client->queued.length + packed_bound(request) >
         client->server->limits.request_bytes_max - EXEC_BYTES)
-        return refuse(client, "ERR the transaction is too large");
+        return refuse_beyond(client, "ERR the transaction is too large", client->server->limits.request_bytes_max);
     if (command->kind == RESP_BUILTIN && command->builtin == BUILTIN_SELECT &&
         resp_integer(request->words[1].at, request->words[1].length, &database) == 0 &&
         database >= 0 && database < client->server->limits.databases) {
@@ -380,12 +387,14 @@ static enum taken add_app(struct gateway *gateway, struct resp_client *client,
     struct text packed = {0};
     if (batch->cache || (!command->reads && batch->queries))
         return NEXT_BATCH;
-    const char *reason = request->words[1].length > gateway->limits.key_bytes_max
-                          ? "ERR the key is too long"
-                          : resp_pack_arguments(&packed, command, request);
+    if (request->words[1].length > gateway->limits.key_bytes_max)
+        return refuse_beyond(client, "ERR the key is too long", gateway->limits.key_bytes_max);
+    const char *reason = resp_pack_arguments(&packed, command, request);
     uint64_t slot_bytes = wire_padded(WIRE_COMMAND_BYTES + (uint64_t)packed.length);
-    if (!reason && slot_bytes + WIRE_COMMAND_BYTES > gateway_small_frame_bytes(gateway))
-        reason = "ERR the request is too large";
+    if (!reason && slot_bytes + WIRE_COMMAND_BYTES > gateway_small_frame_bytes(gateway)) {
+        text_free(&packed);
+        return refuse_beyond(client, "ERR the request is too large", gateway_small_frame_bytes(gateway) - 2 * WIRE_COMMAND_BYTES);
+    }
     if (reason || batch->bytes + slot_bytes > batch->room) {
         text_free(&packed);
         return reason ? refuse(client, reason) : batch->bytes ? NEXT_BATCH : NO_ROOM;
@@ -533,7 +542,9 @@ static uint64_t take(struct gateway *gateway, struct connection *connection, uin
             state = next_request(client, gateway->scratch + used, bytes - used, &used);
             if (state != RESP_READY)
                 break;
-            if (input->refused)
+            if (input->exceeded)
+                refuse_beyond(client, input->refused, input->exceeded);
+            else if (input->refused)
                 refuse(client, input->refused);
             else if (request->count)
                 taken = take_one(gateway, client, &batch);

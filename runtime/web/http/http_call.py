@@ -17,6 +17,7 @@ import msgspec
 from attrs import define, field, frozen
 
 from ....actors.codec.message_sizes import arguments_too_large
+from ....actors.codec.parser_limits import too_deep
 from ....actors.errors import Rejected
 from ....actors.limits import MESSAGE_BYTES_MAX
 from ....actors.machine_state.receipts import UNIT_BYTES
@@ -268,7 +269,9 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             raise bad_request(reason)
         try:
             body = with_omissions_marked(message, encode_body(message), given)
-        except (OverflowError, UnicodeError, RecursionError) as error:
+        except RecursionError:
+            raise bad_request(f"The request is {too_deep()}.") from None
+        except (OverflowError, UnicodeError) as error:
             raise bad_request(str(error)) from None
         # Before cluster version 13, it is the frame's lower limit that the error must name.
         if len(body) > MESSAGE_BYTES_MAX and self._parts.calls.frame_bytes_max > MESSAGE_BYTES_MAX:

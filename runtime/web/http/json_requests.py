@@ -23,6 +23,7 @@ from ....actors.codec.json_input import (
     decode_exactly,
     from_bare_text,
 )
+from ....actors.codec.parser_limits import too_deep, with_digit_limit
 from ....actors.codec.unknown_fields import unknown_field
 from ....actors.errors import Rejected
 from ....actors.fields.arguments import built_from_json, built_from_plain
@@ -200,9 +201,9 @@ def _validated(decode: Callable[P, Any], *arguments: P.args, **options: P.kwargs
     except Rejected:
         raise
     except (msgspec.MsgspecError, UnicodeError) as error:
-        raise bad_request(str(error)) from None
+        raise bad_request(with_digit_limit(str(error))) from None
     except RecursionError:
-        raise bad_request("The request is nested too deeply.") from None
+        raise bad_request(f"The request is {too_deep()}.") from None
     except Exception:  # noqa: BLE001 (a validator's own exception is not for clients to read)
         raise bad_request("A value of the request is not valid.") from None
 

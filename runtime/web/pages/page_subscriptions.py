@@ -150,7 +150,9 @@ class EventSubscription(GateRequest[int]):
         if refusal := subscriptions.gate.judge_subscription(self.client, *topic):
             return refusal
         if len(self._key or b"") > KEY_BYTES_MAX:
-            return Refusal(Status.BAD_REQUEST, "the key is too long")
+            return Refusal(
+                Status.BAD_REQUEST, f"the key is too long: {KEY_BYTES_MAX:,} bytes are allowed"
+            )
         return subscriptions.limit(message.number)
 
     async def read(self, policy: Policy) -> None:

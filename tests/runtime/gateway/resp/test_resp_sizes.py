@@ -85,8 +85,8 @@ def test_an_oversized_request_is_refused_and_the_connection_stays_open() -> None
     too_much = encoded(b"MSET", *[b"k", b"x" * 1_000_000] * 17)
 
     assert ask(clients, client, too_long + too_much + encoded(b"INCR", b"n")) == [
-        b"-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n",
-        b"-ERR the request is too large\r\n",
+        b"-ERR string exceeds maximum allowed size (proto-max-bulk-len): the limit is 1048576 bytes\r\n",
+        b"-ERR the request is too large: the limit is 16777216 bytes\r\n",
         b":1\r\n",
     ]
 
