@@ -8,9 +8,10 @@ slots, like an `@actor` class, so snapshots and versions are the same for both s
 # pyright: reportPrivateUsage=false
 
 import dataclasses
+import inspect
 from abc import ABCMeta
 from collections.abc import Callable, Iterable, Sequence
-from types import FunctionType
+from types import FunctionType, MethodType
 from typing import (
     TYPE_CHECKING,
     Any,
@@ -135,6 +136,11 @@ class ActorClass(ABCMeta):
                     f"lost: get the actor with {name}.at(key), or a copy with `copy.deepcopy`"
                 )
             return super().__call__(*arguments, **named)
+
+        @property
+        def __signature__(cls) -> inspect.Signature:
+            """That of the constructor. `inspect` and `help` would show that of `__call__`."""
+            return inspect.signature(MethodType(cls.__init__, cls))
 
     # On the metaclass, so that an actor may still have a field or a method of this name.
     def count(cls, **conditions: Any) -> int:
