@@ -15,6 +15,7 @@ from typing import Any
 from msgspec import inspect
 
 from .. import _native
+from ..codec.field_types import has_only_scalars
 from ..codec.integers import decode_any, encode
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
@@ -32,11 +33,11 @@ def known_values_only(route: Route, decode: Decode, removed: frozenset[str]) -> 
     """Wrap the decoder of a client's request. A command's own arguments are left to
     `known_fields_only`, which `decode` must include."""
     is_command = route.method.kind != "query"
+    if is_command and not _holds_records(route.message):
+        return decode
 
     def decode_known(body: bytes) -> Any:
         message = decode(body)
-        if is_command and not _holds_records(route.message):
-            return message
         for unknown in _dropped_fields(message, body):
             if not _may_be_dropped(unknown, route, removed):
                 raise UnreadableVersion(
@@ -53,6 +54,8 @@ def known_values_only(route: Route, decode: Decode, removed: frozenset[str]) -> 
 
 @lru_cache(CLASSES_MAX)
 def _holds_records(message: type) -> bool:
+    if has_only_scalars(message):  # msgspec takes long to describe a class.
+        return False
     types = (member.info for member in all_members(type_info(message)))
     return sum(isinstance(each, inspect.DataclassType) for each in types) > 1
 
