@@ -20,6 +20,7 @@ from ..notices.app_warnings import line_naming, place_of
 from ..protocol.failure import RefusedCall, WrongReply, WrongValue, describe_error
 from ..protocol.file_paths import file_name
 from ..schema.routes import Route
+from ..system_messages.operator_requests import Correct
 
 NO_ATTRIBUTE = re.compile(r"'(?:\w+\.)*(\w+)' object has no attribute '(\w+)'")
 UNPROMISED = re.compile(r"returned (\w+), which it does not promise")
@@ -42,7 +43,7 @@ def explanation_of(error: BaseException, app: App, route: Route) -> str:
                 f"WrongReply: returned {returned[1]}, but its return annotation is missing or None: "
                 "declare the type of the reply after `->`"
             )
-    if type(error) is WrongValue and error.fields:
+    if type(error) is WrongValue and error.fields and route.message is not Correct:
         file, line = place_of(line_naming(route.method.function, error.fields))
         return f"{text} (at {file_name(file)}:{line})"
     compared = DATE_FOR_DATETIME.search(text) if type(error) is ContextMisuse else None

@@ -165,12 +165,14 @@ def test_a_preview_may_be_larger_than_a_slot(clinic):
     assert done.stdout.count("-> (removed)") == count, done.stderr
 
 
-def test_set_says_so_if_a_hook_replaces_the_value(clinic):
+def test_set_fails_if_a_hook_would_replace_the_value(clinic):
     run(clinic, "call", "Patient", "hal", "deposit", "1")
     words = "set", "Patient", "hal", "--reason", "a bill", "--yes"
     assert not run(clinic, *words, 'bills.b={"cents": 5}').stderr
     done = run(clinic, *words, "bills.b.total=9")
-    assert done.returncode == 0 and 'bills["b"].total is 5 now, not 9' in done.stderr
+    assert done.returncode == 1 and "would change total from 9 to 5" in done.stderr
+    assert ".py:" not in done.stderr, "no line of the app has written it"
+    assert not run(clinic, *words, "bills.b.cents=9", "bills.b.total=9").stderr
 
 
 @pytest.mark.parametrize(("step", "is_sent"), [("prepare", False), ("print_reply", True)])
