@@ -43,7 +43,7 @@ browsers.py      what a browser costs
 clicks.py        from a click to the other players, against Colyseus and Socket.IO
 fix.py           orders over FIX, against QuickFIX
 mirror.py        the state into PostgreSQL, against COPY
-export.py        events into JetStream, and back; with file_loads.py, `import` and `set --from`
+export.py        events into JetStream, and back; `import` and `set --from` of files
 
 Everything else that users call:
 breadth.py       the tools, subscriptions and `Folded` as an app grows, each next to a floor

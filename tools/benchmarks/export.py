@@ -4,7 +4,7 @@
 
 The exporter reads the events of one replica, converts them to JSON and writes them. The bare
 publisher is nats-py alone, given the same messages and headers in the same prebuilt batches. The
-server syncs each batch. file_loads.py measures the files.
+server syncs each batch. load/file_loads.py measures the files.
 """
 # nats-py leaves some parameters without types:
 # pyright: reportUnknownMemberType=false
@@ -33,7 +33,7 @@ from ...runtime.streams.jetstream import POSITION, TIME, JetStream
 from ...runtime.streams.records import EventRecords, MessageReader, Record, position_text
 from ..replicas.child_process import Child, tied_to_parent
 from ..replicas.local_cluster import free_ports
-from .file_loads import measure_loads, show_loads
+from .load.file_loads import measure_loads, show_loads
 from .measure.report import program
 from .replica import LEDGER_APP
 from .rivals import nats_server

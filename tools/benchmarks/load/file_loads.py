@@ -15,12 +15,12 @@ from typing import Any
 
 import msgspec
 
-from ...runtime.client import BlockingClient
-from ..commands.import_ import import_
-from ..commands.set import set as set_
-from ..replicas.child_process import Child
-from .load import plain_bank_app
-from .measure.cpu_time import tree_cpu_ns
+from ....runtime.client import BlockingClient
+from ...commands.import_ import import_
+from ...commands.set import set as set_
+from ...replicas.child_process import Child
+from ..measure.cpu_time import tree_cpu_ns
+from . import plain_bank_app
 
 APP = f"{plain_bank_app.__name__}:app"
 FLOOR = "ask_many"
