@@ -5,6 +5,7 @@ import subprocess
 import sys
 from functools import cache
 from random import Random
+from typing import get_args
 
 import pytest
 from generated_apps import pasted
@@ -25,7 +26,7 @@ from paths import SUPPORT
 from leftfold.actors.codec.field_types import FIELD_TYPES
 from leftfold.runtime.streams.stream import KINDS as STREAM_KINDS
 from leftfold.tools.cli import COMMANDS
-from leftfold.tools.sql.formats import WRITERS
+from leftfold.tools.sql.runner import Format as SqlFormat
 
 SHOW_NO_VALUES = {
     "demo new bench": "they run apps of their own",
@@ -79,7 +80,7 @@ def test_every_command_that_shows_values_has_a_reader():
 def test_every_sink_and_every_sql_format_has_a_reader():
     sinks = {reader.server or "file" for reader in READERS.values() if reader.command == "export"}
     assert {STREAM_KINDS[sink] for sink in sinks} == set(STREAM_KINDS.values())
-    for name in filter(None, WRITERS):
+    for name in {*get_args(SqlFormat)} - {"xlsx"}:  # A spreadsheet cannot hold every value.
         assert any(reader.startswith("sql") and name in reader for reader in READERS)
 
 

@@ -186,7 +186,7 @@ def _annotated(cls):
 
 
 def _accepted(field, fields):
-    """The same parameters, as the web server is to check them."""
+    """The same parameters, as a request's are declared."""
     return [
         (
             name,
@@ -392,8 +392,7 @@ class _Actor:
             self._method("timer", f"{method}_later", body, _annotated(message), was=f"{was}_later")
         elif route.later == "returned":
             body = 'raise Rejected("not here")'
-            fields = _annotated(message)
-            self._method("command", f"{method}_later", body, fields, "None", f"{was}_later", True)
+            self._method("command", f"{method}_later", body, accepted, "None", f"{was}_later", True)
             body = self._write(field, name, f"sent.{field.argument}", "sent.ending")
             self._returned(f"{method}_later", body)
         elif route.later in EFFECTS:
@@ -447,7 +446,8 @@ class _Actor:
         put = command_type(self.actor, field, "put")
         body = f'context.post("near", context.key, {put.name}({field.argument}, ending))'
         was = method_name(former, "post")
-        self._method("command", method_name(field, "post"), body, _annotated(put), was=was)
+        accepted = _accepted(field, _annotated(put))
+        self._method("command", method_name(field, "post"), body, accepted, was=was)
         self._returned(field.method, "pass")
 
     def _lookup(self, field, former):
@@ -478,7 +478,7 @@ class _Actor:
     def _upcaster(self):
         """Add the upcaster that the changes need, if any; return the class's version."""
         actor, former = self.actor, self.former
-        lines, types = [], []
+        lines, types, drops = [], [], []
         for field, number in actor.added:
             if number is None:
                 continue
@@ -492,9 +492,11 @@ class _Actor:
         for field, old in zip(actor.fields, former.fields, strict=True):
             if field.name != old.name:
                 lines.append(f"stored[{field.name!r}] = stored.pop({old.name!r})")
+                drops.append(old.name)
         if not lines:
             return 0
-        decorator = f"@upcast(from_version=0, types={{{', '.join(types)}}})\n@staticmethod"
+        options = f"types={{{', '.join(types)}}}, drops={drops}"
+        decorator = f"@upcast(from_version=0, {options})\n@staticmethod"
         body = "\n".join(lines)
         body += "\nreturn stored"
         self.members.append(_function(decorator, "lift", ["stored: Fields"], "Fields", body))
@@ -506,6 +508,8 @@ class _Actor:
             annotation = "Table" + annotation.removeprefix("dict")
         if field.is_constrained:
             annotation = f"Annotated[{annotation}, ANY_VALUE]"
+        if field.is_unbounded:
+            annotation = f"Annotated[{annotation}, Unbounded]"
         if field.index in INDEXES:
             default = f"index({default}{INDEXES[field.index]})"
         elif self.actor.needs_creating and field.method:

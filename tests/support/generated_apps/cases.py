@@ -29,7 +29,7 @@ class Field:
     allow: str = ""
     """One of `GUARDS`, for the methods that write it."""
     is_unbounded: bool = False
-    """Whether the web server lets NaN and the like into its arguments."""
+    """Whether requests and corrections may give it NaN or an infinity."""
     is_constrained: bool = False
     """Whether its type has a constraint, which every value meets."""
     frees: bool = False

@@ -1,5 +1,7 @@
 """Draws a case from a seed."""
 
+import math
+from decimal import Decimal
 from random import Random
 
 from attrs import evolve
@@ -180,10 +182,28 @@ def draw_case(seed, mode):
             if interruption.retries:
                 dropped = _draw_call(rng, mode, actors, keys, rejected_by=interruption.retries)
                 steps.insert(rng.randint(0, at), dropped)
+    actors = tuple(_admitting(actor, number, steps) for number, actor in enumerate(actors))
     readers = [name for name, row in READERS.items() if rng.random() < row.shares.get(mode, 0)]
     return Case(
         mode, actors, tuple(steps), tuple(readers), seed, waits_for_timers=rng.random() < 0.5
     )
+
+
+def _admitting(actor, number, steps):
+    """The actor type, with `Unbounded` on each field that gets NaN or an infinity."""
+    calls = [step for step in steps if isinstance(step, Call) and step.actor == number]
+    fields = []
+    for at, field in enumerate(actor.fields):
+        values = [field.default, *(call.value for call in calls if call.field == at)]
+        is_needed = not all(_is_finite(field.type, value) for value in values)
+        fields.append(evolve(field, is_unbounded=field.is_unbounded or is_needed))
+    return evolve(actor, fields=tuple(fields))
+
+
+def _is_finite(type_, value):
+    if isinstance(value, float | Decimal):
+        return math.isfinite(value)
+    return all(_is_finite(*child) for child in type_.children(value))
 
 
 def _draw_key(rng, actor):

@@ -26,7 +26,7 @@ from .readers.corrections import argument, typed_key
 from .replicas import READY
 from .routes import ROUTES, command_type
 from .values import source as source_of
-from .web_clients import USER, actor_expression, key_text, may_be_refused
+from .web_clients import USER, actor_expression, key_text
 from .worlds import Answer, answer_of, attempt
 
 IMPORTED = "imported.jsonl"
@@ -113,11 +113,7 @@ def _fits_json(call, field):
     return field.type.fits_json(call.value)
 
 
-def _fits_http(call, field):
-    return _fits_json(call, field) and not may_be_refused(call, field)
-
-
-@source("HTTP", "client", USER, can_carry=_fits_http)
+@source("HTTP", "client", USER, can_carry=_fits_json)
 def _http(world, call, headers=None):
     type_, message = world.model.message(call)
     address = world.model.actors[call.actor].name, key_text(call.key)
@@ -125,7 +121,7 @@ def _http(world, call, headers=None):
     return world.web.request("ask", names, type_.to_json(message), headers)
 
 
-@source("HTTP with an idempotency key", "idempotency_key", USER, can_carry=_fits_http)
+@source("HTTP with an idempotency key", "idempotency_key", USER, can_carry=_fits_json)
 def _http_twice(world, call):
     headers = {"Idempotency-Key": f"step {len(world.model.history)}"}
     answer = _http(world, call, headers)
@@ -150,7 +146,7 @@ def _fits_javascript(call, field):
     is_mixed = any({"int", "float"} <= {part.family for part in union.parts} for union in unions)
     is_ambiguous = is_mixed and re.search(r"\.0\b", source_of(call.value))
     loses_sign = "-0.0: " in source_of(call.value)
-    return not is_ambiguous and not loses_sign and not may_be_refused(call, field)
+    return not is_ambiguous and not loses_sign
 
 
 @source("JavaScript", "client", USER, can_carry=_fits_javascript)

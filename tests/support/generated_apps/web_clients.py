@@ -12,18 +12,12 @@ from urllib.parse import quote
 from .findings import Refused, Wrong, gist
 from .formats import JAVASCRIPT, MESSAGES, parse_json
 from .programs import DEADLINE_S, Program
-from .values import source
 from .worlds import Answer, rejection_of
 
 USER = "bob"
 READY = re.compile(r"Ready on http://127\.0\.0\.1:(\d+)")
 STATUSES = {200: "OK", 403: "FORBIDDEN", 409: "REJECTED", 500: "FAILED"}
 ERRORS = {"Rejected": "REJECTED", "Forbidden": "FORBIDDEN", "ActorFailed": "FAILED"}
-
-
-def may_be_refused(call, field):
-    """Whether the value may hold a number that the web server refuses for this field."""
-    return not field.is_unbounded and bool(re.search("nan|inf", source(call.value), re.IGNORECASE))
 
 
 def key_text(key):

@@ -17,7 +17,7 @@ from ..programs import leftfold
 from ..routes import reply_of, reply_type
 from ..sources import call_expression
 from ..values import source
-from ..web_clients import USER, actor_expression, fetch, key_text, may_be_refused
+from ..web_clients import USER, actor_expression, fetch, key_text
 from .registry import expected_events, reader
 
 TYPESCRIPT = Path("typescript")
@@ -71,8 +71,7 @@ def _parameters(world):
             texts = [_parameter(*child) for child in inner.children(call.value)]
         elif inner.family == "array":
             continue  # Left out, it would be None.
-        is_admitted = field.type.fits_json(call.value) and not may_be_refused(call, field)
-        if keys and None not in texts and is_admitted:
+        if keys and None not in texts and field.type.fits_json(call.value):
             names = [actor.name, key_text(keys[0]), _web_method(actor, f"{field.method}_echo")]
             query = "?" + urlencode([(field.argument, text) for text in texts])
             with world.checking():
