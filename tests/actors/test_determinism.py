@@ -88,6 +88,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("simulation/scenario.py", "datetime"),
     # They compare stored values of these types.
     ("indexes/criteria.py", "datetime"),
+    ("indexes/domains.py", "datetime"),
+    ("inspecting/upcaster_comparisons.py", "datetime"),
     ("judging/value_changes.py", "datetime"),
     # A `Folded` that recovers discards what its replay prints.
     ("machine/interruptions.py", "io"),

@@ -115,7 +115,7 @@ def test_a_loop_over_a_new_list_survives_nested_calls():
 
 
 def test_a_converted_tuple_hashes_like_an_equal_one():
-    fold = Folded(app)
+    fold = Folded(app, rules=15)  # Later versions refuse a conversion to an unequal value.
     fold.at(Room, "a").play("hearts")
     assert fold.at(Room, "a").look_up() == [True, True, True]
     fold.check_replay()

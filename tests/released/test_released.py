@@ -34,7 +34,12 @@ STORES = [
 ]
 
 
-WITHDRAWN = ["leftfold run --accept-clock-step is gone"]
+WITHDRAWN = [
+    "leftfold join --token is gone",
+    "leftfold run --accept-clock-step is gone",
+    "leftfold run --token is gone",
+    "leftfold web --token is gone",
+]
 """What has changed on purpose since the latest release. The changelog has a step for each."""
 
 

@@ -2,8 +2,9 @@
 
 from dataclasses import dataclass
 from decimal import Decimal
+from typing import Annotated
 
-from leftfold import Actor, App, command
+from leftfold import Actor, App, Unbounded, command
 
 
 @dataclass(frozen=True)
@@ -41,7 +42,14 @@ class Fund(Actor[str]):
     ratio: float = 0.0
 
     @command
-    def put(self, balance: Decimal, odd: Decimal, units: int, mixed: float, ratio: float) -> None:
+    def put(
+        self,
+        balance: Decimal,
+        odd: Annotated[Decimal, Unbounded],
+        units: int,
+        mixed: float,
+        ratio: Annotated[float, Unbounded],
+    ) -> None:
         self.balance, self.odd, self.units, self.mixed, self.ratio = (
             balance,
             odd,

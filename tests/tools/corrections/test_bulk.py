@@ -210,8 +210,8 @@ def test_what_sql_writes_is_read_back(sample, tmp_path):
             relation = database.from_arrow(pyarrow.table({"key": ["a"], "held": held}))
             columns = formats.columns_of(relation)
             table = pyarrow.table(formats.as_strings(relation, columns))
-            for name in ("json", "csv"):
-                formats.WRITERS[name](table, columns, output := io.BytesIO())
+            for name, write in (("json", formats.write_json), ("csv", formats.write_csv)):
+                write(table, columns, output := io.BytesIO())
                 file = row_file(tmp_path / "rows", output.getvalue())
                 ((_, _, (cell,), _),) = file.rows(described("held", kind_of(info)))
                 if name == "csv" and re.match(r"[\[{].*?[-\d]{4301}", cell.value or ""):

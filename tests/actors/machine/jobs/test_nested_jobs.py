@@ -79,7 +79,7 @@ def backfill(fold, by):
     def slugs() -> None:
         City.at(0).start_slugs(by)
 
-    @migration
+    @migration(overtakes=["slugs"])
     def urls(context: Context) -> None:
         context.for_each(City.fill_url())
 

@@ -41,7 +41,7 @@ def backfilling(names):
     def slugs(context: Context) -> None:
         context.for_each(City.fill_slug())
 
-    @migration
+    @migration(overtakes=["slugs"])
     def urls(context: Context) -> None:
         context.for_each(City.fill_url())
 

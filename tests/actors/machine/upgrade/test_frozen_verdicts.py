@@ -221,7 +221,7 @@ def test_an_upcaster_that_invents_a_field_is_refused(release, code, refusal, is_
     fold = started(old, a="self.savings = 7")
     with pytest.raises(UpgradeRefused, match=rf"Account\.from_0 writes {refusal}"):
         fold.upgrade(new.app)
-    assert bool(errors(old, new)) == is_in_samples
+    assert ("from_0 writes" in errors(old, new)) == is_in_samples
 
 
 def test_a_chain_of_upcasters_is_judged_at_its_end(release):

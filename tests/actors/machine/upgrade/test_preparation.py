@@ -98,7 +98,10 @@ class Account(Actor[int]):
 
     @command
     def leave(self, n: int) -> None:
-        self.context.delete(cancel_effects=True)
+        try:
+            self.context.delete(cancel_effects=True)
+        except TypeError:  # The cluster version is below 16.
+            self.context.delete()
 
     @command
     def renew(self, n: int) -> None:
