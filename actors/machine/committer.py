@@ -108,7 +108,7 @@ class Committer:
             state.timers.orphan_dropped(owner)
         if owner in state.jobs.by_owner and self._rules.jobs_accounted:
             lifetimes.orphan_jobs(self._app, state, owner)
-        if state.jobs.running and self._rules.lost_work_noticed:
+        if (state.jobs.running or state.jobs.ended) and self._rules.lost_work_noticed:
             state.jobs.note_deletion(owner)
         may_have_wills = change.key in state.wills.admitted_by_key or state.wills.running
         if may_have_wills and self._rules.admissions_end_with_actor:

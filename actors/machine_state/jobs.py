@@ -19,6 +19,7 @@ from bisect import bisect_left, insort
 from collections.abc import Iterator
 from functools import lru_cache
 from itertools import takewhile
+from math import inf
 from operator import attrgetter
 from typing import Any
 
@@ -29,7 +30,7 @@ from ..notices.app_warnings import running_handler
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import Rules
 from ..table import Table
-from .creations import Name, pack_name
+from .creations import Name, pack_name, unpack_name
 
 RUN_KEYS = 1_024
 """Keys are stored in runs of up to this many, each a msgpack array."""
@@ -346,8 +347,13 @@ class Jobs:
     queued_keys: int = 0
     """The sum of the totals of those jobs."""
     deleted: Table[bytes, int] = field(factory=Table[bytes, int], eq=False)
-    """The packed names of the actors that were deleted while jobs ran for their type, oldest first. Each
-    has the id of the newest such job."""
+    """The packed names of the actors that were deleted while jobs ran for their type, or while an ended
+    job had missed them, oldest first. Each has the id of the newest such job."""
+    _missed: dict[int, Table[bytes, bool] | None] = field(
+        factory=dict[int, Table[bytes, bool] | None], eq=False
+    )
+    """By the id of each ended job that can be retried or resumed: the packed names that it would visit,
+    once a deletion has needed them."""
     _running_by_type: dict[int, set[int]] = field(factory=dict[int, set[int]], eq=False)
     """The ids of the running jobs, by the actor types that they visit."""
 
@@ -388,23 +394,39 @@ class Jobs:
             job.then_key = b""
 
     def note_deletion(self, name: Name) -> None:
-        """Keep the running jobs from visiting the next actor with this key."""
+        """Keep the jobs from visiting the next actor with this key, also if they are retried."""
         actor_type, _ = name
-        if ids := self._running_by_type.get(actor_type):
+        if ids := [*self._running_by_type.get(actor_type, ()), *self._jobs_that_missed(name)]:
             self.deleted.pop(pack_name(name), None)
             self.deleted[pack_name(name)] = max(ids)
+
+    def _jobs_that_missed(self, name: Name) -> Iterator[int]:
+        """Yield the ids of the ended jobs that a retry or a resumption would take to this actor."""
+        for id, names in self._missed.items():
+            job = self.ended[id]
+            if all(call.actor_type != name[0] for call in job.commands):
+                continue
+            if names is None:
+                names = self._missed[id] = Table(
+                    (pack_name(each), True) for each in job.actors_in(job.missed + job.unvisited)
+                )
+            if pack_name(name) in names:
+                yield id
 
     def was_deleted_during(self, job: StoredJob, name: Name) -> bool:
         """Whether the actor that had this key at the start of a running job is gone."""
         return bool(self.deleted) and self.deleted.get(pack_name(name), 0) >= job.id
 
     def _forget_old_deletions(self) -> None:
-        if not self.running:
+        if not self.running and not self._missed:
             self.deleted.clear()
             return
-        oldest_id = min(self.running)
+        oldest_id = min(self.running, default=inf)
         for name in [*takewhile(lambda name: self.deleted[name] < oldest_id, self.deleted)]:
-            del self.deleted[name]
+            if not any(
+                id <= self.deleted[name] for id in self._jobs_that_missed(unpack_name(name))
+            ):
+                del self.deleted[name]
 
     def cancel(self, id: int, rules: Rules, *, by_operator: bool = False) -> bool:
         """Let a job skip to its final method. Returns False if no actors were waiting."""
@@ -470,6 +492,8 @@ class Jobs:
         job.ended_ns = time_ns
         self._remove_running(job)
         self._add_ended(job)
+        if self.deleted:
+            self._forget_old_deletions()
 
     def _limit_kept_keys(self, new_keys: int, counted: dict[int, StoredJob]) -> None:
         kept = new_keys
@@ -488,6 +512,8 @@ class Jobs:
     def discard(self, job: StoredJob) -> None:
         """Forget an ended job."""
         self._remove_ended(job)
+        if self.deleted:
+            self._forget_old_deletions()
         if job.then is not None:
             owner = job.then.actor_type, job.then_key
             self.by_owner[owner].remove(job.id)
@@ -506,8 +532,6 @@ class Jobs:
         del self.running[job.id]
         for call in job.commands:
             self._running_by_type.get(call.actor_type, set()).discard(job.id)
-        if self.deleted:
-            self._forget_old_deletions()
         if not job.schedule:
             return
         self.queued_keys -= job.total
@@ -521,6 +545,8 @@ class Jobs:
     def _add_ended(self, job: StoredJob) -> None:
         self.ended[job.id] = job
         self._expiring[job.id] = job
+        if job.rejected or job.failed or job.left:
+            self._missed[job.id] = None
         self.note_if_debt(job)
 
     def note_if_debt(self, job: StoredJob) -> None:
@@ -532,6 +558,7 @@ class Jobs:
     def _remove_ended(self, job: StoredJob) -> None:
         del self.ended[job.id]
         self.debts.pop(job.id, None)
+        self._missed.pop(job.id, None)
         self._expiring.pop(job.id, None)
 
     def forget_schedules(self) -> None:

@@ -11,11 +11,14 @@ inheritance.py        overrides that lose an option or never run, and lookups th
 import_values.py      values that are taken from the clock or from randomness at import
 caches.py             cached functions that read the state
 shared_state.py       handlers that keep state in a class or a global
+shared_objects.py     the same for a global object, a closure or a generator of random numbers
 utc_dates.py          schedules in a time zone that take their date from UTC
 stored_values.py      defaults that storing would change, and `is` with a stored constant
 open_access.py        what pages would get although no guard has offered it
 keyword_guards.py     guard functions that return a keyword, such as "owner"
 references.py         what the names in a function refer to, for shared_state.py
+context_uses.py       assignments of the context's times, and hooks that would send something twice
+references.py         what the names in a function refer to and change
 """
 
 from typing import TYPE_CHECKING
@@ -23,6 +26,7 @@ from typing import TYPE_CHECKING
 from .app_code import AppCode
 from .caches import refuse_cached_state
 from .constants import refuse_stored_constants
+from .context_uses import refuse_context_misuse
 from .declarations import refuse_idle_declarations
 from .import_values import refuse_import_values
 from .inheritance import refuse_misleading_inheritance
@@ -44,8 +48,9 @@ def refuse_mistakes(app: "App") -> None:
     refuse_misleading_inheritance(app, code)
     refuse_import_values(app, code)
     refuse_cached_state(app, code)
-    refuse_shared_state(code)
+    refuse_shared_state(app, code)
     refuse_changing_values(app, code)
     refuse_utc_dates(code)
     refuse_open_access(app, code)
     refuse_keyword_guards(app)
+    refuse_context_misuse(app, code)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING
 from ..access.function_source import Definition, definition_of
 from ..app_modules.class_scope import own_annotations
 from ..app_modules.lazy_imports import names_in
+from ..codec.records import field_names, is_record
 from ..fields.constructors import is_handwritten
 from ..notices.app_warnings import Place, place_of
 from ..plain.mentions import is_library, packages_of, reached_from, values_named_by
@@ -83,6 +84,11 @@ class AppCode:
                     called.add(function)
                     waiting.append(function)
         return called
+
+    @cached_property
+    def field_names(self) -> set[str]:
+        """Those of all its records."""
+        return {name for cls in filter(is_record, self.classes) for name in field_names(cls)}
 
     def definitions_naming(self, name: str) -> Iterator[Definition]:
         """The functions that use a global or an attribute of this name."""

@@ -6,11 +6,14 @@ not show is watched at run time (machine/warnings/hidden_state.py).
 """
 
 import ast
+import dataclasses
 import re
+from collections.abc import Iterator
 from enum import Enum
+from functools import partial
 from inspect import getattr_static
 from types import FunctionType, ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import attrs
 
@@ -20,16 +23,33 @@ from ..app_modules.lazy_imports import names_in
 from ..codec.records import field_names, is_record
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
-from .app_code import AppCode, source_of, syntax_of
+from ..plain.mentions import values_named_by
+from .app_code import AppCode, place_of_field, source_of, syntax_of
 from .caches import looks_up
-from .references import CONTAINERS, UNKNOWN, References, Write, is_mutable, writes_in
+from .references import (
+    CONTAINERS,
+    UNKNOWN,
+    References,
+    Write,
+    is_computed_without,
+    is_mutable,
+    mentions,
+    reads,
+    writes_in,
+)
+from .shared_objects import KEEP_IN_FIELD, hidden_changes
+
+if TYPE_CHECKING:
+    from ..app import App
 
 DOTTED = re.compile(r"(\w+)\.(\w+)")
-KEEP_IN_FIELD = "Keep it in a field of an actor"
+STORING_METHODS = ("append", "appendleft", "insert", "setdefault")
 
 
-def refuse_shared_state(code: AppCode) -> None:
-    """Check each function that a handler may call."""
+def refuse_shared_state(app: "App", code: AppCode) -> None:
+    """Check each function that a handler may call, and the defaults of the stored classes."""
+    for cls in app.shapes.classes:
+        _check_factories_do_not_count(cls)
     constants = {
         name
         for cls in filter(is_record, code.classes)
@@ -40,6 +60,30 @@ def refuse_shared_state(code: AppCode) -> None:
     for function in code.functions:
         if _may_share(function, constants, code) and (definition := syntax_of(function)):
             _Function(function, definition, code).check()
+
+
+def _check_factories_do_not_count(cls: type) -> None:
+    """As `id: int = field(default_factory=lambda: next(IDS))`."""
+    for name, factory in _factories_of(cls).items():
+        if any(issubclass(type(value), Iterator) for value in _values_used_by(factory)):
+            refuse_new_code(
+                f"The default of {cls.__qualname__}.{name} advances an iterator, which a restart resets",
+                f"{KEEP_IN_FIELD}, such as the next number",
+                at=place_of_field(cls, name),
+            )
+
+
+def _factories_of(cls: type) -> dict[str, object]:
+    if attrs.has(cls):
+        return {each.name: getattr(each.default, "factory", None) for each in attrs.fields(cls)}
+    fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
+    return {each.name: each.default_factory for each in fields}
+
+
+def _values_used_by(factory: Any) -> list[object]:
+    if isinstance(factory, FunctionType):
+        return [*values_named_by(factory)] if "next" in factory.__code__.co_names else []
+    return [*factory.args] if type(factory) is partial else [getattr(factory, "__self__", None)]
 
 
 def _may_share(function: FunctionType, constants: set[str], code: AppCode) -> bool:
@@ -82,9 +126,12 @@ class _Function:
                 self._check_is_no_field(node)
             elif isinstance(node, ast.Call):
                 self._check_advances_no_iterator(node)
+        for node, name, remedy in hidden_changes(self._definition, self._references, self._code):
+            self._refuse(node, f"changes {name}, which a restart resets", remedy)
         for write in writes_in(self._definition):
             self._check_changes_nothing_shared(write)
-            self._check_stores_nothing_shared(write)
+            if not self._refuses_shared_field(write):
+                self._check_stores_no_shared_part(write)
 
     def _refuse(self, node: ast.stmt | ast.expr, problem: str, remedy: str) -> None:
         if self._function in self._code.called and not _is_unchecked(node, self._definition):
@@ -147,10 +194,10 @@ class _Function:
             if not isinstance(write.node, ast.AugAssign)
             for value in write.values
         )
-        is_filled = any(_is_computed_without(variable, value) for value in values)
-        return is_filled and _reads(self._definition, variable) and not looks_up(self._function)
+        is_filled = any(is_computed_without(variable, value) for value in values)
+        return is_filled and reads(self._definition, variable) and not looks_up(self._function)
 
-    def _check_stores_nothing_shared(self, write: Write) -> None:
+    def _refuses_shared_field(self, write: Write) -> bool:
         """As `self.prefs = DEFAULTS`. The field gets its own copy only when the command ends."""
         match write.node:
             case ast.Assign(targets=[ast.Attribute(value=owner, attr=field)], value=value):
@@ -164,8 +211,30 @@ class _Function:
                         f"stores {name} itself, so a change to `{field}` could reach all actors"
                     )
                     self._refuse(write.node, problem, f"Store `copy.deepcopy({name})`")
+                    return True
             case _:
                 pass
+        return False
+
+    def _check_stores_no_shared_part(self, write: Write) -> None:
+        """As `self.rows.append(BLANK)`, if this function goes on to change that row."""
+        references = self._references
+        path = references.path_from_self(write.target)
+        part = references.shared_part(write.values[0]) if write.values else None
+        method = getattr(getattr(write.node, "func", None), "attr", "")
+        is_stored = isinstance(write.node, ast.Assign) or method in STORING_METHODS
+        if path is None or part is None or not is_stored:
+            return
+        (field, steps), (name, inner_steps) = path, part
+        for later in writes_in(self._definition):
+            changed = (
+                later.target if later.is_call else getattr(later.target, "value", later.target)
+            )
+            other_field, other_steps = references.path_from_self(changed) or ("", 0)
+            is_inside = other_field == field and other_steps >= steps + write.is_call + inner_steps
+            if is_inside and later.node.lineno > write.node.lineno:
+                problem = f"changes {name} itself through `{field}`, for all actors"
+                self._refuse(later.node, problem, "Store a `copy.deepcopy` of it")
 
 
 def _is_unchecked(node: ast.AST, definition: Definition) -> bool:
@@ -174,35 +243,12 @@ def _is_unchecked(node: ast.AST, definition: Definition) -> bool:
     return any(
         node in ast.walk(block)
         for block in blocks
-        if any(_mentions(item.context_expr, "unchecked") for item in block.items)
+        if any(mentions(item.context_expr, "unchecked") for item in block.items)
     )
 
 
-def _is_computed_without(variable: str, value: ast.expr) -> bool:
-    return not isinstance(value, ast.Constant | ast.Name) and not _mentions(value, variable)
-
-
-def _mentions(node: ast.AST, name: str) -> list[ast.AST]:
-    """The variables and attributes of this name in a syntax tree."""
-    return [
-        each for each in ast.walk(node) if name == getattr(each, "id", getattr(each, "attr", ""))
-    ]
-
-
 def _is_read(variable: str, code: AppCode) -> bool:
-    return any(_reads(definition, variable) for definition in code.definitions_naming(variable))
-
-
-def _reads(definition: Definition, variable: str) -> bool:
-    """Whether a function uses a variable other than to update it."""
-    updates = (write for write in writes_in(definition) if not write.uses_result)
-    updating = {
-        mention
-        for write in updates
-        if _mentions(write.target, variable)
-        for mention in _mentions(write.node, variable)
-    }
-    return not updating.issuperset(_mentions(definition, variable))
+    return any(reads(definition, variable) for definition in code.definitions_naming(variable))
 
 
 def _is_changed_in_place(field: str, code: AppCode) -> bool:
@@ -211,6 +257,6 @@ def _is_changed_in_place(field: str, code: AppCode) -> bool:
             is_replacement = isinstance(write.node, ast.Assign | ast.Delete)
             target = write.target
             changed = getattr(target, "value", target) if is_replacement else target
-            if _mentions(changed, field):
+            if mentions(changed, field):
                 return True
     return False

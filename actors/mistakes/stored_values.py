@@ -10,13 +10,14 @@ from typing import TYPE_CHECKING, Any, get_type_hints
 import attrs
 
 from ..access.function_source import variables_of
+from ..app_modules.class_scope import own_annotations
 from ..codec.field_types import SCALARS
-from ..codec.records import field_names
+from ..codec.records import field_names, is_record
 from ..fields.default_values import defaults_of
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
 from ..transaction.conversion import check_unchanged, converter, has_own_behavior
-from .app_code import AppCode, place_of_field, syntax_of
+from .app_code import AppCode, declaring_class, place_of_field, syntax_of
 from .references import References
 
 if TYPE_CHECKING:
@@ -31,10 +32,20 @@ def refuse_changing_values(app: "App", code: AppCode) -> None:
     for actor in app.actor_types.values():
         _check_defaults(actor.cls)
     fields = {name for cls in app.shapes.classes for name in field_names(cls)}
-    kinds = (*WITHOUT_IDENTITY, *app.shapes.classes)
     for function in code.functions:
-        if _may_test_identity(function, fields):
-            _check_identity_tests(function, code, fields, kinds)
+        if _may_test_identity(function, fields, is_handler=function in code.handlers):
+            _check_identity_tests(function, app, code, fields)
+
+
+def _scalar_fields(app: "App") -> set[str]:
+    """The names that are a plain `str` or `int` in each class that has them."""
+    hints = [
+        (name, own_annotations(declaring_class(cls, name)).get(name))
+        for cls in app.shapes.classes
+        for name in field_names(cls)
+    ]
+    others = {name for name, hint in hints if hint not in (str, int, "str", "int")}
+    return {name for name, _ in hints} - others
 
 
 def _check_defaults(cls: type) -> None:
@@ -60,21 +71,26 @@ def _check_defaults(cls: type) -> None:
             )
 
 
-def _may_test_identity(function: FunctionType, fields: set[str]) -> bool:
+def _may_test_identity(function: FunctionType, fields: set[str], *, is_handler: bool) -> bool:
     """This saves parsing most functions."""
     code = function.__code__
     codes = [code, *(each for each in code.co_consts if isinstance(each, type(code)))]
     has_test = any(dis.opmap["IS_OP"] in each.co_code[::2] for each in codes)
-    return has_test and any(fields.intersection(each.co_names) for each in codes)
+    has_copies = is_handler or any(fields.intersection(each.co_names) for each in codes)
+    return has_test and has_copies
 
 
 def _check_identity_tests(
-    function: FunctionType, code: AppCode, fields: set[str], kinds: tuple[type, ...]
+    function: FunctionType, app: "App", code: AppCode, fields: set[str]
 ) -> None:
-    """As `self.tier is GOLD`."""
+    """As `self.tier is GOLD`, or `name is KEEP` for an argument. A `str` field keeps no enum member."""
     if (definition := syntax_of(function)) is None:
         return
     references = References(function, definition, code)
+    arguments = (*definition.args.args, *definition.args.kwonlyargs)
+    names = [each.arg for each in arguments] if function in code.handlers else []
+    assigned = (each for each in ast.walk(definition) if isinstance(each, ast.Name))
+    decoded = {*names} - {each.id for each in assigned if isinstance(each.ctx, ast.Store)}
 
     def constant(node: ast.expr) -> Any:
         match node:
@@ -89,10 +105,15 @@ def _check_identity_tests(
         match node:
             case ast.Compare(left=left, ops=[ast.Is() | ast.IsNot()], comparators=[right]):
                 for stored, other in ((left, right), (right, left)):
-                    is_field = getattr(references.origin(stored), "attr", None) in fields
-                    if is_field and _loses_identity(constant(other), kinds):
+                    field, value = getattr(references.origin(stored), "attr", None), constant(other)
+                    is_copy = field in fields or getattr(stored, "id", None) in decoded
+                    is_member = isinstance(value, Enum) and field in fields
+                    if (is_copy and _loses_identity(value)) or (
+                        is_member and field in _scalar_fields(app)
+                    ):
+                        holder = "a field" if field in fields else "an argument"
                         refuse_new_code(
-                            f"`{ast.unparse(node)}` compares identities, and a field holds a copy "
+                            f"`{ast.unparse(node)}` compares identities, and {holder} holds a copy "
                             f"of {ast.unparse(other)}",
                             "Compare with `==`, or use an enum",
                             at=Place(function.__code__.co_filename, node.lineno),
@@ -101,5 +122,6 @@ def _check_identity_tests(
                 pass
 
 
-def _loses_identity(value: object, kinds: tuple[type, ...]) -> bool:
-    return isinstance(value, kinds) and not isinstance(value, Enum | bool | None)
+def _loses_identity(value: object) -> bool:
+    is_copied = isinstance(value, WITHOUT_IDENTITY) or is_record(type(value))
+    return is_copied and not isinstance(value, Enum | bool | None)

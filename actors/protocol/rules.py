@@ -487,9 +487,10 @@ class Rules:
     actor has no truth, and a nested query's caller can change all that it returns. Before, each such
     command succeeded without that part."""
     lost_work_noticed = Rule(16)
-    """A job skips an actor that was deleted and created again, `then=self.finish()` fails, and so does
-    a final method that ignores an incomplete job. A result of `GaveUp` has no truth, and a refused
-    webhook without a method is given up. Before, each counted as a success."""
+    """A job skips an actor that was deleted and created again, also when it is retried. `then=self.finish()`
+    fails, and so do a filter by None on a field that is never None, and a final method that ignores an
+    incomplete job. A result of `GaveUp` has no truth, and a refused webhook without a method is given
+    up. Before, each counted as a success."""
     rollbacks_never_lower_version = Rule(16)
     """Every rollback keeps the cluster version. Before, one to a build that had last run under
     version 11 or earlier returned to that version."""
@@ -499,8 +500,8 @@ class Rules:
     `App(strict_releases=True)` was, and such messages kept their numbers."""
     values_unchanged = Rule(16)
     """A command fails if a value would not stay what it is: one that is stored as an unequal one or
-    loses its time zone, a mutable object in two places of an actor, an attribute that is no field, a
-    field that a hook changes when it runs again, or a subclass's instance that is passed to a method.
+    loses its time zone, a mutable object in two places of an actor, an attribute that is no field, any
+    state that a hook changes when it runs again, or a subclass's instance that is passed to a method.
     So does a lookup by a value that its field cannot hold. Before, each got a warning at most.
 
     A request or a correction is refused for an extreme number (schema/extreme_numbers.py), a hook

@@ -205,6 +205,10 @@ def _changes_in_place(
     for name in field_names(type(instance)) if differing else ():
         if _native.unlogged(partial(_holds_any, differing), getattr(instance, name, None)):
             return name
+    if any(isinstance(inner[identity], _native.ActorBase) for identity in differing):
+        return "an actor"
+    if any(_native.is_in_state(inner[identity]) for identity in differing):
+        return "another part of the state"
     return ""  # It has written only to objects of its own.
 
 

@@ -2,6 +2,7 @@
 
 import sys
 from collections.abc import Callable
+from types import NoneType
 from typing import Any
 
 from attrs import define
@@ -178,6 +179,8 @@ class JobStarter:
     def _matches(self, actor: ActorType, filters: dict[str, Any]) -> tuple[int, list[bytes]]:
         if self.rules.jobs_accounted:
             _check_no_paging(actor, filters)
+        if self.rules.lost_work_noticed:
+            _check_none_can_match(actor, filters)
         try:
             return _matching(self.lookup_of(actor.cls), filters)
         except ContextMisuse as error:
@@ -202,6 +205,17 @@ def _check_no_paging(actor: ActorType, filters: dict[str, Any]) -> None:
             raise ContextMisuse(
                 f"for_each takes only the filters of `find`, and no `{name}`: a job visits every "
                 "actor that matches"
+            )
+
+
+def _check_none_can_match(actor: ActorType, filters: dict[str, Any]) -> None:
+    """Unlike an empty result of `find`, a job that visits nobody looks like a success."""
+    for name, domain in actor.domains.items():
+        is_never_none = NoneType not in domain.classes and None not in domain.choices
+        if is_never_none and filters.get(name, ...) is None:
+            raise ContextMisuse(
+                f"for_each: {domain.where} is never None, so the job would visit nobody: pass a "
+                "value, or leave the filter out"
             )
 
 

@@ -23,7 +23,7 @@ from ...app import App
 from ...app_modules.lazy_imports import names_in
 from ...codec.records import field_names, is_record
 from ...mistakes.app_code import AppCode
-from ...mistakes.shared_state import KEEP_IN_FIELD
+from ...mistakes.shared_objects import KEEP_IN_FIELD
 from ...notices.app_warnings import UNKNOWN, Place, warn
 from ...table import Table
 

@@ -117,6 +117,33 @@ def test_a_job_visits_no_actor_that_has_taken_a_deleted_ones_key(fold):
     fold.check_replay()
 
 
+def test_a_retry_visits_no_actor_that_has_taken_a_missed_ones_key(fold):
+    for key in "broken", "a":
+        fold.at(Plan, key).open()
+    fold.at(Month, "may").bill_quietly()
+    with pytest.raises(ActorFailed):
+        fold.advance()
+    for key in "broken", "a":
+        fold.at(Plan, key).replace()
+    assert len(fold.machine.state.jobs.deleted) == 1
+    fold.retry_job(fold.jobs[0].id)
+
+    assert [(job.done, job.failed, job.deleted) for job in fold.jobs] == [(1, 0, 1)]
+    assert not fold.machine.state.jobs.deleted
+    fold.check_replay()
+
+
+def test_a_resumed_job_visits_no_actor_that_was_replaced_before_it_stopped(fold):
+    fold.at(Plan, "b").open()
+    fold.at(Month, "may").bill_quietly()
+    fold.at(Plan, "b").replace()
+    fold.cancel_job(fold.jobs[0].id)
+    fold.resume_job(fold.jobs[0].id)
+
+    assert [fold.actor(Plan, key).charges for key in "ab"] == [1, 0]
+    fold.check_replay()
+
+
 def test_a_later_job_visits_the_new_actor(fold):
     fold.at(Plan, "a").open()
     fold.at(Month, "may").bill()

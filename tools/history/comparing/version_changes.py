@@ -12,15 +12,15 @@ from types import FunctionType
 from ....actors import App
 from ....actors.access.function_source import variables_of
 from ....actors.access.private_events import UsualAudience
-from ....actors.app_modules.lazy_imports import names_in
 from ....actors.fields.refusals import Mistake
 from ....actors.machine_state.ticks import EVERY_SECOND, TICK_NS_MAX
-from ....actors.mistakes.app_code import AppCode, syntax_of
+from ....actors.mistakes.app_code import AppCode
+from ....actors.mistakes.context_uses import context_calls
 from ....actors.mistakes.open_access import calls_in, functions_run_by
 from ....actors.notices.app_warnings import Place
-from ....actors.plain.mentions import reached_from
+from . import lost_work
+from .lost_work import VERSION
 
-VERSION = 16
 TICK_MAX = timedelta(microseconds=TICK_NS_MAX // 1_000)
 
 
@@ -31,37 +31,6 @@ def version_changes(app: App, active_version: int) -> list[str]:
     code = AppCode(app)
     findings = dict.fromkeys(finding for find in FINDERS for finding in find(app, code))
     return [f"{finding}." for finding in findings]
-
-
-def context_calls(function: FunctionType, method: str) -> Iterator[tuple[ast.Call, Place]]:
-    """The calls of one of the context's methods in a function."""
-    definition = syntax_of(function) if method in names_in(function.__code__) else None
-    for node in ast.walk(definition) if definition else ():
-        match node:
-            case ast.Call(func=ast.Attribute(value=owner, attr=name)) if name == method:
-                if ast.unparse(owner).endswith(("context", "ctx")):
-                    yield node, Place(function.__code__.co_filename, node.lineno)
-            case _:
-                pass
-
-
-def _deletions_amid_effects(app: App, code: AppCode) -> Iterator[Mistake]:
-    """An expiry timer that fails this way may not have come up in any recent command."""
-    routes = [*(app.commands | app.timers).values(), *app.results.values()]
-    awaited = (route for key, route in app.results.items() if key not in app.shared_results)
-    starters = {route.actor.id for route in awaited if route.method.kind == "on_result"}
-    for actor in (app.actor_types[id] for id in sorted(starters)):
-        handlers = [route.method.function for route in routes if route.actor is actor]
-        reached = {*map(id, reached_from([actor.cls, *handlers]))}
-        for function in (each for each in code.functions if id(each) in reached):
-            for call, place in context_calls(function, "delete"):
-                if not call.keywords:
-                    yield Mistake(
-                        f"{actor.name} starts effects, and {function.__qualname__} deletes the actor. "
-                        f"From cluster version {VERSION}, that fails while an effect is pending",
-                        "Delete it once the last result has come, or call `cancel_effect` first",
-                        place,
-                    )
 
 
 def _ticks_that_catch_up(_: App, code: AppCode) -> Iterator[Mistake]:
@@ -160,7 +129,11 @@ def _value_of(node: ast.expr, function: FunctionType) -> object:
 
 
 FINDERS: tuple[Callable[[App, AppCode], Iterable[Mistake]], ...] = (
-    _deletions_amid_effects,
+    lost_work.deletions_amid_effects,
+    lost_work.careless_final_methods,
+    lost_work.results_tested_for_truth,
+    lost_work.unwatched_webhooks,
+    lost_work.queries_that_write,
     _ticks_that_catch_up,
     _nested_queries,
     _receivers_that_may_be_none,

@@ -3,6 +3,7 @@
 import json
 import linecache
 import socket
+from textwrap import indent
 
 import pytest
 from attrs import evolve
@@ -43,7 +44,11 @@ def schedule(options):
 @pytest.mark.parametrize(
     ("start", "expire", "finding"),
     [
-        (REFUND, f"{DELETE}  # here", "Account starts effects, and Account.expire deletes"),
+        (
+            REFUND,
+            f"{DELETE}  # here",
+            "Account starts effects, and Account.expire deletes the actor when a timer",
+        ),
         (REFUND, "pass", None),
         ("pass", DELETE, None),
         (schedule("every=TICK") + "  # here", "pass", "Account.start sets a schedule"),
@@ -59,7 +64,43 @@ def schedule(options):
     ],
 )
 def test_the_source_shows_what_no_command_has_met(release, start, expire, finding):
-    app = release(SOURCE.format(start=start, expire=expire)).app
+    check_finding(release(SOURCE.format(start=start, expire=expire)).app, finding)
+
+
+JOB = "self.context.for_each(Account.start(), then=Account.expire())"
+WEBHOOK = "self.context.start(Webhook('https://example.org', ''))"
+RESULT = "@on_result\ndef done(self, _: {}, result: {} | GaveUp) -> None:\n    {}"
+TIDY = "def tidy(self):\n    self.seen.sort()  # here\n@query\ndef first(self) -> None:\n    {}"
+
+
+@pytest.mark.parametrize(
+    ("start", "members", "finding"),
+    [
+        (JOB, "@timer  # here\ndef expire(self) -> None: ...", "Account.expire ends a job"),
+        (
+            JOB,
+            "@timer\ndef expire(self) -> None: self.note()\ndef note(self): self.context.job",
+            None,
+        ),
+        (REFUND, RESULT.format("Refund", "bool", "if result: ...  # here"), "Account.done tests"),
+        (REFUND, RESULT.format("Refund", "bool", "isinstance(result, bool) and result"), None),
+        (
+            "pass",
+            f"@command  # here\ndef call(self) -> None: {WEBHOOK}",
+            "Account.call starts a Webhook",
+        ),
+        (WEBHOOK, RESULT.format("Webhook", "object", "pass"), None),
+        ("pass", TIDY.format("self.tidy()"), "The query Account.first changes `seen`"),
+        ("pass", TIDY.format("self.seen.copy().sort()"), None),
+    ],
+)
+def test_the_source_shows_work_that_would_be_lost(release, start, members, finding):
+    source = SOURCE.partition("    @timer")[0].format(start=start)
+    members = indent(f"seen: list[int] = []\n{members}\n", "    ")
+    check_finding(release(f"from leftfold.webhook import Webhook\n{source}{members}").app, finding)
+
+
+def check_finding(app, finding):
     assert version_changes(app, 16) == []
     warnings = version_changes(app, 15)
     assert len(warnings) == bool(finding)
