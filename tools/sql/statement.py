@@ -157,7 +157,9 @@ def _sort_keys(query: Node) -> Iterator[Node]:
     has_star = any(item["class"] == "STAR" for item in items)
     for modifier in query["modifiers"]:
         for key in (order["expression"] for order in modifier.get("orders", ())):
-            if key["class"] == "STAR" or (key["class"] == "CONSTANT" and has_star):
+            if key["class"] == "STAR":  # The other columns only make the order repeatable.
+                yield from items[:1]
+            elif key["class"] == "CONSTANT" and has_star:
                 yield from items
             elif key["class"] == "CONSTANT":
                 number = key.get("literal", {}).get("text")

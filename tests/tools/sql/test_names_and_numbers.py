@@ -85,6 +85,10 @@ def test_what_may_be_a_mistake_gets_a_warning(ask, statement, note):
     assert ask(statement, accepts_inexact=True).notes[0].startswith(note)
 
 
+def test_json_may_break_the_ties_of_order_by_all(ask):
+    assert ask("select key, either from Fund order by all").rows
+
+
 def test_a_keyword_as_a_name_is_explained(ask):
     with pytest.raises(duckdb.ParserException) as refused:
         ask("select order from Quote")
