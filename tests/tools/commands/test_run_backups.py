@@ -55,6 +55,17 @@ def test_only_backups_of_the_same_cluster_keep_members_from_founding_it(tmp_path
         objection(CLUSTER, 1)
 
 
+def test_members_that_cannot_list_the_backups_ask_for_a_restart(tmp_path):
+    members = {id: f"127.0.0.1:{id}" for id in (1, 2, 3)}
+    config = ReplicaConfig(directory=tmp_path / "data", app=APP, members=members)
+    not_a_folder = tmp_path / "backups"
+    not_a_folder.touch()
+
+    objection = guard_founding(config, str(not_a_folder), CLUSTER).objection_to_founding
+
+    assert objection.index("start it again") < objection.index("--start-empty")
+
+
 def test_backups_and_history_are_remembered_until_they_are_given_again(tmp_path, backups):
     given = StartOptions(backup=backups, backup_every="5m", backup_max_age="9d", keep_history="90d")
     save(ReplicaConfig(directory=tmp_path, app=APP, retention_options=given.retention))

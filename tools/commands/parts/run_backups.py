@@ -92,7 +92,8 @@ def _objection(location: str, cluster: str) -> str:
         backups = backups_among(open_store(location).sizes(), cluster.lower())
     except OperatorError as error:
         return (
-            f"This replica has no data, and cannot tell whether it has backups. {error} {consent}"
+            f"This replica has no data, and cannot tell whether it has backups. {error} It looks "
+            f"only when it starts, so start it again once they can be listed. {consent}"
         )
     if not backups:
         return ""
