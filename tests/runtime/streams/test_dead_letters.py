@@ -8,7 +8,7 @@ import tracemalloc
 import attrs
 import pytest
 from campaign_length import in_long, rounds
-from services.external_services import FoldedCluster
+from services.external_services import FoldedCluster, Killed, MortalCluster
 from simulated_cluster import build_of
 
 from leftfold import App, Command, Context, Fields, actor, handler, message, upcast
@@ -23,27 +23,6 @@ from leftfold.runtime.streams.dead_letters import Retrier, waiting
 from leftfold.runtime.streams.importer import Importer
 from leftfold.runtime.streams.records import MessageReader
 from leftfold.runtime.streams.stream import stream_at
-
-
-class Killed(BaseException):
-    pass
-
-
-class MortalCluster(FoldedCluster):
-    """Simulates a kill of the importer before or after one of the next requests."""
-
-    steps_left = -1
-
-    async def _send(self, request, *, is_query):
-        self._step()
-        reply = await super()._send(request, is_query=is_query)
-        self._step()
-        return reply
-
-    def _step(self):
-        self.steps_left -= 1
-        if self.steps_left == 0:
-            raise Killed
 
 
 class Import:

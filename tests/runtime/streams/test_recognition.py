@@ -7,7 +7,7 @@ from collections import Counter
 from zlib import crc32
 
 import pytest
-from services.external_services import FoldedCluster
+from services.external_services import Killed, MortalCluster
 
 from leftfold import Actor, App, command
 from leftfold.actors.system_messages.system_requests import ImportMessage, ReadOverview
@@ -29,26 +29,7 @@ class Book(Actor[str]):
 APP = App(actors=[Book])
 
 
-class Killed(BaseException):
-    pass
-
-
-class MortalCluster(FoldedCluster):
-    """Kills the importer before or after one of its next requests."""
-
-    steps_left = -1
-
-    async def _send(self, request, *, is_query):
-        self._step()
-        reply = await super()._send(request, is_query=is_query)
-        self._step()
-        return reply
-
-    def _step(self):
-        self.steps_left -= 1
-        if self.steps_left == 0:
-            raise Killed
-
+class BookCluster(MortalCluster):
     def load(self, path, parse=None, **intent):
         read = MessageReader(APP, parse)
         importer = Importer(self, LineSource(str(path)), read, once=True, intent=Intent(**intent))
@@ -61,7 +42,7 @@ class MortalCluster(FoldedCluster):
 
 @pytest.fixture
 def cluster():
-    cluster = MortalCluster(APP)
+    cluster = BookCluster(APP)
     cluster.fold.at(Book, "a").enter(0)
     return cluster
 

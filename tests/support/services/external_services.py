@@ -81,6 +81,27 @@ class FoldedCluster(ServiceClient):
         return [await self.ask_or_end(request) for request in requests]
 
 
+class Killed(BaseException):
+    pass
+
+
+class MortalCluster(FoldedCluster):
+    """Simulates a kill of the importer before or after one of the next requests."""
+
+    steps_left = -1
+
+    async def _send(self, request, *, is_query):
+        self._step()
+        reply = await super()._send(request, is_query=is_query)
+        self._step()
+        return reply
+
+    def _step(self):
+        self.steps_left -= 1
+        if self.steps_left == 0:
+            raise Killed
+
+
 async def until(condition, *tasks):
     """Wait for a condition in an event loop; fails if any of the tasks finishes first."""
     async with asyncio.timeout(DEADLINE_S):
