@@ -5,9 +5,10 @@ accepts commands, in the body of a TIME entry, and the machine mixes it into the
 backup does not repeat the numbers that followed it. A command's numbers are keyed BLAKE2b over its
 position and a counter. Anyone who can read the log or a snapshot can compute them.
 
-UUIDs have a second key, which the entropy in a build's record creates (protocol/build_record.py).
-Both kinds of entry refresh it. So a leader that has written a record adds a TIME entry only if the app
-`uses_secure_rng`. Without the second key, as in old logs and in tests, UUIDs come from `context.rng`.
+UUIDs have a second key, which the entropy in a build's record creates (protocol/build_record.py). From
+cluster version 16, `context.rng` uses it too. Both kinds of entry refresh it. So a leader that has
+written a record adds a TIME entry only if the app `uses_secure_rng`. Without the second key, as in old
+logs and in tests, UUIDs follow from the log position.
 """
 
 import gc
