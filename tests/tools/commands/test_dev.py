@@ -31,6 +31,7 @@ from leftfold.tools.commands.parts.dev_processes import Processes
 from leftfold.tools.commands.parts.run_display import PROGRESS
 from leftfold.tools.history.comparing.answer_groups import AnswerGroups
 from leftfold.tools.history.comparing.upgrade_check import UpgradeCheck
+from leftfold.tools.replicas.local_cluster import free_ports
 from leftfold.tools.replicas.status_file import is_leftfold
 from leftfold.tools.terminal.console import stdout_console
 
@@ -115,8 +116,10 @@ def root(tmp_path: Path) -> Iterator[Path]:
 
 @pytest.mark.sampled
 def test_it_starts_the_console(root: Path):
-    with Dev(root) as dev:
+    (port,) = free_ports("127.0.0.1", 1)
+    with Dev(root, f"--console-port={port}") as dev:
         url = re.search(r"Console on (\S+)", dev.wait_for("Console on "))[1]
+        assert re.fullmatch(rf"http://127.0.0.1:{port}/\w{{32}}/", url)
         assert RunningConsole(url, dev.process).indexed()["app"] == "bank:app"
         dev.process.terminate()
         assert dev.process.wait(DEADLINE_S) == 0

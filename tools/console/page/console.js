@@ -6,7 +6,7 @@ import { liveCards } from "./live.js";
 
 const $ = (selector) => document.querySelector(selector);
 const tabButtons = $("nav").children;
-const filterInputs = [...document.querySelectorAll(":is(input, select)[name]")];
+const filterInputs = [...document.querySelectorAll("input"), $("select")].filter(({ name }) => name);
 const POLL_MS = 1000;
 const PRESS_POLL_MS = 50;
 const TABS = ["actors", "commands", "sql", "live"];
@@ -110,7 +110,7 @@ function readUrl() {
   }
   if (!TABS.includes(state.tab)) state.tab = INITIAL.tab;
   if (state.statement !== null) $("#statement").value = state.statement;
-  if ([...$("#more-filters").querySelectorAll("input")].some(({ name }) => state.inputs[name])) {
+  if (filterInputs.some((input) => $("#more-filters").contains(input) && state.inputs[input.name])) {
     $("#more-filters").parentElement.open = true;
   }
 }
