@@ -181,23 +181,20 @@ def test_nothing_is_left_out():
 def test_the_commands_that_are_not_typed_here_have_valid_options():
     for step in (step for page in STEPS.values() for step in page if is_exempt(step)):
         if step.language == "sh" and (typed := re.match(r"\S*leftfold (.*)", step.text)):
-            arguments = shlex.split(re.sub(r"--config \S+", "bank:app", typed[1]), comments=True)
+            # The app stands in for a config file, whether that is named or the default one.
+            words = re.sub(r"--config \S+|(?<=^run)$", " bank:app", typed[1])
+            arguments = shlex.split(words, comments=True)
             cli.parse_args(with_positionals(cli, arguments), exit_on_error=False, print_error=False)
 
 
 @pytest.mark.campaign
-@follows("README", "inspection", "sql", "making-a-release", "troubleshooting", "CHANGELOG")
+@follows("README", "inspection", "sql", "making-a-release", "troubleshooting")
 def test_the_bank_and_its_history(reader: Reader):
     reader.follow(until="leftfold log")
     # A client does not wait for the entry that closes its session.
     wait_until(lambda: open_history(Path("leftfold-data")).last >= 5, "the session is closed")
     reader.follow(until="leftfold sql")
     reader.actual["14:00"] = f"{datetime.now():%F %T.%f}"
-    reader.follow(until="sed -i")
-    Path("old").mkdir()
-    reader.actual["../old"] = str(Path(shutil.copy("bank.py", "old")).parent)
-    reader.follow(until="leftfold run bank:app --accept-build")
-    reader.kill()
     reader.follow()
 
     assert state(reader, "Account", "alice") == {"cents": 70}
