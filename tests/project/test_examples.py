@@ -235,7 +235,7 @@ def test_the_tutorial(reader: Reader):
         wait_for_cluster()
         reader.follow(until="leftfold replay")
 
-        page = chromium.open(f"http://127.0.0.1:{reader.actual['7780']}")
+        page = chromium.open(reader.servers[-1].wait_for(r"http://127\.0\.0\.1:\d+/[\w-]+/")[0])
         for rows, text in (("#actors .row", "ann"), ("#fields .row", "cents")):
             row = f"[...document.querySelectorAll('{rows}')].find(r => /{text}/.test(r.innerText))"
             page.wait(f"{row}.click() || true")
