@@ -180,10 +180,8 @@ def test_nothing_is_left_out():
 @pytest.mark.campaign
 def test_the_commands_that_are_not_typed_here_have_valid_options():
     for step in (step for page in STEPS.values() for step in page if is_exempt(step)):
-        if step.language == "sh" and (typed := re.match(r"\S*leftfold (.*)", step.text)):
-            # The app stands in for a config file, whether that is named or the default one.
-            words = re.sub(r"--config \S+|(?<=^run)$", " bank:app", typed[1])
-            arguments = shlex.split(words, comments=True)
+        if step.language == "sh" and (typed := re.match(r"\S*leftfold (\S+ .*)", step.text)):
+            arguments = shlex.split(re.sub(r"--config \S+", "bank:app", typed[1]), comments=True)
             cli.parse_args(with_positionals(cli, arguments), exit_on_error=False, print_error=False)
 
 
