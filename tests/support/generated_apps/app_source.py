@@ -518,5 +518,13 @@ class _Actor:
 
 
 def _default(field):
-    default = source(field.default)
+    default = source(field.default, deque_ids={*_deque_ids(field.type, field.default)})
     return f"Table({default})" if field.type.kind == "Table" else default
+
+
+def _deque_ids(type_, value):
+    """Of the lists inside a value that stand for deques. Only a whole field's list is converted."""
+    for child_type, child in type_.children(value):
+        if child_type.kind == "deque":
+            yield id(child)
+        yield from _deque_ids(child_type, child)

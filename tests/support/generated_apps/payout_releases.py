@@ -216,7 +216,7 @@ def backfill_{order}() -> None:
     Market.at("").pay_out({order}, "BONUS", 0, "all")
 """
 NEW_TIMERS = """
-@migration(again=True)
+@migration(again=True, overtakes={backfills})
 def replace_timers_{number}() -> None:
     for seller in Seller.all():
         for old in take_timers(seller, "due"):
@@ -239,7 +239,8 @@ def source_of(release):
     )
     migrations = [MIGRATION.format(order=order) for order in release.backfills]
     if release.changes and release.is_harmless:
-        migrations.append(NEW_TIMERS.format(number=release.number))
+        backfills = [f"backfill_{order}" for order in release.backfills]
+        migrations.append(NEW_TIMERS.format(number=release.number, backfills=backfills))
     return SOURCE.format(
         number=release.number,
         wait_for_timers_s=release.wait_for_timers_s,

@@ -16,7 +16,7 @@ from ..findings import expect
 from ..release_histories import load_source
 from ..review_histories import DAY_S, attempt
 from .twins import predicted, rolled_back
-from .value_types import TYPES, Keyed
+from .value_types import TYPES, Hooked, Keyed
 
 STEPS = 16
 KEYS = ("a", "b")
@@ -200,7 +200,8 @@ class ValueHistory:
 
     def advance(self):
         self.told.append("advance")
-        self.fired += self.timers
+        is_hooked = isinstance(self.release.type, Hooked)  # A hook changes no decoded message.
+        self.fired += self.written_timers if is_hooked else self.timers
         self.timers, self.written_timers = [], []
         self.scenario.advance(seconds=2 * DAY_S)
 
