@@ -5,6 +5,7 @@
  * client asks again.
  */
 #include "connections.h"
+#include <stdio.h>
 #include <stdlib.h>
 
 enum { AHEAD_BYTES_MAX = 256 * 1024, ANSWER_BYTES_MAX = 9 << 20 };
@@ -76,6 +77,21 @@ static void refuse_for_now(struct gateway *gateway, struct connection *connectio
     enqueue(gateway, connection, refusal);
 }
 
+/* A part is as long as the longest answer that is sent whole. */
+static void refuse_as_too_large(struct gateway *gateway, struct connection *connection, const uint8_t *answer)
+{
+    uint8_t error[WIRE_REPLY_BYTES + ERROR_BYTES_MAX];
+    uint32_t part_bytes = wire_length(answer - WIRE_HEADER_BYTES);
+    uint16_t status = WIRE_STATUS_REPLY_TOO_LARGE;
+    memcpy(error, answer, WIRE_REPLY_BYTES);
+    int text_bytes = snprintf((char *)error + WIRE_REPLY_BYTES, ERROR_BYTES_MAX,
+                              "the answer has %u bytes, and this port allows %u: return one page at a time",
+                              wire_length(answer) - WIRE_REPLY_BYTES, part_bytes - WIRE_REPLY_BYTES);
+    wire_header(error, WIRE_REPLY_BYTES + (uint32_t)text_bytes, WIRE_ANSWER, 0);
+    memcpy(error + WIRE_STATUS_AT, &status, sizeof status);
+    connection->protocol->deliver(gateway, connection, error);
+}
+
 /* Choose the connection for all parts of an answer. Its session may move to another one before the last arrives. */
 static void begin_answer(struct gateway *gateway, const uint8_t *answer)
 {
@@ -85,6 +101,8 @@ static void begin_answer(struct gateway *gateway, const uint8_t *answer)
     gateway_time_answer(gateway, answer);
     if (!connection) {
         gateway->report.unrouted++;
+    } else if (!connection->protocol->joins_parts) {
+        refuse_as_too_large(gateway, connection, answer);
     } else if (connection->state == CONNECTION_OPEN && connection->parts_bytes >= full_bytes(gateway)) {
         refuse_for_now(gateway, connection, answer);
     } else {

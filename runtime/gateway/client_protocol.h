@@ -29,6 +29,8 @@ struct client_protocol {
     /* The longest silence of a client that has read all its output. 0: as in gateway_limits;
      * UINT64_MAX: no limit. */
     uint64_t idle_ns;
+    /* Whether its clients join the parts of a large answer. The others get an error in its place. */
+    int joins_parts;
     /* Start a connection, which is in CONNECTION_GREETING with `client` NULL. Returns a wire_error.
      * NULL: nothing to do. */
     int (*open)(struct gateway *gateway, struct connection *connection);

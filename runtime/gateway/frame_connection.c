@@ -227,6 +227,7 @@ static uint32_t write_error(uint8_t *at, int error, const char *reason)
 }
 
 const struct client_protocol frame_protocol = {.take = take,
+                                               .joins_parts = 1,
                                                .deliver = deliver,
                                                .write_error = write_error,
                                                .output_sent = connection_send_parts};

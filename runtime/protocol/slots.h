@@ -182,6 +182,7 @@ enum {
     WIRE_VERSION_AT = 38,
     WIRE_STATUS_AT = 44,       /* in a REPLY or an ANSWER */
     WIRE_STATUS_REJECTED = 1,
+    WIRE_STATUS_REPLY_TOO_LARGE = 12,
     WIRE_STATUS_FORBIDDEN = 15,
     WIRE_DETAILS_FOLLOW = 0xff,  /* in a rejection, after the reason (actors/protocol/rejection.py) */
     WIRE_READS_NOTICES = 0xea00, /* in the tag of a PING: the client wants the ROSTER and PROGRESS */

@@ -6,6 +6,7 @@ import pytest
 from paths import ROOT
 
 from leftfold.actors import limits
+from leftfold.actors.codec.parser_limits import INTEGER_DIGITS_MAX
 from leftfold.raft.membership import MEMBERS_MAX
 from leftfold.runtime.replica.config import TransportLimits
 from leftfold.tools.api_reference import stub
@@ -36,7 +37,9 @@ def test_the_page_of_limits_has_the_values_of_the_source():
         "Nested sends": replicated.send_depth_max,
         "Nested calls": constant_in_c("machine/transaction.h", "CALL_DEPTH_MAX"),
         "Changes": f"{constant_in_c('transaction/undo_log.h', 'CHANGES_MAX'):,}",
-        "Levels": f"{constant_in_c('transaction/shape.h', 'DEPTH_MAX'):,}",
+        "Digits": f"{INTEGER_DIGITS_MAX:,}",
+        "The reason": f"{replicated.reason_bytes_max} bytes",
+        "Levels of nesting in an": f"{constant_in_c('transaction/shape.h', 'DEPTH_MAX'):,}",
         "Actors": f"{replicated.actors_max:,}",
         "Pending timers": f"{replicated.timers_max:,}",
         "Jobs": f"{limits.JOBS_MAX:,}",

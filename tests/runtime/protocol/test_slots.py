@@ -191,6 +191,7 @@ def test_c_finds_the_fields_of_a_clients_slots_where_python_puts_them() -> None:
         at(subscribe, lib.WIRE_SUBSCRIBE_FLAGS_AT, 4),
     ] == [11, 12, 13, 14, 15, 16, 17]
     assert lib.WIRE_STATUS_FORBIDDEN == slot_layout.Status.FORBIDDEN
+    assert lib.WIRE_STATUS_REPLY_TOO_LARGE == slot_layout.Status.REPLY_TOO_LARGE
     assert lib.WIRE_SUBSCRIBE_FROM_NOW == slot_layout.SUBSCRIBE_FROM_NOW
     assert lib.WIRE_SUBSCRIBE_ALL_PRIVATE == slot_layout.SUBSCRIBE_ALL_PRIVATE
     assert lib.WIRE_CALLER_FOLLOWS == slot_layout.CALLER_FOLLOWS

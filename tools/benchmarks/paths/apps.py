@@ -104,6 +104,10 @@ def _account(number: int) -> dict[str, Any]:
     return {"owner": f"owner-{number // 2}", "amount": f"{number % 9973}.25"}
 
 
+def _shipment_id(number: int) -> str:
+    return str(UUID(int=(number + 1) << 64))
+
+
 def _shipment(number: int) -> dict[str, Any]:
     parcels = [{"grams": number % 997 + at, "contents": "books"} for at in range(1 + number % 3)]
     return {"owner": f"owner-{number // 2}", "parcels": parcels, "labels": ["fragile", "insured"]}
@@ -111,5 +115,5 @@ def _shipment(number: int) -> dict[str, Any]:
 
 SUBJECTS = {
     "bank": Subject(BANK, "account-{}".format, _account),
-    "carrier": Subject(CARRIER, lambda number: str(UUID(int=number + 1 << 64)), _shipment),
+    "carrier": Subject(CARRIER, _shipment_id, _shipment),
 }

@@ -4,8 +4,10 @@ import pytest
 from harnesses.socketless_resp import SocketlessRespClients
 from processes.resp_client import encoded, replies_in
 
+from leftfold import Actor, App, command, query
 from leftfold.actors.cache import app as cache
 from leftfold.actors.cache.keyspace import VALUE_BYTES_MAX
+from leftfold.runtime.protocol.answer_parts import split
 
 READ_BYTES = 100_000
 """The most that one socket read returns."""
@@ -89,6 +91,28 @@ def test_an_oversized_request_is_refused_and_the_connection_stays_open() -> None
         b"-ERR the request is too large: the limit is 16777216 bytes\r\n",
         b":1\r\n",
     ]
+
+
+class Page(Actor[str]):
+    @command
+    def open(self) -> None: ...
+
+    @query
+    def text(self, size: int) -> str:
+        return "x" * size
+
+
+def test_an_answer_that_comes_in_parts_is_refused_with_the_limit(monkeypatch) -> None:
+    clients = SocketlessRespClients(App(actors=[Page], resp={"OPEN": Page.open, "TEXT": Page.text}))
+    whole = type(clients.fold).answer
+    monkeypatch.setattr(type(clients.fold), "answer", lambda *both: split(whole(*both)))
+    client = clients.connect()
+    clients.ask(client, encoded(b"OPEN", b"a"))
+
+    (refusal,) = clients.ask(client, encoded(b"TEXT", b"a", b"200000"))
+
+    assert refusal.startswith(b"-ERR the answer has 2000") and b"this port allows 654" in refusal
+    assert b"xxx" in clients.ask(client, encoded(b"TEXT", b"a", b"3"))[0]
 
 
 def test_an_unauthenticated_client_cannot_send_a_large_request() -> None:
