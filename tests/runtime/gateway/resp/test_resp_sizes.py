@@ -94,10 +94,10 @@ def test_an_oversized_request_is_refused_and_the_connection_stays_open() -> None
 
 
 class Page(Actor[str]):
-    @command
+    @command(id=1)
     def open(self) -> None: ...
 
-    @query
+    @query(id=2)
     def text(self, size: int) -> str:
         return "x" * size
 
