@@ -144,7 +144,7 @@ def _stands_for(before: Any, after: Any, is_whole_field: bool) -> bool:
     old, new = before.__class__, after.__class__
     if any(issubclass(old, kind) and issubclass(new, kind) for kind in kinds):
         return True
-    if is_record(old) or is_record(new):
+    if is_record(before.__class__) or is_record(after.__class__):
         return False
     return before == after
 

@@ -176,7 +176,8 @@ export class Live {
 
   /** The current user's changes to a query that the views do not reflect. */
   changesFor(subject) {
-    const isShown = command => (command.index ?? Infinity) > this.shownIndex && this.client.outbox.isOfCurrentUser(command);
+    const isShown = command =>
+      (command.index ?? Infinity) > this.shownIndex && this.client.outbox.isOfCurrentUser(command);
     return this.changes.filter(change => change.subject === subject && isShown(change.command));
   }
 }

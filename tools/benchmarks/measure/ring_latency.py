@@ -53,7 +53,7 @@ def through_ring(per_second: float, count: int) -> "array[int]":
     """The latencies through leftfold's ring."""
     channel = RingPlace()
     try:
-        peer, own = bells(channel.segment, channel.name)
+        peer, own = bells(channel.segment)
         consumer = Consumer(channel.segment.memory[RING_OFFSET:], own, peer)
         ends = (consumer,)
         took: array[int] = array("q")
@@ -107,7 +107,7 @@ def _paced(
 
 def _send_through_ring(name: str, per_second: float, count: int, ready: Any, go: Any) -> None:
     segment = Segment.attach(name)
-    own, peer = bells(segment, name)
+    own, peer = bells(segment)
     producer = Producer(segment.memory[RING_OFFSET:], own, peer)
     ends = (producer,)
 
