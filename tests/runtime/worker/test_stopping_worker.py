@@ -21,7 +21,9 @@ class SlowCluster(FoldedCluster):
 
     async def _send(self, request, *, is_query):
         reply = await super()._send(request, is_query=is_query)
-        if isinstance(request, self.held):
+        # If only the results waited, the worker would take that for a wait for timers, and stay.
+        is_down = self.is_holding and self.held is FinishEffect
+        if is_down or isinstance(request, self.held):
             self.is_holding = True
             await self.release.wait()
         return reply

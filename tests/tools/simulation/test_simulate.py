@@ -32,6 +32,7 @@ from leftfold import (
     on_returned,
     state,
 )
+from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.actors.simulation.generation import Generator
 from leftfold.actors.simulation.steps import Ask, Setup
 from leftfold.testing import (
@@ -244,7 +245,7 @@ class Numbered:
 
 
 class Numbers:
-    """Global state that the checks of a handler's code do not see."""
+    """Global state, which new code may not have."""
 
     last = 0
 
@@ -254,7 +255,8 @@ class Numbers:
 
 
 NUMBERS = Numbers()
-numbered = App(actors=[Numbered])
+with code_of_a_log():
+    numbered = App(actors=[Numbered])
 
 
 @pytest.mark.sampled

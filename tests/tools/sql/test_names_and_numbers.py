@@ -86,7 +86,7 @@ def test_what_may_be_a_mistake_gets_a_warning(ask, statement, note):
 
 
 def test_json_may_break_the_ties_of_order_by_all(ask):
-    assert ask("select key, either from Fund order by all").rows
+    assert ask("select log_index, fields from commands order by all").rows
 
 
 def test_a_keyword_as_a_name_is_explained(ask):

@@ -24,6 +24,7 @@ UNCHECKED = {
     "quarantined timers.parked streams": "they hold errors and positions as text",
     "timers.schedules timers.effects jobs.by_owner": "they refer to other parts",
     "jobs.queues jobs.queued_keys jobs.deleted jobs._running_by_type": "they refer to other parts",
+    "jobs._missed": "it is derived from the ended jobs",
     "build previous_build withdrawn_build unchecked_build build_parts": "they describe code",
     "ids migrations fingerprints build_refusal writer_python": "they describe code",
     "former_events former_keys": "they describe code",

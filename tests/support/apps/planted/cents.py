@@ -7,7 +7,7 @@ from leftfold import App, Command, Context, Fields, actor, handler, invariant, m
 class Save(Command[None]):
     cents: int
 
-    @upcast(from_version=0)
+    @upcast(from_version=0, drops=["euros"])
     @staticmethod
     def from_euros(fields: Fields) -> Fields:
         return {"cents": 100 * fields["euros"]}
@@ -18,7 +18,7 @@ class Jar:
     cents: int = 0
     payments: list[int] = []  # noqa: RUF012
 
-    @upcast(from_version=0)
+    @upcast(from_version=0, drops=["euros"])
     @staticmethod
     def from_euros(fields: Fields) -> Fields:
         return {"cents": 100 * fields["euros"], "payments": fields["payments"]}

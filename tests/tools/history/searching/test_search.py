@@ -182,6 +182,7 @@ def test_a_bad_search_is_a_one_line_error(
 ) -> None:
     process = replay(directory, *arguments)
 
-    assert process.returncode == (2 if "--until" in arguments else 1)
+    is_failed_search = "--until" in arguments and "holds at none" not in expected
+    assert process.returncode == (2 if is_failed_search else 1)
     assert expected in process.stderr
     assert len(process.stderr.splitlines()) == 1
