@@ -35,7 +35,7 @@ class Item(Actor[int]):
     def shuffle(self, seed: int, depth: int = 0) -> None:
         rng = Random(seed)
         for _ in range(rng.randrange(12)):
-            choice, other = rng.random(), rng.choice([self, Item.at(rng.randrange(200))])
+            choice, other = rng.random(), Item.at(rng.choice([self.key, rng.randrange(200)]))
             if choice < 0.75:
                 field = rng.choice([*VALUES])
                 setattr(other, field, rng.choice(VALUES[field]))

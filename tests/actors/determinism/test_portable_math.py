@@ -143,7 +143,7 @@ class Saving:
             x = n / 151
             results = 1.03**x, pow(x, 1.7), exp(x), math.sin(x), context.rng.expovariate(x)
             self.digest = zlib.crc32(repr(results).encode(), self.digest)
-fold = Folded(App(actors=[Saving]))
+fold = Folded(App(actors=[Saving]), rules=15)
 fold.ask("a", Grow())
 print(fold.actor(Saving, "a").digest)
 """

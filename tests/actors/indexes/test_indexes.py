@@ -89,7 +89,7 @@ class Item(Actor[int]):
     def shuffle(self, seed: int, depth: int = 0) -> None:
         rng = Random(seed)
         for _ in range(rng.randrange(12)):
-            choice, other = rng.random(), rng.choice([self, Item.at(rng.choice(KEYS))])
+            choice, other = rng.random(), Item.at(rng.choice([self.key, rng.choice(KEYS)]))
             if choice < 0.7:
                 field = rng.choice([*VALUES])
                 setattr(other, field, rng.choice(VALUES[field]))

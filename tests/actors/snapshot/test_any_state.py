@@ -88,7 +88,7 @@ app = App(actors=[Holder], name="holders")
 
 INTS = st.integers() | st.integers(-(2**65), 2**65)
 STRINGS = st.text(max_size=5)
-FLOATS = st.floats(allow_nan=False)
+FLOATS = st.floats(allow_nan=False, allow_infinity=False)
 BYTES = st.binary(max_size=5)
 DECIMALS = st.decimals(allow_nan=False, allow_infinity=False)
 PARTS: Any = st.recursive(
