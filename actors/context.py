@@ -455,8 +455,8 @@ class Context:
         """Run a query on the actor with this key. Raises `Rejected` if there is no such actor.
 
         With `guarded=True`, it raises `Forbidden` unless the query's guard admits `caller`. That is the
-        default in a client's query. A command skips the guard by default, and tests warn if it would
-        have refused. `guarded=False` skips it, also for the calls that the query makes.
+        default in a client's command or query. `guarded=False` skips the guard, also for the calls that
+        the query makes.
         """
         raise NotImplementedError
 

@@ -7,8 +7,8 @@
 
 A method's option replaces its class's. The machine checks it before it decodes a client's request or
 looks for the actor, so a refusal is the same whether the actor exists or not. Calls between actors,
-timers, imports and posts are the app's own, and are not checked, unless a client's query makes the call
-or the call asks for that (machine/nested_guards.py).
+timers, imports and posts are the app's own, and are not checked. The exceptions are a query that is
+nested in a client's request, and a call that asks for its guard (machine/nested_guards.py).
 
 A function returns names, and not a verdict, because the class's option is also the audience of its
 events (private_events.py), which is stored as a list.

@@ -375,7 +375,11 @@ static int run_transaction(struct command_loop *self, const struct execution *ex
         Py_DECREF(new_message);
         return 0;
     }
+    PyObject *cause = *context_slot(transaction, transaction->timers.cause_at);
+    int is_imported = PyTuple_CheckExact(cause);
+    set_context_slot(transaction, transaction->checks_queries_at, is_imported ? Py_False : Py_True);
     PyObject *new_result = run_route(transaction, target->route, self->context_key, instance, new_message);
+    set_context_slot(transaction, transaction->checks_queries_at, Py_False);
     struct encoded encoded;
     encoded.length = 0;
     encoded.new_text = NULL;

@@ -127,6 +127,8 @@ class Executor(ABC):
         """In strict mode: the exception of the last handler that failed."""
         self.forbidden_at: tuple[int, int] | None = None
         """The position of the last command that its handler, rather than its guard, has forbidden."""
+        self._is_trusted = False
+        """Whether the running command skips all guards, as an imported one does."""
         # Strict mode checks the whole actor, and a transaction checks every write.
         checks_nested = program.checks_calls and not self._is_watched and not rules.transactions
         targets = Targets(app, state, rules, metrics, checks_nested)
@@ -266,7 +268,7 @@ class Executor(ABC):
         if self.context.position in self._skips:
             return Status.SKIPPED, 0, SKIPPED_TEXT
         id = self._position[2] = command.message_id
-        self.context._cause = cause
+        self.context._cause, self._is_trusted = cause, is_trusted
         try:
             target = targets.get(id)
             if target is not None:
@@ -279,7 +281,7 @@ class Executor(ABC):
                 return refusal
             return self._run_command(target, id, command.version, command.key, command.body)
         finally:
-            self.context._cause = None
+            self.context._cause, self._is_trusted = None, False
 
     def note_failure(self, status: Status, reason: object) -> None:
         """Tell the witness why the running timer, result or imported message has no effect."""

@@ -1,8 +1,8 @@
 """Runs a method's guard for a call between actors.
 
-A client's query does that for each nested query, and any handler may ask for it with `guarded=True`.
-Tests do it for a command's nested queries, to warn. The verdict is the one that a client would get in
-the present state. Whatever the guard writes is rolled back.
+A client's command or query does that for each nested query, and any handler may ask for it with
+`guarded=True`. The verdict is the one that a client would get in the present state. Whatever the guard
+writes is rolled back.
 """
 
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ from ..access import USERS, Guard
 from ..clock.read_time import ReadTime
 from ..errors import StrictViolation
 from ..fields.required_fields import without_unset_fields
-from ..notices.app_warnings import Listener, warn
+from ..notices.app_warnings import Listener
 from ..schema.routes import ActorType, Route, decode_key
 from .warnings.broken_guards import warn_if_broken
 
@@ -67,16 +67,3 @@ def not_allowed_to_call(route: Route, read_time: ReadTime) -> str:
     if read_time.obstacle and route.guard is not None and route.guard.is_function:
         return f"{reason}: {read_time.cause}"  # Only a function can read the time.
     return reason
-
-
-def warn_of_skipped_guard(route: Route) -> None:
-    """Tell the author that a nested query runs for a caller whom its guard refuses."""
-    key = "" if route.actor.is_keyless else "key, "
-    call = f"context.query({key}{route.message.__qualname__}(...), guarded=True)"
-    warn(
-        "W214",
-        f"The guard of {route.method.name} would refuse this caller, but a nested call skips it",
-        f"To apply it, write `{call}`. If the caller may know the answer, or your handler keeps "
-        "it from them, pass `guarded=False`",
-        about=route.method.name,
-    )

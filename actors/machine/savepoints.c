@@ -106,13 +106,7 @@ int check_nested_query(struct transaction *self, const struct route *route, PyOb
     /* An actor that another has called is already past its guards, so it may use its own queries. */
     if ((self->call_depth || self->send_depth) && is_running_actor(self, route->actors, key))
         return 1;
-    if (call_context(self, CHECK_QUERY, message_class, key, NULL))
-        return 1;
-    int is_clients_query = *context_slot(self, self->asking_at) != Py_None;
-    if (is_clients_query || !PyErr_ExceptionMatches(PyExc_RecursionError))
-        return 0;
-    PyErr_Clear(); /* In a command, a full stack only costs the warning. */
-    return 1;
+    return call_context(self, CHECK_QUERY, message_class, key, NULL);
 }
 
 PyObject *call_route(struct transaction *self, const struct route *route, PyObject *key, PyObject *message)

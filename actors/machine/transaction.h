@@ -278,7 +278,7 @@ PyObject *call_route(struct transaction *self, const struct route *route, PyObje
 int is_running_actor(const struct transaction *self, const struct actors *actors, PyObject *key);
 /* Whether a nested call of this route needs `check_nested_query`. */
 int is_guard_checked(struct transaction *self, const struct route *route);
-/* Let the context refuse the caller of a client's query, or warn in strict mode. */
+/* Let the context refuse the caller of a client's request. */
 int check_nested_query(struct transaction *self, const struct route *route, PyObject *key, PyObject *message_class);
 
 /* indexes/index_updates.c: bring the indexes up to date, and check those that are unique. */

@@ -61,7 +61,7 @@ from ..transaction.shapes import message_shape
 from . import lost_writes
 from .cancellations import Cancellations
 from .jobs.starting import JobStarter
-from .nested_guards import admits, not_allowed_to_call, warn_of_skipped_guard
+from .nested_guards import admits, not_allowed_to_call
 from .recording.creation_log import CreationLog
 from .warnings import strict_mode
 
@@ -166,8 +166,8 @@ class TransactionContext(Context):
         key, query = key_and_message(key, query)
         route, encoded, copy = self._prepare_call("query", key, query)
         if not route.actor.is_keyless and not self._exists(route.actor.cls, key):
-            if self._applies_guards() and not route.method.internal:
-                self._apply_guard(route, encoded)  # A refusal hides whether the actor exists.
+            if self._checks_queries and not route.method.internal:
+                self._check_query(route.message, encoded)  # A refusal hides that it is missing.
             raise Rejected(f"there is no {route.actor.name} {key!r}")
         return _unboxed(_native.call_actor(encoded, copy))
 
@@ -296,13 +296,10 @@ class TransactionContext(Context):
         return call(key, message)
 
     def _apply_guard(self, route: Route, key: bytes) -> None:
-        if not self._admits_caller(route, key):
-            raise Forbidden(not_allowed_to_call(route, self._read_time))
-
-    def _admits_caller(self, route: Route, key: bytes) -> bool:
         self._note_read(route.actor, key)
         instances = self._state.actors[route.actor.id]
-        return self._without_checks(admits, route, instances, key, self.caller, self._read_time)
+        if not self._without_checks(admits, route, instances, key, self.caller, self._read_time):
+            raise Forbidden(not_allowed_to_call(route, self._read_time))
 
     def _without_checks(self, function: Callable[..., T], *arguments: object) -> T:
         checks_queries, self._checks_queries = self._checks_queries, False
@@ -461,26 +458,22 @@ class TransactionContext(Context):
             raise Rejected(f"there is no {_named(actor, key)}")
 
     def _check_query(self, message: type, key: bytes) -> None:
-        """Before a nested query that has a guard. A client's query applies that. Elsewhere, strict
-        mode warns if it would refuse the caller."""
+        """Apply the guard of a query that is nested in a client's request."""
         route = self._app.route_for(message)
-        if self._applies_guards():
+        if self._guards_nested_queries and not self._has_admitted_command(route, key):
             self._apply_guard(route, key)
-        elif self._is_watched:
-            self._warn_unless_admitted(route, key)
 
-    def _applies_guards(self) -> bool:
-        is_default = self._rules.access_offered and self._app.guards_by_default
-        return is_default and self._checks_queries and self._asking is not None
+    @property
+    def _guards_nested_queries(self) -> bool:
+        return self._rules.access_offered and self._app.guards_by_default
 
-    def _warn_unless_admitted(self, route: Route, key: bytes) -> None:
-        # No replica runs this guard here, so a refused call in it must not fail the handler.
-        mode = _native.swap_call_mode(self._call_mode & ~_native.CHECKED_CALLS)
-        try:
-            if not self._admits_caller(route, key):
-                warn_of_skipped_guard(route)
-        finally:
-            _native.swap_call_mode(mode)
+    def _has_admitted_command(self, route: Route, key: bytes) -> bool:
+        """Whether the client's command has passed this very guard. That verdict stands, even if the
+        command has since removed its caller from the members."""
+        if self._asking is not None or route.actor is not self._actor or key != self._key:
+            return False
+        command = self._app.commands.get(self._position[2])
+        return command is not None and (command.actor, command.guard) == (route.actor, route.guard)
 
     def _check_creation(self, actor: ActorType, key: bytes) -> None:
         state = self._state

@@ -127,7 +127,8 @@ class TransactionExecutor(Executor):
             actors=tuple(map(self._describe_actors, actors)),
             actors_numbers={actor.cls: number for number, actor in enumerate(actors)},
             routes=tuple(
-                _describe_route(target, actors.index(target.actor)) for target in self._routes
+                _describe_route(target, actors.index(target.actor), self.context)
+                for target in self._routes
             ),
             route_numbers={target.route.message: number for number, target in enumerate(called)},
             outputs_max=limits.outputs_per_command_max,
@@ -285,15 +286,10 @@ class TransactionExecutor(Executor):
     # Commands
 
     def _execute(self, target: Target, key: bytes, message: object) -> Answer:
-        self.context._checks_queries = (
-            self._is_watched and not self.context._is_repeated_by_restore()
-        )
         try:
-            reply_id, body = self._transact(target, key, message)
+            reply_id, body = self._transact(target, key, message, is_guarded=not self._is_trusted)
         except BaseException as error:  # noqa: BLE001 (the handler's, whatever it is)
             return self._end(error, target, key)
-        finally:
-            self.context._checks_queries = False
         return self.answers.checked_reply(target.route.message_id, reply_id, body)
 
     def _execute_without_reply(self, target: Target, key: bytes, message: Any) -> Failure | None:
@@ -397,9 +393,11 @@ class TransactionExecutor(Executor):
         earlier: Sequence[Route] = (),
         judge: Judge | None = None,
         reached: list[str] | None = None,
+        is_guarded: bool = False,
     ) -> tuple[int, bytes]:
         """Commit a handler's work, and return its reply; or roll it back, and raise. `earlier`:
-        migrations to run before it. After a failure, `reached` has the actors that they were at."""
+        migrations to run before it. After a failure, `reached` has the actors that they were at.
+        `is_guarded`: the guards of its nested queries apply."""
         transaction = self._transaction
         transaction.begin(False)
         try:
@@ -408,7 +406,11 @@ class TransactionExecutor(Executor):
                     self._position[2] = route.message_id  # Operators see which one runs.
                     transaction.run(self._numbers[route], key, route.message())
                 self._position[2] = target.route.message_id
-            reply = transaction.run(self._numbers[target.route], key, message)
+            self.context._checks_queries = is_guarded
+            try:
+                reply = transaction.run(self._numbers[target.route], key, message)
+            finally:
+                self.context._checks_queries = False
             reply_id = 0 if reply is None else target.replies[type(reply)]
             # Before the sends, which may change what the reply refers to.
             body = self._with_stack(self.encode, reply) if reply_id else b""
@@ -571,9 +573,12 @@ class TransactionExecutor(Executor):
                 raise StrictViolation(f"{actor.name} {key!r} {problem}")
 
 
-def _describe_route(target: Target, actors_number: int) -> dict[str, Any]:
+def _describe_route(
+    target: Target, actors_number: int, context: TransactionContext
+) -> dict[str, Any]:
     """A `struct route`."""
     route, kind = target.route, target.route.method.kind
+    has_guard = kind == "query" and route.guard is not None and not route.method.internal
     return {
         "actors": actors_number,
         "call": target.call,
@@ -584,7 +589,7 @@ def _describe_route(target: Target, actors_number: int) -> dict[str, Any]:
         "is_command": kind == "handler",
         "is_boxed": any(map(is_boxed, route.replies)),
         "creates": route.method.creates,
-        "is_guarded": kind == "query" and route.guard is not None and not route.method.internal,
+        "is_guarded": has_guard and context._guards_nested_queries,
     }
 
 

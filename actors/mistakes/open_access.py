@@ -1,7 +1,7 @@
 """Refuses an app that gives pages something which no guard has offered them.
 
 That is a method or an event without a rule, an event that reaches more users than its method admits,
-the keys of other actors, and the fields of a returned actor. Which events a method emits is read from
+the keys of other actors, and the fields of an actor. Which events a method emits is read from
 its source, so an `emit` that the source does not show is not refused.
 """
 
@@ -17,6 +17,7 @@ from .. import _native
 from ..access import Admits, admits_all_of
 from ..access.function_source import body_of, variables_of
 from ..access.private_events import event_guard
+from ..errors import Rejected
 from ..fields.constraints import all_members
 from ..fields.constructors import class_of
 from ..fields.refusals import refuse_new_code
@@ -24,6 +25,7 @@ from ..message import needs_key
 from ..notices.app_warnings import Place
 from ..plain.mentions import values_named_by
 from ..plain.methods import function_of
+from ..replies.rejections import FieldCodec, fields_so_far
 from ..schema.routes import ActorType, Route
 from .app_code import AppCode, syntax_of
 
@@ -36,9 +38,13 @@ RULES = '"owner", "users", a function, or "anyone" if it is public'
 def refuse_open_access(app: "App", code: AppCode) -> None:
     """Check all that the app exposes to pages."""
     web = set(app.web)
-    for route in (app.commands | app.queries).values():
-        if route.message in web and not route.method.internal:
-            _check_method(route)
+    routes = (app.commands | app.queries).values()
+    exposed = [route for route in routes if route.message in web and not route.method.internal]
+    for route in exposed:
+        _check_method(route)
+    if exposed:  # Any rejection may reach a page, since nested calls pass theirs on.
+        for rejection in (cls for cls in code.classes if issubclass(cls, Rejected)):
+            _check_rejection(rejection)
     for actor in app.actor_types.values():
         for event in (each for each in actor.emits if each in web):
             _check_event(actor, event)
@@ -76,6 +82,12 @@ def _check_event(actor: ActorType, event: type) -> None:
             "Declare `@event(needs_key=True)`, or `needs_key=False` if the keys are no secret",
             at=event,
         )
+
+
+def _check_rejection(rejection: type[Rejected]) -> None:
+    for name, codec in fields_so_far(rejection).items():
+        if isinstance(codec, FieldCodec):
+            _check_holds_no_actor(codec.box, f"{rejection.__qualname__}.{name}", at=rejection)
 
 
 def _check_holds_no_actor(message: type, subject: str, *, at: object) -> None:

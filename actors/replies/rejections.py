@@ -76,9 +76,9 @@ def _codec_in_c(box: type) -> _native.MessageCodec | None:
 _PLAIN_CODEC = _codec(__name__, "attribute", PLAIN)
 
 
-@lru_cache(CLASSES_MAX)
-def fields_of(cls: type[Rejected]) -> dict[str, FieldCodec | str]:
-    """For each declared field, its codec, or why its type is not supported."""
+def fields_so_far(cls: type[Rejected]) -> dict[str, FieldCodec | str]:
+    """For each declared field, its codec, or why its type is not supported. During an import, that
+    may be a type that is not defined yet."""
     fields: dict[str, FieldCodec | str] = {}
     for name, (owner, hint) in (dict(_kept_parameters(cls)) | annotated_fields(cls)).items():
         try:
@@ -86,6 +86,9 @@ def fields_of(cls: type[Rejected]) -> dict[str, FieldCodec | str]:
         except (TypeError, NameError) as error:
             fields[name] = str(error).replace(".value: ", ": ", 1)
     return fields
+
+
+fields_of = lru_cache(CLASSES_MAX)(fields_so_far)
 
 
 def boxes_of(cls: type[Rejected]) -> dict[str, type]:

@@ -1,9 +1,6 @@
-"""A call between actors skips its guard: tests warn about a query, and `guarded=` says what is meant."""
-
-import time
+"""A nested query applies its guard, a nested command skips it, and `guarded=` says otherwise."""
 
 import pytest
-from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import (
     Actor,
@@ -20,9 +17,7 @@ from leftfold import (
 from leftfold.actors.protocol.rules import NESTED_CALLS_GUARDED
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.actors.system_messages.web_requests import TrackQuery
-from leftfold.testing import AppWarning, simulate
-
-CLOCK = [time.time]
+from leftfold.tools.history.comparing.version_changes import version_changes
 
 
 @event
@@ -60,10 +55,6 @@ class Attempt(Actor[str], allow=lambda attempt: "teacher"):
     def for_actors(self) -> int:
         return 37
 
-    @query(allow=lambda attempt: ["bob", str(CLOCK[0]())])
-    def timed(self) -> int:
-        return 37
-
 
 class Class(Actor[str], allow=lambda _: ["bob"] * Attempt.at("a").points()):
     """Its guard, which is also its audience, makes a nested query."""
@@ -78,7 +69,33 @@ class Class(Actor[str], allow=lambda _: ["bob"] * Attempt.at("a").points()):
 
     @timer
     def ring(self) -> None:
+        self.context.send("a", Attempt.release())
         Attempt.at("a").result()
+
+    @command(allow="users")
+    def grade_later(self) -> None:
+        self.context.send("ann", Student.look("result"))
+
+
+class Team(Actor[str], allow=lambda team: team.members):
+    members: list[str] = ["bob"]  # noqa: RUF012 (each actor gets a copy)
+
+    @query
+    def size(self) -> int:
+        return len(self.members)
+
+    @command
+    def leave(self) -> int:
+        self.members.remove(self.context.caller)
+        return self.size()
+
+    @command
+    def compare(self, other: str) -> int:
+        return Team.at(other).size()
+
+    @command(allow="users")
+    def knock(self) -> int:
+        return self.size()
 
 
 class Student(Actor[str], allow="owner"):
@@ -111,7 +128,7 @@ def any_card(context: Context, student: str) -> int:
     return context.query(student, Student.card_by_context("a", False), guarded=True)
 
 
-app = App(actors=[Attempt, Class, Student])
+app = App(actors=[Attempt, Class, Student, Team])
 
 
 def school(**options):
@@ -124,9 +141,14 @@ def school(**options):
 
 @pytest.mark.parametrize("strict", [True, False])
 @pytest.mark.parametrize(
-    "read", [lambda bob: bob.card(), lambda bob: bob.card_by_context("a", None)]
+    "read",
+    [
+        lambda bob: bob.card(),
+        lambda bob: bob.card_by_context("a", None),
+        lambda bob: bob.look("result"),
+    ],
 )
-def test_a_clients_query_applies_the_guard(read, strict):
+def test_a_clients_request_applies_the_guard(read, strict):
     fold, bob = school(strict=strict)
 
     with pytest.raises(Forbidden, match=r"Attempt\.result"):
@@ -135,60 +157,41 @@ def test_a_clients_query_applies_the_guard(read, strict):
 
     assert read(bob) == 37
     assert fold.actor(Attempt, "a").checks == 0
-
-
-def test_a_commands_query_that_its_guard_would_refuse_gets_one_warning():
-    fold, bob = school()
-
-    with pytest.warns(AppWarning, match=r"W214 The guard of Attempt\.result") as caught:
-        assert bob.look("result") == 37
-    fold.at(Attempt, "a", caller="teacher").release()
-
-    assert [each.filename for each in caught] == [__file__]
-    assert bob.look("result") == 37
-    assert fold.actor(Attempt, "a").checks == 0
     fold.check_replay()
 
 
-def test_commands_internal_queries_timers_guards_and_audiences_get_none():
-    fold, bob = school()
+@pytest.mark.parametrize("strict", [True, False])
+def test_commands_internal_queries_timers_sends_guards_and_audiences_skip_it(strict):
+    fold, bob = school(strict=strict)
+    lesson = fold.at(Class, "5b", caller="bob")
 
-    fold.at(Class, "5b", caller="bob").announce()
-    fold.at(Class, "5b", caller="bob").remind()
+    lesson.announce()
+    lesson.grade_later()
+    lesson.remind()
     fold.advance(seconds=1)
 
+    assert fold.actor(Attempt, "a").is_released
     assert [bob.look("for_actors"), bob.look("release")] == [37, 37]
-
-
-def test_the_check_changes_no_reply_even_if_the_guard_reads_the_clock():
-    fold, bob = school()
-
-    assert bob.look("timed") == 37
     fold.check_replay()
 
 
-VISITS = """
-class Safe(Actor[str]):
-    @command
-    def install(self) -> None: ...
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_command_keeps_the_verdict_of_its_own_guard_but_only_for_its_own_actor(strict):
+    fold, _ = school(strict=strict)
+    red, blue = (fold.at(Team, key, caller="bob") for key in ("red", "blue"))
 
-    @query(allow="owner")
-    def content(self) -> int:
-        return 37
-
-class Visitor(Actor[str], allow="anyone"):
-    @command
-    def look(self) -> int:
-        Safe.at("a").install()
-        return Safe.at("a").content()
-"""
+    assert red.leave() == 0
+    with pytest.raises(Forbidden, match=r"Team\.size"):
+        red.knock()
+    with pytest.raises(Forbidden, match=r"Team\.size"):
+        blue.compare("red")
+    fold.check_replay()
 
 
-def test_a_simulation_warns_too(release):  # noqa: F811 (a fixture)
-    visits = release(VISITS, "Safe, Visitor").app
+def test_the_upgrade_check_lists_the_commands_that_may_be_refused():
+    listed = {finding.partition(" nests the query size")[0] for finding in version_changes(app, 15)}
 
-    with pytest.warns(AppWarning, match="W214"):
-        simulate(visits, histories=10, determinism=False)
+    assert {name for name in listed if name.startswith("Team")} == {"Team.compare", "Team.knock"}
 
 
 @pytest.mark.parametrize("strict", [True, False])

@@ -14,7 +14,7 @@ from leftfold.tools.history.comparing.version_changes import version_changes
 SOURCE = """
 from typing import Annotated
 from annotated_types import Gt, MinLen
-from leftfold import Context, UsualAudience, audience, event
+from leftfold import Context, Rejected, UsualAudience, audience, event
 
 @event(web=True, {event})
 class Paid:
@@ -42,6 +42,14 @@ PARTS = {
 }
 TIGHTER = 'web=True, allow="owner"'
 FUNCTION = '\n@command(web=True, allow="users")\ndef shout(context: Context) -> None:\n    {}'
+REJECTION = """
+    @command(internal=True)
+    def charge(self) -> None:
+        raise Short
+
+class Short(Rejected):
+    {}
+"""
 REFUSED = {
     "Account.pay has no guard": {"options": "", "event": 'allow="owner"'},
     "The event Paid has no guard": {"options": "", "method": TIGHTER},
@@ -56,6 +64,12 @@ REFUSED = {
         "more": '\n@query(web=True, allow="users")\ndef everyone() -> dict[str, list[Account]]: ...'
     },
     "event Paid would give pages every field": {"field": "by: 'Account | None' = None"},
+    "Short.others would give pages every field of the actor Account": {
+        "more": REJECTION.format("others: list[Account]"),
+    },
+    "Short.by would give pages every field": {
+        "more": REJECTION.format("def __init__(self, by: 'Account'): self.by = by"),
+    },
     'returns "owner"': {"options": 'allow=lambda account: ["owner"]'},
 }
 ACCEPTED = (
@@ -88,12 +102,13 @@ def test_each_remedy_is_accepted(release, parts):
     assert release(source(**parts)).app.deny_by_default
 
 
-def test_the_former_option_may_only_be_true(release):
-    release(source(), options="deny_by_default=True")
-    with pytest.raises(DefinitionError, match="deny_by_default=False"):
-        release(source(), options="deny_by_default=False")
+@pytest.mark.parametrize("option", ["deny_by_default", "strict_releases"])
+def test_a_former_option_may_be_false_only_in_a_stored_build(release, option):
+    release(source(), options=f"{option}=True")
+    with pytest.raises(DefinitionError, match=f"{option}=False"):
+        release(source(), options=f"{option}=False")
     with code_of_a_log(15):
-        release(source(), options="deny_by_default=False")
+        release(source(), options=f"{option}=False")
 
 
 def test_a_function_fails_if_no_page_would_get_its_event(release):
@@ -124,7 +139,11 @@ NESTING = """
 
 @query
 def peek(context: Context, key: str) -> int:
-    return {}
+    return {0}
+
+@command
+def pry(context: Context, key: str) -> int:
+    return {0}
 """
 NESTED = "Account.at(key).balance()", "context.query(key, Account.balance())"
 
@@ -141,16 +160,17 @@ def paid(request):
 
 
 @pytest.mark.parametrize("call", NESTED)
-def test_a_clients_query_applies_the_guard_of_a_nested_one(release, paid, call):
+@pytest.mark.parametrize("name", ["peek", "pry"])
+def test_a_clients_request_applies_the_guard_of_a_nested_query(release, paid, call, name):
     module = release(source(more=NESTING.format(call)))
-    fold = paid(module)
+    fold, request = paid(module), getattr(module, name)
 
-    assert fold.query(module.peek("ann"), caller="ann") == 1
+    assert fold.ask(request("ann"), caller="ann") == 1
     for key, caller in ("ann", "eve"), ("ann", ""), ("missing", "eve"):
         with pytest.raises(Forbidden, match=r"Account\.balance"):
-            fold.query(module.peek(key), caller=caller)
+            fold.ask(request(key), caller=caller)
     assert fold.at(module.Account, "bob", caller="bob").hello() == 1  # Its guard nests a query.
-    assert "peek nests the query balance" in "".join(version_changes(module.app, 15))
+    assert f"{name} nests the query balance" in "".join(version_changes(module.app, 15))
 
 
 def test_an_aggregate_can_skip_the_guard(release, paid):
@@ -160,16 +180,17 @@ def test_an_aggregate_can_skip_the_guard(release, paid):
     assert paid(module).query(module.peek("ann"), caller="eve") == 1
     assert version_changes(module.app, 15) == []
     former = release(source(more=NESTING.format(NESTED[1]))).app
-    (widening,) = widenings_between(former, module.app, Folded(former).machine.state)
-    assert "no longer has the check `the guard of Account.balance`" in widening
+    widenings = "".join(widenings_between(former, module.app, Folded(former).machine.state))
+    assert "no longer has the check `the guard of Account.balance`" in widenings
+    assert "peek" in widenings and "pry" in widenings
 
 
-@pytest.mark.filterwarnings("ignore:W214")
 def test_an_old_build_skips_the_guard_under_the_newest_version(release, paid):
     with code_of_a_log(15):
         module = release(source(more=NESTING.format(NESTED[0])))
 
     assert paid(module).query(module.peek("ann"), caller="eve") == 1
+    assert paid(module).ask(module.pry("ann"), caller="eve") == 1
 
 
 SECRETS = """

@@ -18,6 +18,7 @@ from ....actors.mistakes.app_code import AppCode
 from ....actors.mistakes.context_uses import context_calls
 from ....actors.mistakes.open_access import calls_in, functions_run_by
 from ....actors.notices.app_warnings import Place
+from ....actors.schema.routes import Route
 from . import lost_work
 from .lost_work import VERSION
 
@@ -53,26 +54,38 @@ def _ticks_that_catch_up(_: App, code: AppCode) -> Iterator[Mistake]:
 
 
 def _nested_queries(app: App, code: AppCode) -> Iterator[Mistake]:
-    """Queries are not logged, so no replay shows these. A call is recognized by its name."""
-    routes = [route for route in app.queries.values() if route.guard and not route.method.internal]
-    guarded = {route.method.function.__name__ for route in routes}
-    guarded |= {route.message.__name__ for route in routes}
-    for route in app.queries.values():
+    """A replay shows no queries, and only the callers that commands have had."""
+    guarded = [route for route in app.queries.values() if route.guard and not route.method.internal]
+    for route in (app.commands | app.queries).values():
         for function in functions_run_by(route, code):
             calls = calls_in(function)
             declared = {
                 each for call in calls if _has_keyword(call, "guarded") for each in call.args
             }
-            for call in calls:
-                name = ast.unparse(call.func).rpartition(".")[2]
-                if name in guarded and call not in declared:
+            for call in (each for each in calls if each not in declared):
+                if any(_may_refuse(query, call, route) for query in guarded):
                     yield Mistake(
-                        f"{function.__qualname__} nests the query {name}. From cluster version "
-                        f"{VERSION}, a client's query is refused unless that guard admits its caller",
-                        "If the caller may know the result, as of a total, write "
-                        "`context.query(key, ..., guarded=False)`",
+                        f"{function.__qualname__} nests the query {_name_called(call)}. From cluster "
+                        f"version {VERSION}, a client's request is refused unless that guard admits "
+                        "its caller",
+                        "If the caller may know the result, or the handler keeps it from them, "
+                        "write `context.query(key, ..., guarded=False)`",
                         Place(function.__code__.co_filename, call.lineno),
                     )
+
+
+def _may_refuse(query: Route, call: ast.Call, outer: Route) -> bool:
+    """Whether a call may run this query, under another guard than its caller has passed. A query is
+    recognized by its name."""
+    if _name_called(call) not in (query.method.function.__name__, query.message.__name__):
+        return False
+    if ast.unparse(call.func).rpartition(".")[0] == "self":
+        return query.actor is outer.actor and query.guard != outer.guard
+    return True
+
+
+def _name_called(call: ast.Call) -> str:
+    return ast.unparse(call.func).rpartition(".")[2]
 
 
 def _has_keyword(call: ast.Call, name: str) -> bool:

@@ -107,7 +107,7 @@ class DecisionReader:
         """In the order of the source. There are none for a handler without a source."""
         try:
             trails = self._trails_of(route.method.function, route.actor.cls)
-            if route.method.kind != "query" or not self._app.guards_by_default:
+            if route.method.kind not in ("query", "handler") or not self._app.guards_by_default:
                 trails = [
                     each for each in trails if not each.decision.check.startswith(NESTED_GUARD)
                 ]
