@@ -34,7 +34,8 @@ ERROR_MODULES = ("leftfold.actors.protocol.client_errors", "leftfold.runtime.cli
 """The modules that define the exceptions whose `__module__` says `leftfold`."""
 API_INTRODUCTION = """\
 This page lists every [public name](compatibility.md#what-is-public). Most apps begin with the
-[essentials](#essentials) and a [client](#clients).
+[essentials](#essentials) and a [client](#clients). Import a name from `leftfold`, unless its section
+gives another module.
 
 The examples omit imports. They use an open `BlockingClient` named `client`, and this app:
 
@@ -79,7 +80,7 @@ SHOWN_WITH_ARGUMENTS = {"Guest", "Hours", "Index", "Limits", "Retry", "SqlLimits
 """The classes that users construct, but whose `__init__` attrs writes."""
 SECTION_NOTES = {
     "Exceptions of clients": "If a handler raises [`Rejected`](#rejected), so does the client.",
-    "Message classes": "They are for apps with [message classes](message-classes.md).",
+    "Message classes": "These are for apps with [message classes](message-classes.md).",
 }
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 
@@ -89,8 +90,10 @@ def api_page() -> str:
     blocks = ["# Python API", API_INTRODUCTION]
     for module, sections in SECTIONS.items():
         for heading, names in sections.items():
-            note = f"Import these from `{module}`. {SECTION_NOTES.get(heading, '')}"
-            blocks += [f"## {heading}", note.strip(), *_section_blocks(module, names.split())]
+            blocks += [f"## {heading}", SECTION_NOTES.get(heading, "")]
+            if module != "leftfold":
+                blocks.append(f"Import these from `{module}`.")
+            blocks += _section_blocks(module, names.split())
     return EXAMPLE.sub(_fenced, "\n\n".join(filter(None, blocks)) + "\n")
 
 

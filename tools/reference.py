@@ -58,6 +58,25 @@ COMMON_OPTIONS = {
     "--json": "Print one JSON object.",
 }
 """A command describes one of these itself only if its help says something else."""
+SHARED_OPTIONS = {
+    "up": ("run", "--forget-after --accept-build"),
+    "join": (
+        "run",
+        (
+            "--peer-address --tls-certificate --tls-key --tls-authority --token-file"
+            " --insecure-i-know --replace --election-ms --priority --json"
+        ),
+    ),
+    "bench bank": ("bench", "--dir"),
+    "bench replica": ("bench", "--dir"),
+    "bench accounts": ("bench", "--dir"),
+    "bench clients": ("bench", "--dir"),
+    "set": ("import", "--encoding --decimal-sign --date-order --last-row --allow-exponents"),
+    "sql": ("state", "--at"),
+    "snapshot": ("skip", "--connect"),
+    "fix": ("web", "--insecure-i-know"),
+}
+"""For each command, another one, and the options that the page describes only there."""
 SAID_IN_INTRODUCTION = re.compile(r";\s+0\s+picks\s+a\s+free\s+one|\s+Default:\s+the\s+project's\.")
 METRICS_OF_EVERY_PROCESS = "parked_seconds|awake_seconds|gc_seconds"
 
@@ -79,8 +98,15 @@ def _command_blocks(title: str, summary: str, command: Any) -> Iterator[str]:
     if command.default_command is not None:
         arguments = command.assemble_argument_collection(parse_docstring=True)
         shown = [argument for argument in arguments if argument.show]
-        lines = [_option(argument) for argument in shown if not _is_common(argument)]
-        if common := [_names(argument) for argument in shown if _is_common(argument)]:
+        other, names = SHARED_OPTIONS.get(title.removeprefix("leftfold "), ("", ""))
+        shared = [argument for argument in shown if argument.parameter.name[0] in names.split()]
+        assert len(shared) == len(names.split()), f"{title} lacks one of {names}"
+        own = [argument for argument in shown if argument not in shared]
+        lines = [_option(argument) for argument in own if not _is_common(argument)]
+        if shared:
+            link = f"[`{other}`](#leftfold-{other})"
+            lines.append(f"- As for {link}: {'; '.join(map(_names, shared))}")
+        if common := [_names(argument) for argument in own if _is_common(argument)]:
             lines.append(f"- [Common options](#common-options): {'; '.join(common)}")
         if lines:
             yield "\n".join(lines)
