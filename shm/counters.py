@@ -22,7 +22,7 @@ import contextlib
 import json
 import mmap
 import os
-from collections.abc import Iterator, Mapping
+from collections.abc import Generator, Iterator, Mapping
 from operator import sub
 from pathlib import Path
 from types import TracebackType
@@ -247,17 +247,15 @@ class Counters:
 
         Raises LayoutMismatch if the file is empty or truncated, as after a power failure.
         """
-        with Path(path).open("rb") as file:
-            mapping = _map(path, file.fileno(), mmap.ACCESS_READ)
-        try:
-            layout, first_byte = _read_layout(path, mapping)
-            with ffi.from_buffer("uint64_t[]", memoryview(mapping)[first_byte:]) as words:
-                return {
-                    role: _read_role(words, offsets) for role, offsets in layout["roles"].items()
-                }
-        finally:
-            with contextlib.suppress(BufferError):
-                mapping.close()
+        with _reading(path) as (roles, words):
+            return {role: _read_role(words, offsets) for role, offsets in roles.items()}
+
+    @staticmethod
+    def read_without_histograms(path: Path | str, role: str) -> Snapshot | None:
+        """One role's counters and words, at a small fraction of the cost of `read`. None if the file
+        lacks that role."""
+        with _reading(path) as (roles, words):
+            return _read_role(words, roles[role] | {"histograms": {}}) if role in roles else None
 
     def close(self) -> None:
         """Release the metrics. The file keeps its contents.
@@ -308,6 +306,20 @@ def _map(path: Path | str, descriptor: int, access: int) -> mmap.mmap:
     if not os.fstat(descriptor).st_size:
         raise LayoutMismatch(f"{path} is empty")
     return mmap.mmap(descriptor, 0, access=access)
+
+
+@contextlib.contextmanager
+def _reading(path: Path | str) -> Generator[tuple[dict[str, Any], CData]]:
+    """The offsets by role, and the words that they refer to."""
+    with Path(path).open("rb") as file:
+        mapping = _map(path, file.fileno(), mmap.ACCESS_READ)
+    try:
+        layout, first_byte = _read_layout(path, mapping)
+        with ffi.from_buffer("uint64_t[]", memoryview(mapping)[first_byte:]) as words:
+            yield layout["roles"], words
+    finally:
+        with contextlib.suppress(BufferError):
+            mapping.close()
 
 
 def _read_layout(path: Path | str, mapping: mmap.mmap) -> tuple[dict[str, Any], int]:

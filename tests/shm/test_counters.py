@@ -55,6 +55,10 @@ def test_two_writers_and_a_reader_share_a_file(path: Path) -> None:
         assert roles["logic"].words == {"position": (0, 0, 77)}
         assert roles["consensus"].histograms["commit_ns"].count == 1
         assert roles["consensus"].histograms["persist_ns"].count == 0
+        for role, whole in roles.items():
+            part = Counters.read_without_histograms(path, role)
+            assert (part.counters, part.words, part.histograms) == (whole.counters, whole.words, {})
+        assert Counters.read_without_histograms(path, "unknown") is None
 
 
 @pytest.mark.campaign

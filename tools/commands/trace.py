@@ -34,7 +34,7 @@ from ..metrics.durations import format_ns
 from ..metrics.hops import Trails, by_duration, hops_of, read_trails, waterfall
 from ..replicas.event_text import slow_lines
 from ..replicas.find_cluster import find_cluster
-from ..replicas.status_file import read_counters
+from ..replicas.status_file import read_process
 from ..terminal.console import stdout_console
 from ..terminal.option_ranges import REQUEST_MAX, between
 from ..terminal.plurals import counted
@@ -231,7 +231,7 @@ def find_copies(
 
 def timings(directory: Path, index: int) -> dict[str, int]:
     """The entry's latencies since it was sequenced, if the replica's metrics still have them."""
-    consensus = read_counters(directory).get("consensus")
+    consensus = read_process(directory, "consensus")
     if consensus is None:
         return {}
     words = consensus.words

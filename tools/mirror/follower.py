@@ -29,7 +29,7 @@ from ..history.log_reader import open_history
 from ..history.log_tail import LogReplaced, close_removed, read_on
 from ..history.open_files import open_snapshots
 from ..history.start_point import snapshot_content
-from ..replicas.status_file import read_counters
+from ..replicas.status_file import read_process
 from ..terminal.progress_bar import progress
 from .layout import Layout, layouts_of
 
@@ -111,7 +111,7 @@ class Follower:
         return any(entry.time_ns != time_ns for entry, _ in self._history.entries(index, index))
 
     def _counter(self, name: str) -> int:
-        logic = read_counters(self._history.directory).get(LOGIC)
+        logic = read_process(self._history.directory, LOGIC)
         return 0 if logic is None else logic.counters.get(name, 0)
 
     def _last_applied(self) -> int:

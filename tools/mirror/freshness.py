@@ -14,7 +14,7 @@ from ...runtime.replica.config import NS_PER_S
 from ...runtime.replica.topology import CONSENSUS
 from ...runtime.supervisor.supervisor import read_status
 from ..replicas.health import health_while_running
-from ..replicas.status_file import read_counters
+from ..replicas.status_file import read_process
 
 YIELD_AFTER_S = 5.0
 """How long a replica may be out of touch before its mirror lets a standby take over. An election is
@@ -55,7 +55,7 @@ class Freshness:
         return time.monotonic() - max(0.0, time.time() - time_ns / NS_PER_S)
 
     def _find_trouble(self) -> str:
-        consensus = read_counters(self.directory).get(CONSENSUS)
+        consensus = read_process(self.directory, CONSENSUS)
         if consensus is None:
             return "it has not started"
         # Consensus wakes up for its timers even when idle. Unlike a process id, that is visible from

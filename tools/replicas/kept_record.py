@@ -17,7 +17,7 @@ from ...runtime.replica.config import MIB, NS_PER_S
 from .admin_client import address_of
 from .find_leader import ask, statuses
 from .oldest_copies import date_text
-from .status_file import read_counters
+from .status_file import read_process
 
 OBSTACLES: dict[int, str] = {
     KeepingObstacle.TURNED_OFF: "it runs with --keep-before-release never",
@@ -60,7 +60,7 @@ def kept_lines(status: list[dict[str, Any]]) -> Iterator[str]:
 
 def obstacle_to_keeping(replica: Path) -> str:
     """Why the replica, as it runs or last ran, would keep no state; empty if it knows no reason."""
-    journal = read_counters(replica).get("journal")
+    journal = read_process(replica, "journal")
     words = journal.words.get("keeping_obstacle") if journal else None
     return OBSTACLES.get(words[0], "") if words else ""
 

@@ -38,6 +38,14 @@ def read_counters(directory: Path) -> dict[str, Snapshot]:
         return {}
 
 
+def read_process(directory: Path, role: str) -> Snapshot | None:
+    """The metrics of one process, without its histograms, which are slow to copy."""
+    try:
+        return Counters.read_without_histograms(directory / "counters", role)
+    except (OSError, ShmError):
+        return None
+
+
 def take_sample(directory: Path) -> Sample:
     """The metrics, with the time at which they were read."""
     return Sample(time.monotonic(), read_counters(directory))
