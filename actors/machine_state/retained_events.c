@@ -5,12 +5,15 @@
  *
  * The events are stored in small blocks. One large buffer would have to be copied as it grows, and could not use the
  * holes that deleted actors leave: archiving them would then need more memory than it frees.
+ *
+ * The first search for a key gives each full block a Bloom filter of its keys, so later ones skip most blocks. Keeping an
+ * event costs nothing more for that.
  */
 #include "objects.h"
 #include "operating_system.h"
 
 #define NO_HOLD UINT64_MAX
-enum { BLOCK_BYTES = 16 * 1024, PREFETCH_BYTES = 512 };
+enum { BLOCK_BYTES = 16 * 1024, PREFETCH_BYTES = 512, FILTER_BITS = 4096 };
 
 /* Holds at least one event that is still kept. An event that is larger than BLOCK_BYTES has a block to itself. */
 struct block {
@@ -18,6 +21,7 @@ struct block {
     uint64_t offset;         /* of bytes[0] */
     size_t used, capacity;
     uint8_t *bytes;
+    uint8_t *key_filter; /* NULL until it is needed */
 };
 
 /* The place of an event, or the end. */
@@ -60,6 +64,12 @@ static inline struct cursor first_cursor(const struct retained_events *events)
     return (struct cursor){0, events->first_offset};
 }
 
+static void free_block(struct block *block)
+{
+    free(block->bytes);
+    free(block->key_filter);
+}
+
 /* The event at the cursor, which moves on to the next; NULL at the end. */
 static inline const uint8_t *next_event(const struct retained_events *events, struct cursor *cursor)
 {
@@ -85,7 +95,7 @@ static inline void drop_first(struct retained_events *events)
     events->first_offset = cursor.offset;
     events->count--;
     if (cursor.block) {
-        free(block_at(events, 0)->bytes);
+        free_block(block_at(events, 0));
         fifo_drop_first(&events->blocks);
         fifo_trim(&events->blocks);
     }
@@ -302,6 +312,41 @@ static struct cursor cursor_after(const struct retained_events *events, const st
     return cursor;
 }
 
+/* By the hash FNV-1a. Keys that collide only make a search read more blocks. */
+static uint32_t filter_bit(const uint8_t *key, size_t length)
+{
+    uint32_t hash = 2166136261u;
+    for (size_t at = 0; at < length; at++)
+        hash = (hash ^ key[at]) * 16777619u;
+    return (hash ^ hash >> 16) % FILTER_BITS;
+}
+
+/* NULL if there is no memory for it. */
+static uint8_t *new_key_filter(const struct block *block)
+{
+    uint8_t *filter = calloc(FILTER_BITS / 8, 1);
+    struct event event;
+    for (size_t at = 0; filter && at < block->used; at += slot_padded(event.length)) {
+        memcpy(&event, block->bytes + at, sizeof event);
+        uint32_t bit = filter_bit(block->bytes + at + EVENT_BYTES, event.key_length);
+        filter[bit / 8] |= 1 << bit % 8;
+    }
+    return filter;
+}
+
+/* Move the cursor past the blocks that have no key with this bit. The last block still grows, so it has no filter. */
+static void skip_blocks_without(const struct retained_events *events, struct cursor *cursor, uint32_t bit)
+{
+    while (cursor->block + 1 < events->blocks.count) {
+        struct block *block = block_at(events, cursor->block);
+        if (!block->key_filter)
+            block->key_filter = new_key_filter(block);
+        if (!block->key_filter || block->key_filter[bit / 8] & 1 << bit % 8)
+            return;
+        *cursor = (struct cursor){cursor->block + 1, block->offset + block->used};
+    }
+}
+
 static PyObject *events_after(PyObject *self, PyObject *arguments)
 {
     const struct retained_events *events = as_events(self);
@@ -314,8 +359,14 @@ static PyObject *events_after(PyObject *self, PyObject *arguments)
         return NULL;
     struct fifo run = {0};
     int partial = 0;
-    const uint8_t *slot;
-    for (struct cursor cursor = cursor_after(events, &after); !partial && (slot = next_event(events, &cursor));) {
+    uint32_t key_bit = filter_bit((const uint8_t *)wanted.key, (size_t)wanted.key_length);
+    struct cursor cursor = cursor_after(events, &after);
+    while (!partial) {
+        if (wanted.key_length)
+            skip_blocks_without(events, &cursor, key_bit);
+        const uint8_t *slot = next_event(events, &cursor);
+        if (!slot)
+            break;
         struct event event;
         memcpy(&event, slot, sizeof event);
         size_t length = slot_padded(event.length);
@@ -466,7 +517,7 @@ static Py_ssize_t events_count(PyObject *self) { return (Py_ssize_t)as_events(se
 static void events_dealloc(PyObject *self)
 {
     for (size_t at = 0; at < as_events(self)->blocks.count; at++)
-        free(block_at(as_events(self), at)->bytes);
+        free_block(block_at(as_events(self), at));
     fifo_free(&as_events(self)->blocks);
     end_instance(self);
 }

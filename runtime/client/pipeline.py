@@ -541,7 +541,7 @@ class Pipeline(SessionCore):
                 request.key_type = ""
                 return
         elif kind == SlotType.QUERY and frame.request > LOOKUPS:
-            if not self.subscriptions.ask_again(frame.request - LOOKUPS):
+            if not self.subscriptions.look_up_again(frame.request):
                 return
         elif kind == SlotType.QUERY:
             query = self._queries.get(frame.request)

@@ -23,6 +23,7 @@ from typing import Any, Protocol
 from attrs import define, field
 
 from ...actors.access.private_events import may_receive
+from ...actors.system_messages.system_requests import Ids
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, END_OF_INDEX, OLDEST_RETAINED, Position
 from ..protocol.restore_point import last_shared_index, restore_point
@@ -34,7 +35,7 @@ EVENTS_QUEUED_MAX = 4096
 
 
 LOOKUPS = 1 << 62
-"""The query for a subscription's ids has its number plus this."""
+"""The queries for subscriptions' ids have numbers above this."""
 
 
 class Named(Protocol):
@@ -94,6 +95,15 @@ class Subscription:
 
 
 @define(eq=False)
+class _Lookup:
+    """A query for the ids of some names, and the numbers of the subscriptions that wait for it."""
+
+    frame: bytes
+    names: list[str]
+    numbers: list[int] = field(factory=list[int])
+
+
+@define(eq=False)
 class Subscriptions:
     """All subscriptions of one session."""
 
@@ -115,6 +125,8 @@ class Subscriptions:
     """The same, so that an event costs no more if many other keys are followed. The empty key has
     those that follow all."""
     _last_number: int = field(default=0, init=False)
+    _lookups: dict[int, _Lookup] = field(factory=dict[int, _Lookup], init=False)
+    _last_lookup: int = field(default=LOOKUPS, init=False)
     _retaining: Subscription | None = field(default=None, init=False)
     _retained_left: int = field(default=0, init=False)
     _retaining_part: bool = field(default=False, init=False)
@@ -196,6 +208,7 @@ class Subscriptions:
     def stop(self) -> None:
         """The connection is gone."""
         self.flowing = False
+        self._lookups.clear()
         self._retaining, self._retained_left = None, 0
         for subscription in self._by_number.values():
             subscription.live = False
@@ -223,24 +236,38 @@ class Subscriptions:
             self._send(subscription)
         return subscription is not None
 
+    def look_up_again(self, request: int) -> bool:
+        """A query for ids was refused for now; whether it is still wanted."""
+        waiting = self._waiting_for(request)
+        for subscription in waiting:
+            self._send(subscription)
+        return bool(waiting)
+
     # Receiving
 
     def take_ids(self, answer: frames.Answer) -> None:
+        """The answer to a query for ids."""
+        if waiting := self._waiting_for(answer.request):
+            ids = ids_in(answer)
+            for subscription in waiting:
+                self._give_ids(subscription, ids, answer.index)
+
+    def _waiting_for(self, request: int) -> list[Subscription]:
+        """End a lookup, and return those of its subscriptions that are still wanted."""
+        lookup = self._lookups.pop(request, None)
+        numbers = lookup.numbers if lookup else []
+        return [self._by_number[number] for number in numbers if number in self._by_number]
+
+    def _give_ids(self, subscription: Subscription, ids: Ids, index: int) -> None:
         """An event class that the cluster does not know yet is expected with its next build."""
-        subscription = self._by_number.get(answer.request - LOOKUPS)
-        if subscription is None:
-            return
-        if (position := subscription.unconfirmed) and position[0] > answer.index:
+        if (position := subscription.unconfirmed) and position[0] > index:
             # The leader has answered, so its log ends before that position.
             point = restore_point(self.cluster_id)
-            self._fail_beyond(
-                subscription, min(answer.index, point.last_index if point else answer.index)
-            )
+            self._fail_beyond(subscription, min(index, point.last_index if point else index))
             return
         subscription.unconfirmed = None
         if (named := subscription.named) is None:
             return
-        ids = ids_in(answer)
         if named.actor_name and named.actor_name not in ids.assigned:
             self._fail(subscription, unknown_name(named.actor_name))
             return
@@ -258,7 +285,7 @@ class Subscriptions:
         subscription.live = not frame.partial
         if (position := subscription.unconfirmed) and position[0] > frame.index:
             # This replica may only be behind. Any query tells how far the log really goes.
-            self.out.append(ids_query(self.session, LOOKUPS + subscription.number, []))
+            self._look_up(subscription, [])
         else:
             subscription.unconfirmed = None
         if subscription.position is None:
@@ -361,9 +388,18 @@ class Subscriptions:
         if subscription.named is None:
             self._subscribe(subscription)
         else:
-            self.out.append(
-                ids_query(self.session, LOOKUPS + subscription.number, subscription.named.names)
-            )
+            self._look_up(subscription, subscription.named.names)
+
+    def _look_up(self, subscription: Subscription, names: list[str]) -> None:
+        """A burst of subscriptions shares one query. None joins a query that has been sent, whose
+        answer could be older than the subscription."""
+        lookup = self._lookups.get(self._last_lookup)
+        if lookup is None or lookup.names != names or self.out[-1:] != [lookup.frame]:
+            self._last_lookup += 1
+            lookup = _Lookup(ids_query(self.session, self._last_lookup, names), names)
+            self._lookups[self._last_lookup] = lookup
+            self.out.append(lookup.frame)
+        lookup.numbers.append(subscription.number)
 
     def _subscribe(self, subscription: Subscription) -> None:
         self.out.append(

@@ -106,6 +106,7 @@ generation is also collected this often, while there is work."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
 SLEEP_NS = 100_000_000
+READS = (slots.QUERY, slots.SUBSCRIBE)
 CATCHING_UP_AS_FOLLOWER = slots.CATCH_UP | slots.SILENT
 """The tag of an entry whose outputs no client can have seen on this replica."""
 ENTRY_ACTIVITIES: dict[int, Activity] = {
@@ -236,13 +237,10 @@ class Logic:
             return 0
         started_ns = monotonic_ns()
         last_index = 0
-        for kind, tag, slot in self._answer_queries(run):
+        for kind, tag, slot in self._take_reads(run):
             if kind == slots.ENTRY:
                 if self.replay.verdict.finding is not Finding.HALTED:
                     last_index = self._apply_entry(slot, tag)
-            elif kind == slots.SUBSCRIBE:
-                if not self.replay.verdict.is_wrong:
-                    self._send(self.reads.subscribe(self.machine, bytes(slot), self.reads.needed))
             elif kind == slots.READ_TIME:
                 self.reads.needed = NeededTime.unpack(slot)
             elif kind == slots.SKIP:
@@ -321,7 +319,7 @@ class Logic:
         """Whether there may be work that no ring shows: a child that exited just before the wait,
         a failure or a quarantine to report, effects to regroup, or a slice of an upgrade or a
         subscription."""
-        if self.reads.subscriptions and not self.replay.verdict.is_wrong:
+        if self.reads.has_subscriptions and not self.replay.verdict.is_wrong:
             return True
         if self.reports.is_pending(self.machine) or self.builds.preparer.has_work:
             return True
@@ -490,16 +488,20 @@ class Logic:
             for record in self.machine.unsettled:
                 self._propose(EntryKind.QUARANTINE, record.encode())
 
-    def _answer_queries(self, run: memoryview) -> Iterator[tuple[int, int, memoryview]]:
-        """Answer the queries of a run in order, and yield (type, tag, slot) for its other slots."""
+    def _take_reads(self, run: memoryview) -> Iterator[tuple[int, int, memoryview]]:
+        """Answer the queries of a run in order, queue its subscriptions, and yield (type, tag, slot)
+        for its other slots."""
         while run:
             kind, tag, slot = next(slots.slots_of(run))
             done = slots.padded(len(slot))
-            if kind != slots.QUERY:
+            if kind not in READS:
                 yield kind, tag, slot
-            elif (
-                not self.replay.verdict.is_wrong
-            ):  # Otherwise the client retries after our restart.
+            elif self.replay.verdict.is_wrong:
+                pass  # The client retries after our restart.
+            elif kind == slots.SUBSCRIBE:
+                refusals, done = self.reads.receive(run)
+                self._send(refusals)
+            else:
                 began_ns = self.clock_ns()
                 self._request_costs.begin(began_ns)
                 answers, done = self.reads.answer(self.machine, run)
@@ -519,7 +521,7 @@ class Logic:
 
     def _continue_reads(self) -> int:
         """Returns whether a subscription has had a slice."""
-        had_slice = bool(self.reads.subscriptions)
+        had_slice = self.reads.has_subscriptions
         for answer in self.reads.work(self.machine):
             self._send(answer)
             self._collect(len(answer))

@@ -8,9 +8,10 @@ write, a query gets the old time, but a guard does not, and a subscription goes 
 A subscription that wants past events scans all that are retained, and may have to run the guards of many
 actors. So these are served in slices, between which entries are applied, and each is answered as if it
 had arrived last. Sessions take turns, so that one client's burst does not delay another's subscription.
+Even sorting thousands by session would hold up the entries behind them, so that is done in slices too.
 """
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from functools import partial
@@ -98,15 +99,22 @@ class Reads:
     needed: NeededTime = field(default=NeededTime(), init=False)
     """For the reads that arrive now."""
     timed: TimedReads = field(init=False)
-    subscriptions: _Turns = field(factory=_Turns, init=False)
+    _arrived: deque[tuple[bytes, NeededTime]] = field(factory=deque, init=False)
+    """The subscriptions that nothing has looked at yet."""
+    _turns: _Turns = field(factory=_Turns, init=False)
 
     def __attrs_post_init__(self) -> None:
         self.timed = TimedReads(self.clock_ns)
 
     @property
+    def has_subscriptions(self) -> bool:
+        """Whether any needs a slice."""
+        return bool(self._arrived or self._turns)
+
+    @property
     def are_waiting(self) -> bool:
         """Whether `work` has anything to do."""
-        return bool(self.subscriptions or self.timed.waiting)
+        return bool(self._arrived or self._turns or self.timed.waiting)
 
     def answer(self, machine: Machine, run: memoryview) -> tuple[bytes, int]:
         """Answer a batch of the queries at the start of a run. Also returns the bytes consumed."""
@@ -119,21 +127,39 @@ class Reads:
             answers += self._wait_for_time(guard.aborted.popleft(), needed)
         return answers, done
 
-    def subscribe(self, machine: Machine, slot: bytes, needed: NeededTime) -> bytes:
+    def receive(self, run: memoryview) -> tuple[bytes, int]:
+        """Keep the subscriptions at the start of a run for `work`. Returns the refusals of those
+        that find no room, and the bytes consumed."""
+        refusals, done = bytearray(), 0
+        for kind, _, slot in slots.slots_of(run):
+            if kind != slots.SUBSCRIBE:
+                break
+            done += slots.padded(len(slot))
+            if len(self._arrived) < SUBSCRIPTIONS_MAX:
+                self._arrived.append((bytes(slot), self.needed))
+            else:
+                refusals += pack_refused(bytes(slot), slots.REFUSED_NOT_READY)
+        return bytes(refusals), done
+
+    def _subscribe(self, machine: Machine, slot: bytes, needed: NeededTime) -> bytes:
         """Answer a subscription now if it wants no past events, or else queue it."""
         flags = SUBSCRIBE.unpack_from(slot)[-1]
         if flags & SUBSCRIBE_FROM_NOW:
             return machine.subscribe(slot)
-        if len(self.subscriptions) >= SUBSCRIPTIONS_MAX:
+        if len(self._turns) >= SUBSCRIPTIONS_MAX:
             return pack_refused(slot, slots.REFUSED_NOT_READY)
-        self.subscriptions.add(_Subscription(slot, needed))
+        self._turns.add(_Subscription(slot, needed))
         return b""
 
     def work(self, machine: Machine) -> Iterator[bytes]:
-        """Give the subscriptions one slice, and resume the reads whose wait is over."""
+        """Give the new subscriptions and the queued ones a slice each, and resume the reads whose
+        wait is over."""
         turn = _Slice(self.clock_ns)
-        while self.subscriptions and not turn.is_over():
-            yield self._continue(machine, self.subscriptions.take())
+        while self._arrived and not turn.is_over():
+            yield self._subscribe(machine, *self._arrived.popleft())
+        turn = _Slice(self.clock_ns)
+        while self._turns and not turn.is_over():
+            yield self._continue(machine, self._turns.take())
         for slot, obstacle in self.timed.take_due(machine.state.time_ns, self.needed):
             yield self._resume(machine, slot, obstacle)
 
@@ -142,8 +168,10 @@ class Reads:
         stopping = NeededTime(reason=slots.REFUSED_DRAINING)
         for slot, obstacle in self.timed.take_due(machine.state.time_ns, stopping):
             yield self._resume(machine, slot, obstacle)
-        while self.subscriptions:
-            yield pack_refused(self.subscriptions.take().slot, stopping.reason)
+        while self._arrived:
+            yield pack_refused(self._arrived.popleft()[0], stopping.reason)
+        while self._turns:
+            yield pack_refused(self._turns.take().slot, stopping.reason)
 
     def _wait_for_time(self, slot: bytes, needed: NeededTime) -> bytes:
         is_waiting = self.timed.add(slot, needed)
@@ -161,14 +189,14 @@ class Reads:
         except TimeHidden:
             return self._wait_for_time(slot, needed)
         if not answer:
-            self.subscriptions.add(_Subscription(slot, needed, check))
+            self._turns.add(_Subscription(slot, needed, check))
         return answer
 
     def _resume(self, machine: Machine, slot: bytes, obstacle: NeededTime | None) -> bytes:
         if obstacle is not None and obstacle.reason in ELSEWHERE:
             return pack_refused(slot, obstacle.reason, obstacle.hint)
         if slots.HEADER.unpack_from(slot)[1] == slots.SUBSCRIBE:
-            return self.subscribe(machine, slot, NeededTime())
+            return self._subscribe(machine, slot, NeededTime())
         if obstacle is None:
             return self._run(machine, slot)
         with machine.hiding_time(OBSTACLES[obstacle.reason], only_from_guards=True):

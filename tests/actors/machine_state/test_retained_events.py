@@ -66,6 +66,21 @@ def test_retention_is_bounded_by_count_and_bytes_and_the_floor_is_the_last_dropp
         assert (slots_of(run), count, partial) == (rest, len(rest), False)
 
 
+def test_a_search_by_key_finds_what_a_list_does_while_blocks_come_and_go() -> None:
+    rng = random.Random(5)
+    events, sent = RetainedEvents(3_000, 1 << 20), []
+    for index in range(1, 10_000):
+        key = b"%d" % rng.randrange(rng.choice((3, 5_000))) if index % 50 else b""
+        sent.append((key, event_slot(index, key=key)))
+        events.keep(sent[-1][1])
+        if index % 37 == 0:
+            wanted = rng.choice(sent[-4_000:])[0] or b"absent"
+            after = rng.choice((0, rng.randrange(index + 1)))
+            kept = sent[max(after, index - len(events)) :]
+            run, _, _ = events.kept.after(after, 0, 1, 0, wanted, 1 << 30)
+            assert slots_of(run) == [slot for key, slot in kept if key == wanted]
+
+
 def test_a_transfer_emits_one_numbered_event_before_its_reply() -> None:
     fold = Folded(app)
     fold.ask("a", Deposit(10))
