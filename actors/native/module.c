@@ -26,7 +26,7 @@
  *   convert_instances  machine/upgrade/converting/build_change.c         actors for another build of the application
  *   take_commands   machine/recording/slot_columns.c            an entry's commands and events in columns, for the tools
  *   compare_actors  machine/recording/field_changes.c           the fields that a command has changed, for the console
- *   encodes_in_place  snapshot/in_place.c             writes values of the state without touching them
+ *   fits_in_place   snapshot/in_place.c               whether a value of the state has exactly its declared types
  *   keys_before     cache/dict_keys.c                 the keys of a dict from any position
  *   plain_sets      cache/plain_sets.c                the cache's SETs without options
  *   SessionCore     runtime/client/session.c          the clients' requests, replies and events; they share the codec

@@ -34,7 +34,7 @@ static PyObject *slot_value(PyObject *object, Py_ssize_t offset) { return *(PyOb
 
 static int write_encoded(struct in_place *walk, PyObject *bytes)
 {
-    return write_run(walk->at, walk->end, (const uint8_t *)PyBytes_AsString(bytes), (size_t)Py_SIZE(bytes));
+    return !walk->at || write_run(walk->at, walk->end, (const uint8_t *)PyBytes_AsString(bytes), (size_t)Py_SIZE(bytes));
 }
 
 /* Scalars */
@@ -50,6 +50,24 @@ static int write_text(struct in_place *walk, PyObject *text)
     return done;
 }
 
+/* Whether `write_value` would accept a value of this kind. */
+static int is_writable(PyObject *value, unsigned int kind)
+{
+    int is_declined = 0;
+    if (kind == HOLDS_INT)
+        PyLong_AsLongLongAndOverflow(value, &is_declined);
+    if (kind == HOLDS_STR && (is_declined = !PyUnicode_AsUTF8AndSize(value, NULL)))
+        PyErr_Clear(); /* msgspec raises this error again */
+    return !is_declined;
+}
+
+static int write_plain(struct in_place *walk, PyObject *value, unsigned int kind)
+{
+    if (!walk->at)
+        return is_writable(value, kind);
+    return kind == HOLDS_STR ? write_text(walk, value) : write_of_kind(walk->at, walk->end, value, kind);
+}
+
 static int write_leaf(struct in_place *walk, PyObject *encode, PyObject *value)
 {
     PyObject *new_bytes = PyObject_Vectorcall(encode, &value, 1, NULL);
@@ -62,6 +80,8 @@ static int write_leaf(struct in_place *walk, PyObject *encode, PyObject *value)
 
 static int write_decimal(struct in_place *walk, PyObject *decimal)
 {
+    if (!walk->at)
+        return 1;
     PyObject *new_text = PyObject_Str(decimal);
     int done = write_value(walk->at, walk->end, new_text);
     Py_XDECREF(new_text);
@@ -73,6 +93,8 @@ static int write_uuid(struct in_place *walk, PyObject *number)
 {
     if (!number || !PyLong_CheckExact(number))
         return 0;
+    if (!walk->at)
+        return 1;
     PyObject *new_shift = PyLong_FromLong(64);
     PyObject *new_high = new_shift ? PyNumber_Rshift(number, new_shift) : NULL;
     Py_XDECREF(new_shift);
@@ -89,12 +111,21 @@ static int write_uuid(struct in_place *walk, PyObject *number)
 
 /* Containers */
 
+static int write_head(struct in_place *walk, Py_ssize_t kind, Py_ssize_t count)
+{
+    if (!walk->at)
+        return 1;
+    if (kind == AS_MAP)
+        return write_map_head(walk->at, walk->end, (size_t)count);
+    return write_array_head(walk->at, walk->end, (size_t)count);
+}
+
 static int write_array(struct in_place *walk, Py_ssize_t kind, PyObject *details, PyObject *items, Py_ssize_t holders)
 {
     int is_list = PyList_Check(items);
     if (kind == AS_TUPLE && Py_SIZE(items) != Py_SIZE(details))
         return 0;
-    int done = write_array_head(walk->at, walk->end, (size_t)Py_SIZE(items));
+    int done = write_head(walk, kind, Py_SIZE(items));
     for (Py_ssize_t at = 0; done && at < Py_SIZE(items); at++) {
         PyObject *place = kind == AS_TUPLE ? PyTuple_GetItem(details, at) : details;
         PyObject *item = is_list ? PyList_GetItem(items, at) : PyTuple_GetItem(items, at);
@@ -105,21 +136,21 @@ static int write_array(struct in_place *walk, Py_ssize_t kind, PyObject *details
 
 static int write_map(struct in_place *walk, PyObject *places, PyObject *dict, Py_ssize_t holders)
 {
+    PyObject *key_place = PyTuple_GetItem(places, 0), *value_place = PyTuple_GetItem(places, 1);
     PyObject *key, *value;
-    int done = write_map_head(walk->at, walk->end, (size_t)PyDict_Size(dict));
+    int done = write_head(walk, AS_MAP, PyDict_Size(dict));
     for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);)
-        done = write_in_place(walk, PyTuple_GetItem(places, 0), key, holders) &&
-               write_in_place(walk, PyTuple_GetItem(places, 1), value, holders);
+        done = write_in_place(walk, key_place, key, holders) && write_in_place(walk, value_place, value, holders);
     return done;
 }
 
 static int write_typed_dict(struct in_place *walk, PyObject *places, PyObject *dict)
 {
     PyObject *key, *value;
-    int done = write_map_head(walk->at, walk->end, (size_t)PyDict_Size(dict));
+    int done = write_head(walk, AS_MAP, PyDict_Size(dict));
     for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);) {
         PyObject *place = PyUnicode_CheckExact(key) ? PyDict_GetItem(places, key) : NULL;
-        done = place && write_text(walk, key) && write_in_place(walk, place, value, 1);
+        done = place && write_plain(walk, key, HOLDS_STR) && write_in_place(walk, place, value, 1);
     }
     return done;
 }
@@ -135,7 +166,7 @@ static int write_container(struct in_place *walk, PyObject *form, PyObject *cont
     if (convert == Py_None)
         return kind == AS_MAP ? write_map(walk, details, container, 1) : write_array(walk, kind, details, container, 1);
     if (!count)
-        return kind == AS_MAP ? write_map_head(walk->at, walk->end, 0) : write_array_head(walk->at, walk->end, 0);
+        return write_head(walk, kind, 0);
 
     /* The copy is a second holder of each item. */
     PyObject *new_copy = PyObject_Vectorcall(convert, &container, 1, NULL);
@@ -173,7 +204,7 @@ static int write_record(struct in_place *walk, PyObject *details, PyObject *reco
     if (PyTuple_GetItem(details, RECORD_HAS_DICT) == Py_True && !(dict = borrow_dict(record)))
         return 0;
     Py_ssize_t unwritten = dict ? PyDict_Size(dict) : 0;
-    int done = write_map_head(walk->at, walk->end, (size_t)Py_SIZE(fields) + (Py_SIZE(tag) > 0)) && write_encoded(walk, tag);
+    int done = write_head(walk, AS_MAP, Py_SIZE(fields) + (Py_SIZE(tag) > 0)) && write_encoded(walk, tag);
     for (Py_ssize_t at = 0; done && at < Py_SIZE(fields); at++) {
         PyObject *field = PyList_GetItem(fields, at);
         PyObject *name = PyTuple_GetItem(field, FIELD_NAME);
@@ -185,7 +216,8 @@ static int write_record(struct in_place *walk, PyObject *details, PyObject *reco
             value = PyDict_GetItem(dict, name);
             unwritten--;
         }
-        done = write_value(walk->at, walk->end, name) && write_in_place(walk, PyTuple_GetItem(field, FIELD_PLACE), value, 1);
+        done = !walk->at || write_value(walk->at, walk->end, name);
+        done = done && write_in_place(walk, PyTuple_GetItem(field, FIELD_PLACE), value, 1);
     }
     return done && !unwritten; /* a snapshot would lose an attribute that is not a field */
 }
@@ -219,7 +251,7 @@ int write_in_place(struct in_place *walk, PyObject *place, PyObject *value, Py_s
         return 0;
     unsigned int plain_kind = kind_of(value) & (unsigned int)number_at(place, PLACE_PLAIN_KINDS);
     if (plain_kind)
-        return plain_kind == HOLDS_STR ? write_text(walk, value) : write_value(walk->at, walk->end, value);
+        return write_plain(walk, value, plain_kind);
 
     PyTypeObject *class = is_tracked(value) ? shape_of(value)->type : Py_TYPE(value);
     PyObject *form = PyDict_GetItem(PyTuple_GetItem(place, PLACE_FORMS), (PyObject *)class);
@@ -231,20 +263,14 @@ int write_in_place(struct in_place *walk, PyObject *place, PyObject *value, Py_s
     return write_form(&inside, form, value);
 }
 
-static PyObject *encodes_in_place(PyObject *Py_UNUSED(module), PyObject *arguments)
+static PyObject *fits_in_place(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     PyObject *place, *value;
-    const char *expected;
-    Py_ssize_t length;
-    if (!PyArg_ParseTuple(arguments, "O!Oy#", &PyTuple_Type, &place, &value, &expected, &length))
+    if (!PyArg_ParseTuple(arguments, "O!O", &PyTuple_Type, &place, &value))
         return NULL;
-    uint8_t *start = PyMem_Malloc((size_t)length), *at = start;
-    if (!start)
-        return PyErr_NoMemory();
-    struct in_place walk = {.at = &at, .end = start + length, .items_max = PY_SSIZE_T_MAX};
-    int is_same = write_in_place(&walk, place, value, Py_REFCNT(value)) && at == walk.end && memcmp(start, expected, (size_t)length) == 0;
-    PyMem_Free(start);
-    return PyErr_Occurred() ? NULL : PyBool_FromLong(is_same);
+    struct in_place walk = {.items_max = PY_SSIZE_T_MAX};
+    int fits = write_in_place(&walk, place, value, Py_REFCNT(value));
+    return PyErr_Occurred() ? NULL : PyBool_FromLong(fits);
 }
 
 static PyObject *slot_offset_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
@@ -258,7 +284,7 @@ static PyObject *slot_offset_from_python(PyObject *Py_UNUSED(module), PyObject *
 int add_in_place(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"encodes_in_place", encodes_in_place, METH_VARARGS, "(place, value, bytes): whether in_place.h writes it as these bytes."},
+        {"fits_in_place", fits_in_place, METH_VARARGS, "(place, value): whether in_place.h would write it."},
         {"slot_offset", slot_offset_from_python, METH_VARARGS, "(class, name): where an instance keeps that slot's value."},
         {NULL, NULL, 0, NULL},
     };

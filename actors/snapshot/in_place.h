@@ -10,7 +10,7 @@
 #include "conversions.h"
 
 struct in_place {
-    uint8_t **at; /* as in msgpack_writer.h */
+    uint8_t **at; /* as in msgpack_writer.h; NULL: the walk only checks the value */
     const uint8_t *end;
     Py_ssize_t items_max; /* a longer container is declined */
     int depth;

@@ -1,8 +1,8 @@
 """Strict mode, for tests: finds state that a snapshot would not keep, at the command that made it.
 
-After each command every actor that it touched is encoded, decoded and compared, value by value and
-type by type. This finds True in an int field, a tuple in a list field, a value of a subclass, and
-one mutable object in two places. Replies and events are decoded as a client would decode them.
+After each command every actor that it touched must come back from its encoding unchanged, value by
+value and type by type. This finds True in an int field, a tuple in a list field, a value of a
+subclass, and one mutable object in two places. Replies and events are decoded as by a client.
 
 The checks are for writes that bypass the undo log, so they have to cover the whole actor. One walk in C
 clears most actors (snapshot/in_place.h), and Python looks only at the others. That walk still grows
@@ -66,12 +66,12 @@ def check_committed(
 
 def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     """Check that an actor survives serialization unchanged."""
-    where = f"{actor.name} {key!r}"
-    body = encoded(actor, key, instance)
     layout = _layout_of(actor.cls)
-    has_exact_types = _native.encodes_in_place(layout.place, instance, body)
+    has_exact_types = _native.fits_in_place(layout.place, instance)
     if has_exact_types and layout.decodes_surely:
         return
+    where = f"{actor.name} {key!r}"
+    body = encoded(actor, key, instance)
     try:
         decoded = actor.decode(body)
     except Exception as error:

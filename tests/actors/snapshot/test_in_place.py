@@ -50,6 +50,7 @@ def test_every_type_is_written_in_place_with_the_bytes_of_msgspec(sample):
         (run,) = runs(table, int, cls, encode_part, verify=False)
         assert type(run) is Run, hint
         assert run.payload == integers.encode([table[1]]), hint
+        assert _native.fits_in_place(Layout(cls).place, table[1]), hint
 
 
 @pytest.mark.parametrize("size", [65_535, 65_536, 70_000])
@@ -65,7 +66,7 @@ def test_every_type_is_written_in_place_with_the_bytes_of_msgspec(sample):
 def test_strict_mode_clears_values_of_any_length_in_c(hint, make, size):
     cls = holder_of(hint)
     instance = cls(make(size))
-    assert _native.encodes_in_place(Layout(cls).place, instance, integers.encode(instance))
+    assert _native.fits_in_place(Layout(cls).place, instance)
 
 
 @dataclass
@@ -78,22 +79,33 @@ def with_note(line):
     return line
 
 
+DECLINED = [
+    (list[int], lambda: (1,)),
+    (list[int], lambda: [True]),
+    (list[float], lambda: [1]),
+    (list[int], lambda: [2**64]),
+    (tuple[int, int], lambda: (1, 2, 3)),
+    (list[list[int]], lambda: [[]] * 2),
+    (deque[list[int]], lambda: deque([[]] * 2)),
+    (list[tuple[list[int]]], lambda: [([],)] * 2),
+    (Table[int, Line], lambda: Table(dict.fromkeys((1, 2), Line(Decimal(1))))),
+    (Line, lambda: Line("1")),
+    (Line, lambda: with_note(Line(Decimal(1)))),
+    (datetime, lambda: datetime.fromisoformat("2030-01-01")),
+]
+
+
+@pytest.mark.parametrize(("hint", "make"), [*DECLINED, (list[str], lambda: ["\ud800"])])
+def test_a_walk_that_only_checks_declines_the_same_values(hint, make):
+    cls = holder_of(hint)
+    assert not _native.fits_in_place(Layout(cls).place, cls(make()))
+
+
 @pytest.mark.parametrize(
     ("hint", "make"),
     [
-        (list[int], lambda: (1,)),
-        (list[int], lambda: [True]),
-        (list[float], lambda: [1]),
-        (list[int], lambda: [2**64]),
+        *DECLINED,
         (list[int], lambda: [0] * (SPLIT_ITEMS + 1)),
-        (tuple[int, int], lambda: (1, 2, 3)),
-        (list[list[int]], lambda: [[]] * 2),
-        (deque[list[int]], lambda: deque([[]] * 2)),
-        (list[tuple[list[int]]], lambda: [([],)] * 2),
-        (Table[int, Line], lambda: Table(dict.fromkeys((1, 2), Line(Decimal(1))))),
-        (Line, lambda: Line("1")),
-        (Line, lambda: with_note(Line(Decimal(1)))),
-        (datetime, lambda: datetime.fromisoformat("2030-01-01")),
         (Annotated[int, msgspec.Meta(ge=0)], lambda: -1),
     ],
 )
