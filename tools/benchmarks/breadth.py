@@ -1,9 +1,10 @@
 """The paths that no other benchmark times, each next to a floor or a peer from the same run.
 
     python -m leftfold.tools.benchmarks.breadth [--group NAME ...] [--app NAME ...] [--json]
+    python -m leftfold.tools.benchmarks.breadth --logs DIRECTORY [--prepare]
 
 A ratio that stands out shows where to look next. The groups are in paths/. Times are CPU time, unless
-a row names a wait. The mirror's row needs PostgreSQL's server.
+a row names a wait. The rows next to COPY need PostgreSQL's server.
 """
 
 import tempfile
@@ -14,13 +15,14 @@ from typing import Annotated, Any
 from attrs import frozen
 from rich.table import Table
 
+from ...runtime.errors import OperatorError
 from ..terminal.console import stdout_console
 from .measure.report import Directory, Flag, machine, program
 from .paths import releases, subscriptions, testing, tools
 from .paths.apps import SUBJECTS
 from .paths.costs import Row
 
-GROUPS = ("tools", "releases", "subscriptions", "folded", "simulate")
+GROUPS = ("tools", "upgrade", "releases", "subscriptions", "folded", "simulate")
 
 
 @frozen
@@ -36,20 +38,31 @@ class Sizes:
 def run(
     sizes: Sizes,
     groups: Annotated[Sequence[str], Flag("what to measure", "--group", GROUPS)] = GROUPS,
-    apps: Annotated[Sequence[str], Flag("for tools and simulate", "--app", (*SUBJECTS,))] = (
-        *SUBJECTS,
-    ),
+    apps: Annotated[
+        Sequence[str], Flag("for tools, upgrade and simulate", "--app", (*SUBJECTS,))
+    ] = (*SUBJECTS,),
     directory: Directory = None,
+    logs: Annotated[Path | None, Flag("keep the logs of releases here, for later runs")] = None,
+    prepare: Annotated[bool, Flag("only write those logs, which takes minutes")] = False,
 ) -> dict[str, Any]:
     """The rows of these groups."""
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
-        rows = [row for group in groups for row in _rows(group, Path(scratch), sizes, apps)]
+    if prepare:
+        if logs is None:
+            raise OperatorError("--prepare needs a directory: add --logs.")
+        releases.prepare(logs.resolve(), sizes.releases)
+        groups = ()
+    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as name:
+        scratch = Path(name)
+        logs = (logs or scratch).resolve()
+        rows = [row for group in groups for row in _rows(group, scratch, logs, sizes, apps)]
     return {"machine": machine(), "rows": [row._asdict() for row in rows]}
 
 
-def _rows(group: str, scratch: Path, sizes: Sizes, apps: Sequence[str]) -> Iterator[Row]:
+def _rows(
+    group: str, scratch: Path, logs: Path, sizes: Sizes, apps: Sequence[str]
+) -> Iterator[Row]:
     if group == "releases":
-        yield from releases.measure(scratch, sizes.releases)
+        yield from releases.measure(logs, sizes.releases)
     elif group == "subscriptions":
         yield from subscriptions.measure(scratch, sizes.subscriptions)
     elif group == "folded":
@@ -59,6 +72,8 @@ def _rows(group: str, scratch: Path, sizes: Sizes, apps: Sequence[str]) -> Itera
             project = scratch / f"{group}-{app}"
             if group == "tools":
                 rows = tools.measure(project, SUBJECTS[app], sizes.actors)
+            elif group == "upgrade":
+                rows = tools.measure_upgrade(project, SUBJECTS[app], sizes.actors)
             else:
                 rows = testing.measure_simulate(project, SUBJECTS[app])
             yield from (row._replace(path=f"{app}, {row.path}") for row in rows)
@@ -70,7 +85,8 @@ def show(results: dict[str, Any]) -> None:
     for row in (Row(**fields) for fields in results["rows"]):
         cost, floor = (f"{amount:,.2f} {row.unit}" for amount in (row.amount, row.floor_amount))
         table.add_row(row.path, cost, row.floor, floor, f"{row.amount / row.floor_amount:,.1f}")
-    stdout_console().print(table)
+    if table.rows:
+        stdout_console().print(table)
 
 
 main = program(run, show)

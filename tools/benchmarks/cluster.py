@@ -88,7 +88,7 @@ FULL = Sizes()
 
 @define(eq=False)
 class Cluster:
-    """Three replicas of the ledger."""
+    """Three replicas."""
 
     members: Members
 
@@ -145,9 +145,9 @@ class Cluster:
 
 
 @contextmanager
-def running(directory: Path) -> Generator[Cluster]:
+def running(directory: Path, app: str = load.APP) -> Generator[Cluster]:
     """Run a new cluster in this directory for the duration of the block."""
-    layout = Layout.bootstrap(directory / "cluster", load.APP, 3, 0)
+    layout = Layout.bootstrap(directory / "cluster", app, 3, 0)
     with (directory / "output.txt").open("ab") as errors:
         members = Members(layout, errors=errors)
         try:

@@ -16,11 +16,13 @@ from datetime import timedelta
 from decimal import Decimal
 from leftfold import Actor, App, Rejected, command, event, index, query, timer
 
+Key = str
+
 @event
 class Opened:
     balance: Decimal
 
-class Item(Actor[str]):
+class Item(Actor[Key]):
     owner: str = index("")
     balance: Decimal = Decimal(0)
     reviews: int = 0
@@ -50,6 +52,8 @@ from enum import Enum
 from uuid import UUID
 from leftfold import Actor, App, Rejected, command, event, index, query
 
+Key = UUID
+
 class Stage(Enum):
     BOOKED = "booked"
     DELIVERED = "delivered"
@@ -69,7 +73,7 @@ class Booked:
     parcels: list[Parcel]
     at: datetime
 
-class Item(Actor[UUID]):
+class Item(Actor[Key]):
     owner: str = index("")
     parcels: list[Parcel] = []
     labels: set[str] = set()

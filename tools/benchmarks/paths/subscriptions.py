@@ -9,13 +9,13 @@ from pathlib import Path
 from typing import Any
 
 from ....runtime.client import BlockingClient, Client
-from ....runtime.errors import OperatorError
-from ....runtime.supervisor.supervisor import read_status
 from ...replicas.child_process import Child
+from ..cluster import running
 from ..load import plain_bank_app
 from .costs import Row
 
 Account: Any = plain_bank_app.Account  # Type checkers take its `leftfold` for another package.
+APP = f"{plain_bank_app.__name__}:app"
 HOST = "127.0.0.1"
 RETAINED_PER_SUBSCRIPTION = 12
 """With 8,000, nearly as many events as a replica retains."""
@@ -25,16 +25,22 @@ QUIET_S = 1.0
 
 
 def measure(scratch: Path, count: int) -> Iterator[Row]:
-    """A burst has this many subscriptions. An event is timed with half as many, and a twentieth."""
-    replica = Child(f"{plain_bank_app.__name__}:app", scratch / "subscriptions")
+    """A burst has this many subscriptions, or a quarter more on three replicas. An event is timed
+    with half as many, and a twentieth."""
+    replica = Child(APP, scratch / "subscriptions")
     replica.start()
     try:
         few, many = max(1, count // 20), count // 2
         few_us, many_us = (asyncio.run(_event_us(replica.port, each)) for each in (few, many))
         yield Row(f"an event, with {many:,} subscriptions", many_us, "µs", f"with {few:,}", few_us)
-        yield _burst(replica, count)
+        yield _burst(replica.port, count)
     finally:
         replica.kill()
+    with running(scratch, APP) as cluster:
+        _, port = cluster.address()
+        term = cluster.term()
+        row = _burst(port, count + count // 4)
+        yield row._replace(path=f"{row.path} on three replicas ({cluster.term() - term} elections)")
 
 
 def _emitting(key: str) -> tuple[str, Any]:
@@ -55,25 +61,22 @@ async def _event_us(port: int, count: int) -> float:
         return (time.process_time() - began_s) / TIMED_EVENTS * 1e6
 
 
-def _burst(replica: Child, count: int) -> Row:
+def _burst(port: int, count: int) -> Row:
     keys = [f"user-{number}" for number in range(count)]
-    with BlockingClient(HOST, replica.port) as client:
+    with BlockingClient(HOST, port) as client:
         client.ask_many(map(_emitting, ["busy"] * (count * RETAINED_PER_SUBSCRIPTION) + keys))
-    term = read_status(replica.directory)["term"]
     ours, theirs = multiprocessing.Pipe()
-    other = multiprocessing.get_context("fork").Process(target=_wait, args=(replica.port, theirs))
+    other = multiprocessing.get_context("fork").Process(target=_wait, args=(port, theirs))
     other.start()
     theirs.close()
     try:
         quiet_s = ours.recv()
-        asyncio.run(_subscribe(replica.port, keys))
+        asyncio.run(_subscribe(port, keys))
         ours.send(None)
         longest_s = ours.recv()
     finally:
         other.kill()
         other.join()
-    if read_status(replica.directory)["term"] != term:
-        raise OperatorError("The burst of subscriptions has caused an election.")
     path = f"another client's longest wait, during {count:,} subscriptions"
     return Row(path, longest_s * 1e3, "ms", "before them", quiet_s * 1e3)
 

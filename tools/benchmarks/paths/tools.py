@@ -9,7 +9,8 @@ import json
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
 from importlib import import_module
 from pathlib import Path
 
@@ -32,6 +33,13 @@ decode, encode = msgspec.json.Decoder().decode, msgspec.json.Encoder().encode
 for line in open(sys.argv[1], "rb"):
     sys.stdout.buffer.write(encode(decode(line)) + b"\\n")
 """
+ONE_QUERY = """
+import sys
+from leftfold import BlockingClient
+from measured import Item, Key
+with BlockingClient("127.0.0.1", int(sys.argv[1])) as client:
+    client.at(Item, Key(sys.argv[2])).read()
+"""
 REPLAYING = {
     "replay": "replay data",
     "log stat": "log stat data",
@@ -46,6 +54,28 @@ REPLAYING = {
 
 def measure(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
     """Give a replica in this new directory that many actors, and run each tool."""
+    with _loaded(project, subject, actors) as bench:
+        yield from bench.replaying()
+        yield from bench.starting()
+        if not postgresql_bank.missing():
+            yield from asyncio.run(bench.in_postgresql())
+        yield from bench.writing_json()
+    yield bench.reload()
+
+
+def measure_upgrade(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
+    """Likewise for `upgrade --check`, of a release that changes no answer."""
+    with _loaded(project, subject, actors) as bench:
+        restart_s = bench.restart_s()
+        release = project / "release"
+        release.mkdir()
+        (release / "measured.py").write_text(subject.source.replace(REASON, "no"))
+        check = leftfold(release, f"upgrade --check {APP} --dir ../data")
+        yield Row("upgrade --check", check.cpu_s, "s", "a restart", restart_s)
+
+
+@contextmanager
+def _loaded(project: Path, subject: Subject, actors: int) -> Generator["Bench"]:
     project.mkdir()
     (project / "measured.py").write_text(subject.source)
     replica = Child(APP, project / "data", environment={"PYTHONPATH": str(project)})
@@ -53,13 +83,9 @@ def measure(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
     replica.start()
     try:
         bench.load(actors)
-        yield from bench.replaying()
-        yield from bench.writing_json()
-        if not postgresql_bank.missing():
-            yield asyncio.run(bench.in_postgresql())
+        yield bench
     finally:
         replica.kill()
-    yield bench.reload()
 
 
 @define
@@ -80,21 +106,29 @@ class Bench:
         leftfold(self.project, self._export("events.jsonl"))  # The cluster now holds events for it.
         leftfold(self.project, f"import {APP} --from opening.jsonl --once --dir data")
 
-    def replaying(self) -> Iterator[Row]:
-        """The tools that read the whole log."""
+    def restart_s(self) -> float:
+        """Kill the replica, and let it replay its log."""
         self.replica.kill()
         self.replica.start()
         # The other processes spin, so their time says nothing.
         pids = self.replica.process.pid, read_status(self.replica.directory)["pids"]["logic"]
-        floor = "a restart", sum(map(cpu_time_ns, pids)) / 1e9
+        return sum(map(cpu_time_ns, pids)) / 1e9
+
+    def replaying(self) -> Iterator[Row]:
+        """The tools that read the whole log."""
+        floor = "a restart", self.restart_s()
         for name, words in REPLAYING.items():
             yield Row(name, leftfold(self.project, words).cpu_s, "s", *floor)
         yield Row("the console", console_cost(self.project).cpu_s, "s", *floor)
-        release = self.project / "release"
-        release.mkdir()
-        (release / "measured.py").write_text(self.subject.source.replace(REASON, "no"))
-        check = leftfold(release, f"upgrade --check {APP} --dir ../data")
-        yield Row("upgrade --check", check.cpu_s, "s", *floor)
+
+    def starting(self) -> Iterator[Row]:
+        """The commands that have little to do but start."""
+        key = self.subject.key(0)
+        script = [sys.executable, "-c", ONE_QUERY, str(self.replica.port), key]
+        floor_s = cost_of(script, self.project).cpu_s
+        for words in "status", f"call Item {key} read", f"state Item {key}":
+            cost = leftfold(self.project, f"{words} --dir data")
+            yield Row(words.split()[0], cost.cpu_s, "s", "a script with one query", floor_s)
 
     def writing_json(self) -> Iterator[Row]:
         """`log`, and an export to a file."""
@@ -109,10 +143,17 @@ class Bench:
             floor = cost_of([sys.executable, "-c", RECODE, file], self.project)
             yield Row(name, cost.cpu_s, "s", "msgspec", floor.cpu_s)
 
-    async def in_postgresql(self) -> Row:
-        """The mirror's first load, with its replay and with the server's work."""
+    async def in_postgresql(self) -> list[Row]:
+        """The mirror's first load, with its replay, and an export. Both include the server's work."""
         async with postgresql_bank.empty_database(None) as (url, _):
-            return await asyncio.to_thread(self._mirror, url)
+            return [await asyncio.to_thread(row, url) for row in (self._mirror, self._export_rows)]
+
+    def _export_rows(self, url: str) -> Row:
+        server = server_pid(url)
+        before_ns = tree_cpu_ns(server)
+        cpu_s = leftfold(self.project, f"{self._export(url)} --table exported").cpu_s
+        cpu_s += (tree_cpu_ns(server) - before_ns) / 1e9
+        return Row("export to PostgreSQL", cpu_s, "s", "COPY", _copy_s(url, "exported"))
 
     def _mirror(self, url: str) -> Row:
         server = server_pid(url)
@@ -124,13 +165,7 @@ class Bench:
                 cpu_s = (tree_cpu_ns(mirror.pid) + tree_cpu_ns(server) - before_ns) / 1e9
             finally:
                 mirror.terminate()
-        with import_module("psycopg").connect(url) as connection:
-            cursor = connection.execute("SELECT * FROM leftfold.item LIMIT 0")
-            columns = ", ".join(f'"{each.name}" {each.type_display}' for each in cursor.description)
-            with cursor.copy("COPY leftfold.item TO STDOUT") as rows:
-                lines = b"".join(rows).decode().splitlines()
-        copy = copy_cost(url, f"{columns}, PRIMARY KEY (key)", lines)
-        return Row("the mirror's start", cpu_s, "s", "COPY", copy.cpu_s)
+        return Row("the mirror's start", cpu_s, "s", "COPY", _copy_s(url, "leftfold.item"))
 
     def reload(self) -> Row:
         """The time from a save until `leftfold dev` serves again, and that of its start."""
@@ -159,6 +194,16 @@ class Bench:
 
     def _export(self, sink: str) -> str:
         return f"export {APP} --to {sink} --once --dir data"
+
+
+def _copy_s(url: str, table: str) -> float:
+    """What it costs to load this table's rows into another, with the same indexes."""
+    with (
+        import_module("psycopg").connect(url) as connection,
+        connection.cursor().copy(f"COPY {table} TO STDOUT") as rows,
+    ):
+        lines = b"".join(rows).decode().splitlines()
+    return copy_cost(url, f"LIKE {table} INCLUDING ALL", lines).cpu_s
 
 
 def _wait_for(process: subprocess.Popen[str], text: str) -> None:
