@@ -58,7 +58,10 @@ UPLOAD_MS = 60_000
 """An upload that is idle this long is dropped when another one starts."""
 
 INTERRUPTED = resp.error(b"the request arrived in part only, and was not carried out")
-TOO_MANY_UPLOADS = resp.error(b"too many large requests are under way: try again")
+TOO_MANY_UPLOADS = resp.error(
+    b"too many large requests are under way: try again (the limit is %d bytes in all)"
+    % UPLOADS_BYTES_MAX
+)
 
 
 @message(id=302)

@@ -226,7 +226,7 @@ class _Reader:
         packed_size, size = self.length(self.byte()), self.length(self.byte())
         self.unpacked_bytes += size
         if self.unpacked_bytes > UNPACKED_BYTES_MAX:
-            raise _Unreadable(resp.TOO_LONG)
+            raise _Unreadable(resp.SIZE_EXCEEDED % UNPACKED_BYTES_MAX)
         return _unpacked(_Reader(self.take(packed_size)), size)
 
 

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from attrs import define
 
+from .keyspace import FIELDS_MAX, KEYS_MAX, VALUE_BYTES_MAX
+
 OK = b"+OK\r\n"
 NIL = b"$-1\r\n"
 NIL_ARRAY = b"*-1\r\n"
@@ -32,11 +34,14 @@ BAD_OFFSET = b"-ERR offset is out of range\r\n"
 BAD_BIT_OFFSET = b"-ERR bit offset is not an integer or out of range\r\n"
 NO_SUCH_KEY = b"-ERR no such key\r\n"
 SAME_OBJECT = b"-ERR source and destination objects are the same\r\n"
-TOO_LONG = b"-ERR string exceeds maximum allowed size (proto-max-bulk-len)\r\n"
-TOO_MANY_KEYS = (
-    b"-ERR there are too many keys for this within a transaction or a script: use SCAN outside\r\n"
+SIZE_EXCEEDED = (
+    b"-ERR string exceeds maximum allowed size (proto-max-bulk-len): the limit is %d bytes\r\n"
 )
-FULL = b"-OOM command not allowed when used memory > 'maxmemory'.\r\n"
+TOO_LONG = SIZE_EXCEEDED % VALUE_BYTES_MAX
+FULL = (
+    b"-OOM command not allowed when used memory > 'maxmemory': "
+    b"the limit is %d keys in a database, and %d fields in a hash\r\n" % (KEYS_MAX, FIELDS_MAX)
+)
 
 QUOTED_BYTES_MAX = 128
 """How much of an unknown command's name, and of its arguments together, an error repeats."""

@@ -12,6 +12,9 @@ from .keyspace import parse_integer
 
 SCRIPTS_MAX = 1_000
 REPLY_ITEMS_MAX = 100_000
+TOO_MANY_ITEMS = resp.error(
+    b"a reply within a script has at most %d items: use SCAN outside" % REPLY_ITEMS_MAX
+)
 NO_SCRIPT = resp.error(b"NOSCRIPT No matching script. Please use EVAL.", b"")
 NOT_ALLOWED = resp.error(b"This Redis command is not allowed from script")
 REFUSED = frozenset(b"EVAL EVALSHA EVAL_RO EVALSHA_RO SCRIPT WATCH UNWATCH EXEC DEBUG".split())
@@ -73,7 +76,7 @@ def evaluate(
         if isinstance(reply, bytes):
             return reply
         if reply.size > REPLY_ITEMS_MAX * resp.ITEM_BYTES:
-            return resp.TOO_MANY_KEYS
+            return TOO_MANY_ITEMS
         return b"".join(reply.parts)
 
     def cost(*command: bytes) -> int:

@@ -314,7 +314,8 @@ def lcs(space: Keyspace, arguments: list[bytes], now_ms: int) -> bytes:
     left, right = (b"" if value is None else text_of(value) for value in values)  # type: ignore[arg-type]
     if len(left) * len(right) > STEPS_MAX:
         return resp.error(
-            b"Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"
+            b"Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len: "
+            b"the product of the two lengths is limited to %d" % STEPS_MAX
         )
     lengths = _lengths(left, right)
     total = lengths[-1][-1]

@@ -1,12 +1,18 @@
 """Names the limits that Python and msgspec put on a message, whose own errors give no number.
 
-These texts are for a sender, before its request is in the log. They must not reach a command's reply.
+`too_deep` is for a sender, and must not reach a command's reply, since it depends on the process.
+The other texts are replicated state.
 """
 
 import sys
 
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.failure import TEXT_MAX, describe_error
+from ..protocol.plain_text import str_of
+
 INTEGER_DIGITS_MAX = 4_300
 """In JSON. This is msgspec's limit, which cannot be changed."""
+RECURSION_LIMIT = "calls and messages must have well under 1,000 levels, unless the app raises the recursion limit"
 
 
 def too_deep() -> str:
@@ -19,3 +25,16 @@ def with_digit_limit(error: str) -> str:
     if "Integer value out of range" not in error:
         return error
     return f"{error} (an integer has at most {INTEGER_DIGITS_MAX:,} digits in JSON)"
+
+
+def describe_with_limit(error: BaseException) -> str:
+    """As `describe_error`, with the number of a limit that has caused the error or cut its text.
+    It is for requests and handlers, since it asks the rules of the running entry."""
+    text = describe_error(error)
+    if not RUNNING_ENTRY.rules.limits_named:
+        return text
+    if isinstance(error, RecursionError):
+        return f"{text}: {RECURSION_LIMIT}"
+    if len(str_of(error)) > TEXT_MAX:
+        return f"{text} (cut at {TEXT_MAX} characters)"
+    return with_digit_limit(text)

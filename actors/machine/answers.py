@@ -10,6 +10,7 @@ from contextlib import suppress
 from .. import _native
 from ..clock.read_time import ReadTime
 from ..codec.message_sizes import arguments_too_large
+from ..codec.parser_limits import describe_with_limit
 from ..errors import Rejected
 from ..limits import ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
 from ..machine_state.state import State
@@ -23,12 +24,7 @@ from ..notices.limit_warnings import (
 )
 from ..protocol import wordings
 from ..protocol.client_errors import Forbidden
-from ..protocol.failure import (
-    WrongReply,
-    describe_error,
-    encoded_text,
-    reason_of,
-)
+from ..protocol.failure import WrongReply, encoded_text, reason_of
 from ..protocol.slot_layout import Status
 from ..replies.rejections import encode_rejection
 from ..schema.routes import ActorType, decode_key
@@ -81,7 +77,7 @@ class Answers:
 
     def refuse_body(self, error: BaseException) -> Answer:
         """The answer to a command or query whose body does not decode."""
-        return self.text(Status.BAD_REQUEST, describe_error(error))
+        return self.text(Status.BAD_REQUEST, describe_with_limit(error))
 
     def not_allowed(self, target: Target) -> Answer:
         """The answer to a caller whom the guard does not admit."""
@@ -123,7 +119,7 @@ class Answers:
         try:
             decode_key(actor.key, key)
         except ValueError as error:
-            return self.text(Status.BAD_REQUEST, describe_error(error))
+            return self.text(Status.BAD_REQUEST, describe_with_limit(error))
         if state.actors_count >= self._limits.actors_max:
             reason = self._with_remedy("there are too many actors", ACTORS_REMEDY)
             return self.text(Status.TOO_MANY_ACTORS, reason)

@@ -12,12 +12,13 @@ from typing import Any
 from msgspec import inspect
 
 from ..app import App
+from ..codec.parser_limits import describe_with_limit
 from ..codec.records import field_names
 from ..determinism.advice import CALENDAR_REMEDY, CLOCK
 from ..errors import ContextMisuse
 from ..fields.constraints import members
 from ..notices.app_warnings import line_naming, place_of
-from ..protocol.failure import RefusedCall, WrongReply, WrongValue, describe_error
+from ..protocol.failure import RefusedCall, WrongReply, WrongValue
 from ..protocol.file_paths import file_name
 from ..schema.routes import Route
 from ..system_messages.operator_requests import Correct
@@ -29,8 +30,8 @@ CALENDAR_CALLS = ("now()", "utcnow()", "today()")
 
 
 def explanation_of(error: BaseException, app: App, route: Route) -> str:
-    """As `describe_error`, for an error of this route's handler."""
-    text = describe_error(error)
+    """As `describe_with_limit`, for an error of this route's handler."""
+    text = describe_with_limit(error)
     if type(error) is AttributeError and (missing := NO_ATTRIBUTE.search(text)):
         class_name, name = missing.groups()
         for actor in app.actor_types.values():

@@ -102,11 +102,15 @@ def supply_reason(rejected: BaseException) -> None:
 
 
 def encoded_text(text: object, bytes_max: int) -> bytes:
-    """Encode a string for a reply: UTF-8, truncated to `bytes_max` at a character boundary."""
+    """Encode a string for a reply: UTF-8, truncated to `bytes_max` at a character boundary. A
+    truncated one ends with that limit, unless this would take most of the room."""
     encoded = str_of(text).encode("utf-8", "backslashreplace")
     if len(encoded) <= bytes_max:
         return encoded
-    return encoded[:bytes_max].decode("utf-8", "ignore").encode()
+    note = b"... (cut at %d bytes)" % bytes_max
+    if not RUNNING_ENTRY.rules.limits_named or bytes_max < 2 * len(note):
+        note = b""
+    return encoded[: bytes_max - len(note)].decode("utf-8", "ignore").encode() + note
 
 
 def shortened(text: str) -> str:

@@ -49,7 +49,7 @@ SHIPPED = {
         ("ledger", 1),
         ("tickets", 1),
         ("exchange", 1),
-        ("cache", 5),
+        ("cache", 6),
         ("webhook", 1),
         ("fix", 3),
         ("fx", 3),

@@ -324,6 +324,7 @@ def test_replies_of_any_size_come_in_parts_and_in_order() -> None:
     ]
     assert cache_replies(store, [[b"APPEND", b"k", b"x"]]) == [resp.TOO_LONG]
     assert cache_replies(store, [[b"SET", b"k", large + b"x"]]) == [resp.TOO_LONG]
+    assert resp.TOO_LONG.endswith(b": the limit is 1048576 bytes\r\n")
 
 
 def test_a_query_cannot_write() -> None:

@@ -142,9 +142,9 @@ def test_a_damaged_dump_is_refused_and_changes_nothing(redis: RespClient) -> Non
         == dumps.BAD_FORMAT
     )
     assert restored(with_checksum(b"\2\1\1a")) == dumps.OTHER_TYPE
-    for size in (2 << 20, 17 << 20):
+    for size, limit in (2 << 20, 1 << 20), (17 << 20, dumps.UNPACKED_BYTES_MAX):
         redis.ask(b"SETRANGE", b"long", b"%d" % size, b"x")
-        assert restored(content(redis.ask(b"DUMP", b"long"))) == resp.TOO_LONG
+        assert restored(content(redis.ask(b"DUMP", b"long"))) == resp.SIZE_EXCEEDED % limit
 
 
 @pytest.mark.parametrize("words", [[b"DUMP", b"h"], [b"DEBUG", b"DIGEST-VALUE", b"h"]])

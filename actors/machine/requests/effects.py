@@ -28,6 +28,7 @@ from attrs import define, evolve
 
 from ...app import App
 from ...codec.message_sizes import outside_bytes_max
+from ...codec.parser_limits import describe_with_limit
 from ...effect import Cancelled, EffectOptions, GaveUp, options_of, patience_ns, without_truth
 from ...errors import Rejected
 from ...limits import SECOND_NS
@@ -47,7 +48,7 @@ from ...machine_state.timers import Dropped, Timer
 from ...message import is_boxed
 from ...notices.limit_warnings import RESULT_REMEDY, near_limit
 from ...plain.contents import ignore_result
-from ...protocol.failure import describe_error, shortened
+from ...protocol.failure import shortened
 from ...schema.routes import encode_body, reply_types
 from ...system_messages import effect_requests
 from ...system_messages import system_requests as requests
@@ -170,7 +171,7 @@ class Effects:
         except MemoryError:
             raise
         except Exception as error:
-            raise Rejected(f"the result cannot be read: {describe_error(error)}") from error
+            raise Rejected(f"the result cannot be read: {describe_with_limit(error)}") from error
         limit = outside_bytes_max(self.executor.rules)
         if (size := len(outcome.body)) > limit // 2:
             cls = self.app.messages[effect.message_id]

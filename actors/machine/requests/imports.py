@@ -18,6 +18,7 @@ from msgspec import UNSET
 
 from ...app import App
 from ...codec.message_sizes import outside_bytes_max
+from ...codec.parser_limits import describe_with_limit
 from ...context import effect_key
 from ...errors import Rejected
 from ...limits import (
@@ -39,7 +40,7 @@ from ...machine_state.streams import (
 from ...machine_state.timers import Timer
 from ...post import CLUSTER_NAME, CLUSTER_NAME_RULE, POST, EncodedCommand, Post, by_id
 from ...protocol import wordings
-from ...protocol.failure import Code, describe_error, shortened
+from ...protocol.failure import Code, shortened
 from ...protocol.plain_text import shown
 from ...protocol.slot_layout import Status
 from ...schema.routes import encode_body
@@ -288,7 +289,7 @@ class Imports:
         except MemoryError:
             raise
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
-            return f"the returned post cannot be read: {describe_error(error)}"
+            return f"the returned post cannot be read: {describe_with_limit(error)}"
         failure, is_orphan = None, is_orphaned(state, *sender, effect)
         if is_orphan:
             self.executor.note_orphan(*sender, message, returned)

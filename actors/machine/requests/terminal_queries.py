@@ -27,7 +27,7 @@ from ...codec.json_input import (
     from_plain,
     type_info,
 )
-from ...codec.parser_limits import too_deep, with_digit_limit
+from ...codec.parser_limits import describe_with_limit, too_deep, with_digit_limit
 from ...codec.records import is_record
 from ...codec.state_json import to_state
 from ...codec.unknown_fields import unknown_field
@@ -39,7 +39,6 @@ from ...limits import ANSWER_BYTES_MAX
 from ...machine_state.state import State
 from ...message import is_boxed
 from ...post import EncodedCommand
-from ...protocol.failure import describe_error
 from ...schema.routes import NO_KEY, ActorType, Route, encode_key
 from ...schema.schema import Description, text_of
 from ...system_messages import operator_requests as requests
@@ -98,7 +97,7 @@ class TerminalQueries:
         try:
             reply = self.app.decode(request.message_id, request.body, request.version)
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
-            raise Rejected(describe_error(error)) from None
+            raise Rejected(describe_with_limit(error)) from None
         text = _json(reply, _reply_type(self.app.messages.get(request.message_id)))
         if len(encoded := text.encode()) > ANSWER_BYTES_MAX // 2:
             return requests.Json("", zlib.compress(encoded, 1))
@@ -310,7 +309,7 @@ def _body_of(route: Route, values: dict[str, Any]) -> bytes:
     except Rejected:
         raise
     except Exception as error:  # noqa: BLE001 (a validator may raise anything)
-        raise Rejected(f"{_usage(route)}: {describe_error(error)}") from None
+        raise Rejected(f"{_usage(route)}: {describe_with_limit(error)}") from None
 
 
 def _parameters(route: Route) -> str:
@@ -438,7 +437,7 @@ class Edits:
         try:
             outer.decode(encoded)
         except Exception as error:  # noqa: BLE001 (a validator may raise anything)
-            raise Rejected(f"{places.path_text(whole)}: {describe_error(error)}") from None
+            raise Rejected(f"{places.path_text(whole)}: {describe_with_limit(error)}") from None
         self.changes[whole] = requests.Change([*whole], places.digest_of(outer.value), encoded)
 
     def remove(self, text: str) -> None:

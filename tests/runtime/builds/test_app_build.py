@@ -120,7 +120,7 @@ SHIPPED_CODE = {
     "ledger": "5f493d7a164d64a5",
     "tickets": "98b88bde0b85fff7",
     "exchange": "4ded9715a4207999",
-    "cache": "7a86db8f9210106d",
+    "cache": "90a44b25b0c7e060",
     "fix": "d8b38c9eb06bd63e",
     "fx": "636b9705c57b9c68",
 }
