@@ -146,14 +146,13 @@ def up(
         members = Members(layout, arguments, errors, resp)
         runner = ClusterRunner(members, restart_s, as_json=json)
         addresses, report = ",".join(map(address_text, layout.addresses)), runner.on_sidecar_event
-        first = layout.replicas[min(layout.replicas)].directory
         with contextlib.ExitStack() as sidecars:
             if web is not None or has_web_section():
                 web_server = web_sidecar(app, addresses, web, report)
-                web_server.environment = reporting_environment(first)
+                web_server.environment = reporting_environment(layout.servers_directory)
                 sidecars.enter_context(web_server)
             if "fix" in SettingsFile.find().tables:
-                sidecars.enter_context(fix_sidecar(app, addresses, first, report))
+                sidecars.enter_context(fix_sidecar(app, addresses, layout.servers_directory, report))
             return runner.run()
 
 

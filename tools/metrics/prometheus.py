@@ -227,7 +227,8 @@ class Collector:
         from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
         try:
-            reading = take_reading(self.directory)
+            # A sum over the replicas must count each request once.
+            reading = take_reading(self.directory, shares_servers=False)
         except OperatorError:
             reading = None
         alive = reading is not None and reading.alive

@@ -13,12 +13,13 @@ from attrs import field, frozen
 
 from ...runtime.metrics.member_rows import MemberRow, read_rows
 from ...runtime.metrics.recording import DOORBELL
-from ...runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS, read_servers
+from ...runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS, ServerReading, read_servers
 from ...runtime.replica.config import TransportLimits
 from ...runtime.replica.cpu_time import core_wait_ns
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
 from ...runtime.supervisor.supervisor import read_status
 from ...shm import HistogramSnapshot, Snapshot
+from ..replicas.local_cluster import CLUSTER_NAME, Layout
 from ..replicas.status_file import FINAL_STATES, is_leftfold, read_counters, ring_used_bytes
 
 PERCENTS = (("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p999", 99.9))
@@ -108,13 +109,16 @@ class Reading:
         return 0 if snapshot is None else snapshot.counters.get(name, 0)
 
 
-def take_reading(directory: Path) -> Reading:
-    """Read everything now. Raises OperatorError if there is no replica."""
+def take_reading(directory: Path, *, shares_servers: bool = True) -> Reading:
+    """Read everything now. With `shares_servers`, the servers of `leftfold up` count for each of
+    its replicas. Raises OperatorError if there is no replica."""
     status = read_status(directory)
     at_ns = time.monotonic_ns()  # Taken first, so that a running call is never overstated.
     roles = read_counters(directory)
     pids: dict[str, int] = dict(status["pids"])
     servers = read_servers(directory)
+    if shares_servers:
+        servers = _shared_servers(directory) | servers
     for name, server in servers.items():
         roles[name] = server.snapshot
         if server.is_running:
@@ -122,6 +126,13 @@ def take_reading(directory: Path) -> Reading:
     cpu_ns = {name: spent for name, pid in pids.items() if (spent := cpu_of(pid)) is not None}
     waits_ns = {name: core_wait_ns(pids[name]) for name in cpu_ns}
     return Reading(directory, at_ns, status, roles, cpu_ns, waits_ns, tuple(servers))
+
+
+def _shared_servers(directory: Path) -> dict[str, ServerReading]:
+    cluster = directory.absolute().parent
+    if not (cluster / CLUSTER_NAME).exists():
+        return {}
+    return read_servers(Layout.load(cluster).servers_directory)
 
 
 def cpu_of(pid: int) -> int | None:

@@ -156,6 +156,11 @@ class Layout:
         """Where clients can connect."""
         return [(replica.host, replica.port) for replica in self.replicas.values()]
 
+    @property
+    def servers_directory(self) -> Path:
+        """Where the web server and the FIX acceptor, which all replicas share, keep their files."""
+        return self.replicas[min(self.replicas)].directory
+
     def replica(self, id: int) -> LocalReplica:
         """One replica's directory and addresses. Raises OperatorError for an unknown id."""
         if id not in self.replicas:

@@ -2,7 +2,9 @@
 
 import os
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
+from urllib.error import URLError
+from urllib.request import urlopen
 
 import pytest
 from browsers.chromium import browser
@@ -16,18 +18,24 @@ from shelves import Shelf
 
 from leftfold import BlockingClient
 from leftfold.tools.history.log_reader import open_history
-from leftfold.tools.replicas.local_cluster import CLUSTER_NAME, Layout, leader_of
+from leftfold.tools.replicas.local_cluster import CLUSTER_NAME, Layout, free_ports, leader_of
 
 pytestmark = pytest.mark.campaign
 
+WEB_ANSWERS = """(() => {
+  const card = [...live.querySelectorAll(".card")].find((each) => each.textContent.startsWith("Servers"));
+  const [headings, web] = card?.querySelector("table").rows ?? [];
+  return web && Number(web.cells[[...headings.cells].findIndex((cell) => cell.textContent === "OK")].textContent);
+})()"""
+
 
 @contextmanager
-def up(directory):
+def up(directory, web_port):
     """`leftfold up` with a web server. A replica that is killed stays down."""
     CLUSTER_TURNS.wait()
-    options = "--port=0", "--web=0", "--restart-s=600", *STEADY_FLAGS
+    options = "--port=0", f"--web={web_port}", "--restart-s=600", *STEADY_FLAGS
     with open(os.devnull, "r+") as nothing:
-        process = start(("up", "shelves:app", "--dir", directory, *options), [nothing] * 3, APPS)
+        process = start(("up", "storeroom:app", "--dir", directory, *options), [nothing] * 3, APPS)
     try:
         wait_until((directory / CLUSTER_NAME).exists, "the cluster's directory")
         yield
@@ -37,7 +45,7 @@ def up(directory):
 
 
 def test_the_page_is_right_after_the_leader_is_killed(tmp_path):
-    directory = tmp_path / "cluster"
+    directory, (web_port,) = tmp_path / "cluster", free_ports("127.0.0.1", 1)
 
     def leader():
         return wait_until(lambda: leader_of(Layout.load(directory)), "a leader")
@@ -46,7 +54,12 @@ def test_the_page_is_right_after_the_leader_is_killed(tmp_path):
         done = leftfold(*arguments, "--dir", directory, cwd=APPS)
         assert done.returncode == 0, done.stderr
 
-    with up(directory), browser() as tabs:
+    def shows_web_requests():
+        with suppress(URLError):  # The web server may still be starting.
+            urlopen(f"http://127.0.0.1:{web_port}/ask/Bell/door/ring", b"{}", DEADLINE_S).close()
+        return page.run(WEB_ANSWERS)
+
+    with up(directory, web_port), browser() as tabs:
         old = leader()
         run("call", "Shelf", "before", "pack", "1")
         with console(directory) as whole, console(directory / f"replica-{old}") as member:
@@ -60,8 +73,10 @@ def test_the_page_is_right_after_the_leader_is_killed(tmp_path):
 
             shows(page, "#replica-choice", f"Automatic replica-{new}")
             shows(page, "#live", "Shelf.lend")
+            page.wait("live.querySelectorAll('.scale')[1].textContent")  # The commands' latency.
+            wait_until(shows_web_requests, "the new leader shows the web server's requests")
             click(page, "#replica-choice button", f"replica-{old} dead")
-            page.wait("!live.textContent.includes('Shelf.lend')")
+            page.wait(f"!live.textContent.includes('Shelf.lend') && {WEB_ANSWERS}")
 
             press(page, "1")
             shows(page, "#actors", "after")
@@ -72,6 +87,12 @@ def test_the_page_is_right_after_the_leader_is_killed(tmp_path):
 
             shows(pinned, "#problem", f"may be out of date. It is that of replica-{old}: dead")
             shows(pinned, "#problem", f"replica-{new}`")
+
+            press(page, "4")
+            click(page, "#replica-choice button", "Automatic")
+            run("call", "Mill", "old", "plant")
+            shows(page, "#live", "s late; the busiest is Mill.grind")
+            run("call", "Mill", "old", "stop")
             assert page.errors == pinned.errors == []
 
 
