@@ -116,7 +116,7 @@ class Diverged:
 
     `actual` is the target's digest and `expected` the majority's: of the state if `state` is set,
     else of the outputs. With an ordinal, they are digests of the entry's outputs up to the end of
-    that command. If there is no majority, `expected` equals `actual`, and all replicas stop.
+    that command. If there is no majority, `expected` is the leader's.
     """
 
     source: int

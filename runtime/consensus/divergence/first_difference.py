@@ -74,7 +74,7 @@ class FirstDifference:
         if is_new:
             self.forget()
             self.index = verdict.index
-        needed = verdict.divergent | self._reference(verdict)
+        needed = verdict.divergent | {self._reference(verdict)}
         missing = frozenset(
             id for id in needed if id not in self._received or not self._received[id].ended
         )
@@ -102,32 +102,25 @@ class FirstDifference:
         self.index = self._ticks = 0
         self._received.clear()
 
-    def _reference(self, verdict: Verdict) -> frozenset[int]:
-        """One replica of the majority, if there is a majority: this one if it belongs to it, or
-        else one that answers."""
+    def _reference(self, verdict: Verdict) -> int:
+        """One replica that counts as right: this one if it does, or else one that answers."""
         raft = self.raft
-        candidates = sorted(
+        return min(
             verdict.digests.keys() - verdict.divergent,
             key=lambda id: (id != raft.id, not may_answer(raft, id), id),
         )
-        return frozenset(candidates[:1])
 
     def _located(self, verdict: Verdict) -> Verdict:
-        reference = self._reference(verdict)
+        reference = self._received[self._reference(verdict)]
         mismatches: dict[int, Mismatch] = {}
         for id in verdict.divergent:
-            own, others = (
-                self._received[id],
-                [self._received[other] for other in reference or verdict.divergent],
-            )
-            if not all(ordinals.is_usable(verdict) for ordinals in (own, *others)):
+            own = self._received[id]
+            if not (own.is_usable(verdict) and reference.is_usable(verdict)):
                 continue
-            longest = max(len(ordinals.digests) for ordinals in (own, *others)) // _VALUE.size
+            longest = max(len(own.digests), len(reference.digests)) // _VALUE.size
             for ordinal in range(longest):
-                actual, expected = own.at(ordinal), {ordinals.at(ordinal) for ordinals in others}
-                if expected != {actual}:
-                    mismatches[id] = Mismatch(
-                        ordinal, actual, expected.pop() if reference else actual
-                    )
+                actual, expected = own.at(ordinal), reference.at(ordinal)
+                if actual != expected:
+                    mismatches[id] = Mismatch(ordinal, actual, expected)
                     break
         return evolve(verdict, mismatches=mismatches)

@@ -234,9 +234,8 @@ def notice_for(raft: Raft, verdict: Verdict, id: int) -> Diverged:
     """The message by which the leader tells a replica, or itself, that it differs."""
     mismatch = verdict.mismatches.get(id)
     if mismatch is None:
-        digest = verdict.digests[id]
-        expected = digest if verdict.expected is None else verdict.expected
-        mismatch = Mismatch(UNKNOWN_ORDINAL, digest, expected)
+        assert verdict.expected is not None, "without a majority, monitor.py has chosen one"
+        mismatch = Mismatch(UNKNOWN_ORDINAL, verdict.digests[id], verdict.expected)
     return Diverged(
         raft.id,
         id,
@@ -273,13 +272,6 @@ def divergence_message(notice: Diverged, command: str = "") -> str:
     elif notice.ordinal != UNKNOWN_ORDINAL:
         where = f"at index {notice.index}, ordinal {notice.ordinal}"
         where += f", {command}" if command else ""
-    if notice.expected == notice.actual:
-        what = "hold different states" if notice.state else "have produced different outputs"
-        return (
-            f"The replicas {what} {where} (here the digest is {notice.actual:08x}), and no "
-            "majority can decide which is right, so all of them stop. `leftfold diff` of two "
-            "directories shows the command."
-        )
     what = (
         "holds state that differs from that of"
         if notice.state

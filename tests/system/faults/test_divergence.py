@@ -463,8 +463,9 @@ def test_a_replica_whose_state_differs_from_the_majority_is_wrong() -> None:
         verdict = checker.poll()
         assert verdict is not None and verdict.of_state
         assert (verdict.index, verdict.divergent, verdict.expected) == (3, divergent, expected)
-        notice = notice_for(new_leader(), verdict, min(divergent))
-        assert "at entry 3" in divergence_message(notice) and "state" in divergence_message(notice)
+        if expected is not None:
+            message = divergence_message(notice_for(new_leader(), verdict, min(divergent)))
+            assert "at entry 3" in message and "state" in message
 
 
 def test_a_replica_without_a_digest_of_one_state_is_compared_at_the_next() -> None:

@@ -158,9 +158,9 @@ def test_digests_of_many_commands_are_sent_in_parts_and_joined() -> None:
 # How the leader, replica 1 of 3, uses the digests
 
 
-def verdict(divergent: set[int], *, majority: bool = True) -> Verdict:
+def verdict(divergent: set[int]) -> Verdict:
     digests = {id: 100 + id if id in divergent else 100 for id in (1, 2, 3)}
-    return Verdict(INDEX, digests, 100 if majority else None, frozenset(divergent))
+    return Verdict(INDEX, digests, 100, frozenset(divergent))
 
 
 def digests_from(
@@ -170,9 +170,9 @@ def digests_from(
     return OrdinalDigests(source, 1, 1, INDEX, first, last, True, run)
 
 
-def start_search(divergent: set[int], *, majority: bool = True) -> FirstDifference:
+def start_search(divergent: set[int]) -> FirstDifference:
     first_difference = FirstDifference(raft_with([]))
-    assert first_difference.locate(verdict(divergent, majority=majority)) is None
+    assert first_difference.locate(verdict(divergent)) is None
     return first_difference
 
 
@@ -202,21 +202,6 @@ def test_a_replica_without_further_outputs_differs_at_the_next_output_of_the_oth
     located = first_difference.locate(verdict({2}))
 
     assert located is not None and located.mismatches == {2: Mismatch(3, 2, 5)}
-
-
-def test_without_a_majority_every_replica_is_told_the_first_command_that_differs() -> None:
-    first_difference = start_search({1, 2, 3}, majority=False)
-    assert first_difference.to_ask == {1, 2, 3}
-    for id in (1, 2, 3):
-        first_difference.received(digests_from(id, [5, 5 + (id == 3), 9 + id]))
-    located = first_difference.locate(verdict({1, 2, 3}, majority=False))
-
-    assert located is not None
-    assert located.mismatches == {1: Mismatch(1, 5, 5), 2: Mismatch(1, 5, 5), 3: Mismatch(1, 6, 6)}
-    assert (
-        "have produced different outputs at index 7, ordinal 1 (here the digest is 00000006)"
-        in divergence_message(notice_for(first_difference.raft, located, 3))
-    )
 
 
 def test_answers_may_arrive_in_any_order_and_repeatedly() -> None:
