@@ -211,6 +211,9 @@ def rejection_text(rejection: Line) -> str:
 
 def command_text(line: Line) -> str:
     """A command in a few words."""
+    if "cause" in line:
+        actor = f" on {one_line(line['key'])}" if "key" in line else ""
+        return f"the {line['cause']} {line['message']}{actor}"
     if line.get("kind", "command") != "command":
         return str(line["kind"])
     if "fields" not in line:

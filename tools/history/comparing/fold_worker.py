@@ -208,7 +208,8 @@ def _answers(
         if failure and all(output.get("status", "OK") == "OK" for output in outputs):
             outputs.append({"status": "FAILED", "reason": str(failure)})
         if outputs:
-            command = _exact(line | {SOURCE: outcomes.source_of(line, failure)})
+            named = outcomes.named(line)
+            command = _exact(named | {SOURCE: outcomes.source_of(named, failure)})
             yield b"%d %d\t%b\t%b\n" % (line["index"], line["ordinal"], command, _exact(outputs))
 
 

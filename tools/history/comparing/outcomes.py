@@ -5,11 +5,14 @@ from itertools import takewhile
 
 from attrs import define, field
 
+from ....actors.codec.json_values import to_plain
 from ....actors.machine.failures import Failure
 from ....actors.machine.recording.witness import Position
+from ....actors.machine_state.timers import Timer
 from ....actors.mistakes.app_code import AppCode
 from ....actors.notices.app_warnings import Place, place_of
 from ....actors.protocol.slot_layout import Status
+from ....actors.schema.routes import Route
 from ..decoding import Line
 from ..later_work import LaterWork
 from ..outputs import outputs_of
@@ -22,6 +25,37 @@ class Outcomes(LaterWork):
     _index: int = field(default=0, init=False)
     _reasons: dict[Position, str] = field(factory=dict[Position, str], init=False)
     """The reasons in the latest entry with a failure."""
+    _runs_index: int = field(default=0, init=False)
+    _runs: dict[int, tuple[str, Route, bytes]] = field(
+        factory=dict[int, tuple[str, Route, bytes]], init=False
+    )
+    """The cause, method and key of what the clock has started in that entry, by ordinal."""
+
+    def timer(self, position: Position, timer: Timer, is_scheduled: bool) -> None:
+        """An effect's timer runs no method of its own."""
+        if route := self.machine.app.timers.get(timer.message_id):
+            self._note_run(position, "schedule" if is_scheduled else "timer", route, timer.key)
+
+    def job_step(self, position: Position, job: int, route: Route, key: bytes, body: bytes) -> None:
+        """A visit, or a final method."""
+        self._note_run(position, "job", route, key)
+
+    def _note_run(self, position: Position, cause: str, route: Route, key: bytes) -> None:
+        if position[0] != self._runs_index:
+            self._runs_index, self._runs = position[0], {}
+        self._runs[position[1]] = cause, route, key
+
+    def named(self, line: Line) -> Line:
+        """A line of the last entry, with the timer or the job's step that the log does not name."""
+        run = self._runs.get(line["ordinal"]) if line["index"] == self._runs_index else None
+        if run is None or line["kind"] == "command":
+            return line
+        cause, route, key = run
+        name = route.method.name
+        if route.actor.is_keyless:
+            return line | {"message": name, "cause": cause}
+        shown = to_plain(self.machine.app.decode_key(route.actor.id, key))
+        return line | {"message": name, "cause": cause, "key": shown}
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
         """An import gives its reason as text."""

@@ -22,6 +22,7 @@ from ....actors.schema.routes import Route
 from . import lost_work
 from .lost_work import VERSION
 
+LONG_UNITS = ("minutes", "hours", "days", "weeks")
 TICK_MAX = timedelta(microseconds=TICK_NS_MAX // 1_000)
 
 
@@ -34,7 +35,9 @@ def version_changes(app: App, active_version: int) -> list[str]:
     return [f"{finding}." for finding in findings]
 
 
-def _ticks_that_catch_up(_: App, code: AppCode) -> Iterator[Mistake]:
+def _ticks_that_catch_up(app: App, code: AppCode) -> Iterator[Mistake]:
+    if app.wait_for_timers_s is not None:
+        return
     for function in code.functions:
         for call, place in context_calls(function, "schedule"):
             options = {keyword.arg: keyword.value for keyword in call.keywords}
@@ -42,7 +45,7 @@ def _ticks_that_catch_up(_: App, code: AppCode) -> Iterator[Mistake]:
             if "catch_up" in options and _value_of(options["catch_up"], function) is False:
                 continue
             period = options.get("every") or options.get("cron")
-            is_tick = period and _is_tick(_value_of(period, function))
+            is_tick = period and _is_tick(period, function)
             if is_tick is not False:
                 yield Mistake(
                     f"{function.__qualname__} {'sets' if is_tick else 'may set'} a schedule that runs "
@@ -121,12 +124,29 @@ def _may_be_none(node: ast.expr, function: FunctionType) -> bool:
             return _value_of(node, function) is not UsualAudience
 
 
-def _is_tick(period: object) -> bool | None:
+def _is_tick(node: ast.expr, function: FunctionType) -> bool | None:
     """For an interval or a cron expression; None if the source does not tell."""
+    period = _value_of(node, function)
     if isinstance(period, str):
         fields = period.split()
         return len(fields) == 6 and fields[0] in EVERY_SECOND
-    return period <= TICK_MAX if isinstance(period, timedelta) else None
+    if isinstance(period, timedelta):
+        return period <= TICK_MAX
+    return False if _counts_in_long_units(node, function) else None
+
+
+def _counts_in_long_units(node: ast.expr, function: FunctionType) -> bool:
+    """Whether a period that depends on variables is made of minutes, days or the like."""
+    match node:
+        case ast.JoinedStr(values=parts):
+            texts = (str(part.value) if isinstance(part, ast.Constant) else "0" for part in parts)
+            return len("".join(texts).split()) == 5  # A sixth field would be the seconds.
+        case ast.Call(func=called, keywords=keywords) if ast.unparse(called).endswith("timedelta"):
+            return any(keyword.arg in LONG_UNITS for keyword in keywords)
+        case ast.BinOp(left=left, op=ast.Mult(), right=right):
+            return _is_tick(left, function) is False or _is_tick(right, function) is False
+        case _:
+            return False
 
 
 def _value_of(node: ast.expr, function: FunctionType) -> object:
@@ -134,10 +154,12 @@ def _value_of(node: ast.expr, function: FunctionType) -> object:
     calls = (each for each in ast.walk(node) if isinstance(each, ast.Call))
     if not all(ast.unparse(call.func).endswith("timedelta") for call in calls):
         return None
-    arguments = dict.fromkeys(function.__code__.co_varnames)  # Their defaults prove nothing.
+    names = {each.id for each in ast.walk(node) if isinstance(each, ast.Name)}
+    if not names.isdisjoint(function.__code__.co_varnames):  # Their defaults prove nothing.
+        return None
     try:
-        return eval(ast.unparse(node), {}, {**variables_of(function), **arguments})
-    except Exception:  # noqa: BLE001 - it uses a local variable, whose value is None here
+        return eval(ast.unparse(node), {}, dict(variables_of(function)))
+    except Exception:  # noqa: BLE001 - the expression is the app's
         return None
 
 

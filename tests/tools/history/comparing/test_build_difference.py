@@ -167,7 +167,7 @@ def test_events_of_timers_count_as_answers(shop: Shop, capsys: Capture) -> None:
     doubled = shop.sources("new", SHOP.replace("Told(self.cents)", "Told(7)"))
     silent = shop.sources("silent", SHOP.replace("context.emit(Told(self.cents))", "pass"))
 
-    prefix = f"  {time}.0  time: was event Told(cents=1), would be "
+    prefix = f"  {time}.0  the timer Till.due on a: was event Told(cents=1), would be "
     assert prefix + "event Told(cents=7)" in shop.report(doubled, shop.old, capsys, json=False)
     assert prefix + "nothing" in shop.report(silent, shop.old, capsys, json=False)
 

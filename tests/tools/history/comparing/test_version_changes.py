@@ -61,10 +61,21 @@ def schedule(options):
         (schedule("every=TICK, catch_up=False"), "pass", None),
         (schedule("every=20 * TICK"), "pass", None),
         (schedule("'* * * * *'"), "pass", None),
+        (schedule("f'0 0 {min(seconds, 28)} * *'"), "pass", None),
+        (schedule("f'*/{seconds} * * * * *'") + "  # here", "pass", "Account.start may set"),
+        (schedule("every=timedelta(days=seconds)"), "pass", None),
+        (schedule("every=seconds * timedelta(hours=1)"), "pass", None),
+        (schedule("every=seconds * TICK") + "  # here", "pass", "Account.start may set"),
     ],
 )
 def test_the_source_shows_what_no_command_has_met(release, start, expire, finding):
     check_finding(release(SOURCE.format(start=start, expire=expire)).app, finding)
+
+
+def test_an_app_that_limits_the_wait_for_timers_gets_no_warning_of_ticks(release):
+    source = SOURCE.format(start=schedule("every=TICK"), expire="pass")
+
+    check_finding(release(source, options="wait_for_timers_s=60").app, None)
 
 
 JOB = "self.context.for_each(Account.start(), then=Account.expire())"
