@@ -30,7 +30,6 @@ class Progress:
     """An entry that the replica may not have yet."""
     doubt: str = ""
     """Why the cluster may have acknowledged more than that."""
-    is_serving: bool = True
 
 
 def progress_of(directory: Path) -> Progress | None:
@@ -41,7 +40,7 @@ def progress_of(directory: Path) -> Progress | None:
     if health.is_leader or not StartOptions.load(directory).peer_address:
         return Progress()
     if not health.is_serving or address is None:
-        return Progress(doubt=f"it is not serving ({health.description})", is_serving=False)
+        return Progress(doubt=f"it is not serving ({health.description})")
     try:
         return Progress(find_leader([address])[1]["commit"])
     except OperatorError as error:

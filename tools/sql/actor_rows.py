@@ -4,6 +4,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain, repeat
 from typing import Any
 
+from attrs import evolve
 from msgspec import inspect as info
 
 from ...actors.schema.routes import ActorType, decode_key
@@ -30,7 +31,10 @@ def load_table(table: ActorTable, actors: Mapping[bytes, Any], converter: Conver
         keys = chain.from_iterable(map(repeat, actors, (len(mapping or ()) for mapping in dicts)))
         item_keys, rows = items_of(dicts)
     columns: dict[str, Array] = {}
-    if needs.column(name := names.prefixed("key", "the actor's key", is_ours=True)):
+    name = names.prefixed("key", "the actor's key", is_ours=True)
+    if name == "key" and not table.path and needs.if_keys_differ is not None:
+        converter = evolve(converter, needs=needs.if_keys_differ)
+    if needs.column(name):
         columns[name] = _keys(table.actor, list(keys), converter)
     else:  # A table needs some column to have rows, and DuckDB suggests names that it knows.
         columns[name] = pa.nulls(len(rows))

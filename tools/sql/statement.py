@@ -6,6 +6,7 @@ Converting state is the expensive part, so only those are loaded. When in doubt,
 import json
 import re
 from collections.abc import Iterator
+from copy import deepcopy
 from typing import TYPE_CHECKING, Any, cast
 
 from attrs import evolve, frozen
@@ -26,6 +27,16 @@ SORTING = frozenset(("min", "max", "arg_min", "arg_max", "min_by", "max_by", "me
 WORD = re.compile(r"\w+")
 IDENTIFIER = re.compile(r"[\w\x80-\U0010ffff]+")
 """A name may have characters that `\\w` lacks, such as the vowel signs of Devanagari."""
+ALL = "ALL"
+"""The class that we give to the star in ORDER BY ALL, which reads only what is selected."""
+STAR_OPTIONS = (
+    "relation_name",
+    "exclude_list",
+    "replace_list",
+    "rename_list",
+    "qualified_exclude_list",
+    "expr",
+)
 Node = dict[str, Any]
 
 
@@ -44,6 +55,9 @@ class Needs:
     """The names of its tables, columns and fields, in the case in which it writes them."""
     uncast: frozenset[str] | None = None
     """The columns that it may compare or calculate with as they are, rather than cast first."""
+    if_keys_differ: "Needs | None" = None
+    """What it reads of a table with one row for each key, if its ORDER BY ALL begins with the key.
+    The other columns then break no ties."""
 
     def table(self, name: str) -> bool:
         """Whether this table's rows must be loaded."""
@@ -90,6 +104,39 @@ def analyze(database: "duckdb.DuckDBPyConnection", statement: str) -> Needs:
     if not nodes:
         spellings = frozenset(IDENTIFIER.findall(statement))
         return Needs(None if DYNAMIC_TABLES & words else words, None, spellings=spellings)
+    _mark_order_by_all(nodes)
+    by_key = _without_order_by_key(nodes[0])
+    if_keys_differ = None if by_key is None else _needs_of(list(nodes_of(by_key)), words)
+    return evolve(_needs_of(nodes, words), if_keys_differ=if_keys_differ)
+
+
+def _mark_order_by_all(nodes: list[Node]) -> None:
+    for node in nodes:
+        if node.get("type") == "ORDER_MODIFIER" and len(node["orders"]) == 1:
+            key = node["orders"][0]["expression"]
+            if _is_plain_star(key) and key["columns"]:
+                key["class"] = key["type"] = ALL
+
+
+def _without_order_by_key(query: Node) -> Node | None:
+    """A copy of the query without its ORDER BY ALL; None unless that begins with the key."""
+    others = [each for each in query["modifiers"] if not _is_order_by_all(each)]
+    if query["type"] != "SELECT_NODE" or others == query["modifiers"]:
+        return None
+    first = query["select_list"][0]
+    is_key = first["class"] == "COLUMN_REF" and [*map(str.lower, first["column_names"])] == ["key"]
+    return deepcopy(query | {"modifiers": others}) if is_key or _is_plain_star(first) else None
+
+
+def _is_order_by_all(modifier: Node) -> bool:
+    return any(order["expression"]["class"] == ALL for order in modifier.get("orders", ()))
+
+
+def _is_plain_star(item: Node) -> bool:
+    return item["class"] == "STAR" and not any(map(item.get, STAR_OPTIONS))
+
+
+def _needs_of(nodes: list[Node], words: frozenset[str]) -> Needs:
     sorted_names = _lower(_column_names(list(_sorted(nodes))))
     needs = Needs(words, None, None, sorted_names, words, _spellings(nodes))
     # A table function may take a table by its name, as histogram(Account, cents) does.
@@ -145,7 +192,9 @@ def _sorted(nodes: list[Node]) -> Iterator[Node]:
     """The expressions whose values are put in order."""
     for node in nodes:
         if node.get("type") == "SELECT_NODE":
-            yield from _sort_keys(node)
+            # JSON may break the ties of ORDER BY ALL, which only makes the order repeatable.
+            is_by_all = any(map(_is_order_by_all, node["modifiers"]))
+            yield from node["select_list"][:1] if is_by_all else _sort_keys(node)
         yield from (order["expression"] for order in node.get("orders", ()))
         if node.get("function_name") in SORTING:
             yield from (argument["expression"] for argument in node["arguments"][-1:])
@@ -157,9 +206,7 @@ def _sort_keys(query: Node) -> Iterator[Node]:
     has_star = any(item["class"] == "STAR" for item in items)
     for modifier in query["modifiers"]:
         for key in (order["expression"] for order in modifier.get("orders", ())):
-            if key["class"] == "STAR":  # The other columns only make the order repeatable.
-                yield from items[:1]
-            elif key["class"] == "CONSTANT" and has_star:
+            if key["class"] in ("STAR", ALL) or (key["class"] == "CONSTANT" and has_star):
                 yield from items
             elif key["class"] == "CONSTANT":
                 number = key.get("literal", {}).get("text")

@@ -212,9 +212,7 @@ class Loader:
         assert progress is not None
         is_behind = committed < progress.committed
         if reason := "it is not keeping up with its leader" if is_behind else progress.doubt:
-            # A follower that serves is seldom more than a moment behind.
-            remarks = self.notes if progress.is_serving and not is_behind else self.flaws
-            remarks.append(
+            self.flaws.append(
                 f"This replica may lack acknowledged commands, since {reason}. Use the leader's "
                 f"directory, or --at {committed}."
             )
@@ -259,7 +257,8 @@ class Loader:
 
     def with_marked_decimals(self, tables: dict[str, Any], converter: Converter) -> dict[str, Any]:
         """The same tables, as a statement would get them that only lists their columns."""
-        listing = Converter(evolve(converter.needs, computed=frozenset()), keeps_places=True)
+        needs = evolve(converter.needs, computed=frozenset(), if_keys_differ=None)
+        listing = Converter(needs, keeps_places=True)
         return tables | {name: load(listing) for name, load in self._padded.items()}
 
     def _replay(self, builds: Builds, tables: dict[str, LogTable]) -> Replay:

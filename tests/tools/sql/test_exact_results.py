@@ -119,7 +119,8 @@ def test_a_running_replica_shows_only_what_is_committed(log, monkeypatch):
     with pytest.raises(OperatorError, match="not keeping up with its leader"):
         newest(Progress(LAST))
     with pytest.raises(OperatorError, match="may lack acknowledged commands"):
-        newest(Progress(doubt="it has no leader", is_serving=False))
+        newest(Progress(doubt="its leader could not be asked"))
+    assert newest(Progress(doubt="it has no leader"), accepts_inexact=True) == LAST - 2
 
 
 def test_commands_that_are_not_retained_are_left_out_only_on_request(log, capsys):

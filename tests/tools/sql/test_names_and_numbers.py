@@ -89,6 +89,20 @@ def test_json_may_break_the_ties_of_order_by_all(ask):
     assert ask("select log_index, fields from commands order by all").rows
 
 
+@pytest.mark.parametrize("columns", ["key, balance", "*", "key, balance, odd"])
+def test_order_by_all_lists_wide_decimals_that_come_after_the_key(ask, columns):
+    rows = ask(f"select {columns} from Fund order by all desc").rows
+
+    assert [row[:2] for row in rows] == [("c", "250000000"), ("b", "9"), ("a", str(THIRD))]
+
+
+def test_order_by_all_reads_only_what_is_selected(ask):
+    rows = ask("select balance::decimal(38,2), count(*) from Fund group by all order by all").rows
+
+    assert rows == [(0, 1), (9, 1), (250_000_000, 1)]
+    assert ask("select units, key from Fund order by all").rows[0] == (-(10**50), "a")
+
+
 def test_a_keyword_as_a_name_is_explained(ask):
     with pytest.raises(duckdb.ParserException) as refused:
         ask("select order from Quote")
@@ -136,6 +150,8 @@ def test_only_decimals_that_share_no_type_are_rounded_and_only_to_compute(ask):
     [
         ("select key from Fund where balance < 1", "write balance::decimal(38,18) wherever"),
         ("select balance::double, balance as b from Fund order by b", "write balance::decimal"),
+        ("select key < 'z', balance from Fund order by all", "write balance::decimal"),
+        ("select a.key, b.balance from Fund a, Fund b order by all", "write balance::decimal"),
         ("select max(odd), min(odd::double) from Fund", "write odd::double wherever"),
         ("select max(fields.units) from commands", "Cast what you sort by"),
         ("select balance::decimal(38,2) / 3 from Fund", "decimal_division(a, b, 2)"),
