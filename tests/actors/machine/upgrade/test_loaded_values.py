@@ -23,7 +23,7 @@ from leftfold.actors.protocol.rules import NEWEST
 from leftfold.testing import ReleaseWarning, UpgradeRefused
 
 # ruff: noqa: F811 (tests take those fixtures)
-pytestmark = pytest.mark.filterwarnings("ignore:W206", "ignore:This app has upcasters")
+pytestmark = pytest.mark.filterwarnings("ignore:W206")
 
 IMPORTS = "from datetime import datetime\nfrom uuid import UUID\n"
 LINE = """

@@ -13,7 +13,7 @@ from samples.accounts import (
 from samples.releases import frozen_verdicts, release, strict  # noqa: F401 (fixtures)
 
 # ruff: noqa: F811 (tests take those fixtures)
-pytestmark = pytest.mark.filterwarnings("ignore:W206", "ignore:This app has upcasters")
+pytestmark = pytest.mark.filterwarnings("ignore:W206")
 
 TYPES = """
 from enum import Flag
