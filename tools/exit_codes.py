@@ -13,5 +13,11 @@ EXIT_SEARCH_FAILED = 2
 EXIT_INTERRUPTED = 130
 
 
+def require_whole_list(*, is_cut_short: bool, limit: int | None) -> None:
+    """Call it after printing a list. Raises OperatorError if that ended at the default limit."""
+    if is_cut_short and limit is None:
+        raise OperatorError("The list is cut short: say with --limit how many you want.")
+
+
 class SearchFailed(OperatorError):
     """An error that must not pass for a search without a match."""

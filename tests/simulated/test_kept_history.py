@@ -388,6 +388,11 @@ def test_damage_costs_only_the_history_before_it(offset, capsys):
         assert 1 < open_history(replica.directory, BEGINNING).kept_from < index
         assert ("is left out" in capsys.readouterr().err) == (offset > BLOCK_BYTES)
         assert tracking_at(replica, index) == "T1"
+        if offset > BLOCK_BYTES:
+            log = ["log", str(replica.directory), "--raw"]
+            first = open_history(replica.directory, BEGINNING).first
+            assert call(log) == 1 and f"add --from {first}." in capsys.readouterr().err
+            assert call([*log, "--from", str(first)]) == 0
 
 
 @pytest.mark.sampled

@@ -55,7 +55,11 @@ def test_a_class_is_given_up_retried_and_discarded(tmp_path):
 
         listed = json.loads(effects("--json", "--limit", "2"))
         assert listed["given_up_total"] == MAILS and listed["given_up"][0]["key"] == first
-        assert effects("--given-up").count("cannot be retried: its actor was deleted") == 1
+        assert "say with --limit" in effects("--given-up", code=1)
+        assert (
+            effects("--given-up", "--limit=5").count("cannot be retried: its actor was deleted")
+            == 1
+        )
         assert "its actor was deleted" in effects("--retry", first, code=1)
         assert "may already have run" in effects("--retry", listed["given_up"][1]["key"])
         retried = effects("--retry", "all", "--class", "Mail", "--given-up")

@@ -36,7 +36,7 @@ def test_a_broken_invariant_is_reported_and_the_replica_keeps_serving(tmp_path: 
 
 
 @pytest.mark.long
-def test_a_long_log_is_checked_at_intervals_and_narrowed_down(tmp_path: Path):
+def test_a_long_log_is_checked_at_intervals_only_on_request(tmp_path: Path):
     fold, positions = Folded(rounding.app, strict=False), {}
     commands = {
         100: ("brief", rounding.Deposit(5_000)),
@@ -48,13 +48,14 @@ def test_a_long_log_is_checked_at_intervals_and_narrowed_down(tmp_path: Path):
         fold.ask(*commands.get(number, (f"account {number % 50}", rounding.Deposit(1))))
         positions[number] = f"{fold.machine.state.index}.0"
     directory = save_log(fold, "planted.rounding:app", tmp_path / "data")
-    output = replay(directory, "--invariants")
+    output = replay(directory, "--invariants", "--no-exact")
     assert f"after {positions[2_345]}, invariant money_is_conserved is broken" in output
     assert "checked at intervals" in output
     assert "No invariant is broken" in replay(directory, "--invariants", "--to=2000")
     assert "is older" in replay(directory, "--invariants", "--from=2900")
     is_rich = "--until=any(account.cents == 5000 for account in Account.all())"
-    assert f" {positions[2_800]} of" in replay(directory, is_rich)
-    assert f" {positions[100]} of" in replay(directory, is_rich, "--exact")
+    assert f" {positions[2_800]} of" in replay(directory, is_rich, "--no-exact")
+    output = replay(directory, is_rich)
+    assert f" {positions[100]} of" in output and "--no-exact is much faster" in output
     # A match that every periodic check misses is still found.
-    assert f" {positions[100]} of" in replay(directory, is_rich, "--to=2700")
+    assert f" {positions[100]} of" in replay(directory, is_rich, "--no-exact", "--to=2700")

@@ -21,6 +21,7 @@ from ...actors.system_messages.effect_requests import EFFECT_KEYS_MAX, EffectCou
 from ...actors.system_messages.system_requests import NO_KEY, Affected, EffectRow
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
+from ..exit_codes import require_whole_list
 from ..replicas.effect_lists import all_keys, first_rows
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import system_client
@@ -46,6 +47,7 @@ RECIPIENT_ADVICE = (
     "A 429 pauses all webhooks with the same URL and headers. If the provider limits each recipient, "
     'have the app name the recipient in a header, as in `headers={"X-Recipient": id}`.'
 )
+LISTED_MAX = 100
 MAY_HAVE_RUN = "may already have run: an attempt can reach the other side and still fail."
 
 Bulk = Callable[[list[str]], Command[Affected]]
@@ -60,7 +62,7 @@ def effects(
     discard: str = "",
     effect_class: Annotated[str, Parameter(name="--class")] = "",
     given_up: bool = False,
-    limit: Annotated[int, between(1, 1_000_000)] = 100,
+    limit: Annotated[int, between(1, 1_000_000)] | None = None,
     json: bool = False,
 ) -> int:
     """List the effects that have no result yet, oldest first, and those that were given up.
@@ -89,7 +91,7 @@ def effects(
         List only the effects that were given up. With `--retry all`, retry the given-up effects
         instead of the waiting ones.
     limit
-        The maximum number to list.
+        The maximum number to list. Default: 100, and the exit code is 1 if there are more.
     json
         Print one JSON object.
     """
@@ -102,7 +104,9 @@ def effects(
     connect = find_cluster(directory, connect).address_list(changes=bool(chosen))
     with system_client(connect) as client:
         if not chosen:
-            _list(client, effect_class, limit, only_given_up=given_up, as_json=json)
+            most = limit or LISTED_MAX
+            more = _list(client, effect_class, most, only_given_up=given_up, as_json=json)
+            require_whole_list(is_cut_short=more > 0, limit=limit)
             return 0
         [(action, key)] = chosen
         if key == "all":
@@ -190,7 +194,8 @@ def _find_class(counts: list[EffectCount], name: str) -> EffectCount:
 
 def _list(
     client: BlockingClient, name: str, limit: int, *, only_given_up: bool, as_json: bool
-) -> None:
+) -> int:
+    """Print up to `limit` of each kind, and return how many are left out."""
     counts, listing = _counts(client), requests.ListEffects
     if name:
         counts = [_find_class(counts, name)]
@@ -202,6 +207,7 @@ def _list(
             request = partial(effect_requests.ListGivenUp, count.message_id)
             kept += first_rows(client, request, limit - len(kept))[0]
     warnings = [backlog_warning(count) for count in counts if count.outlasts_period]
+    left_out = total + kept_total - len(rows) - len(kept)
     if as_json:
         listed = {"total": total, "effects": [*map(attrs.asdict, rows)]}
         if kept_total or only_given_up:
@@ -209,7 +215,7 @@ def _list(
         if warnings:
             listed |= {"warnings": warnings}
         print(json_module.dumps(listed, indent=2))
-        return
+        return left_out
     if not rows and not (only_given_up and kept):
         print("No given-up effects are kept." if only_given_up else "No effects are pending.")
     _show(rows, total, "are pending")
@@ -220,6 +226,7 @@ def _list(
         _show(kept, kept_total, "were given up")
     for warning in warnings:
         print(warning)
+    return left_out
 
 
 def _waits_for(row: EffectRow) -> str:

@@ -26,6 +26,7 @@ from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
 from ...runtime.logic.jobs import counts_text, waiting_line
+from ..exit_codes import EXIT_OPERATOR, require_whole_list
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import system_client
 from ..terminal.log_lines import time_text
@@ -34,6 +35,7 @@ from ..terminal.progress_bar import progress
 from ..terminal.spellings import Directory
 
 POLL_S = 0.1
+LISTED_MAX = 20
 Id = Annotated[int | None, between(1, (1 << 63) - 1)]
 
 
@@ -47,7 +49,7 @@ def jobs(
     resume: Id = None,
     retry: Id = None,
     discard: Id = None,
-    limit: Annotated[int, between(1, 1_000_000)] = 20,
+    limit: Annotated[int, between(1, 1_000_000)] | None = None,
     json: bool = False,
 ) -> int:
     """List the jobs: running ones first, then the debts, then the rest.
@@ -81,7 +83,7 @@ def jobs(
     discard
         Remove this ended job, and the list of actors that it missed.
     limit
-        The maximum number to list.
+        The maximum number to list. Default: 20, and the exit code is 1 if there are more.
     json
         Print one JSON object.
     """
@@ -95,8 +97,7 @@ def jobs(
     )
     with system_client(connect) as client, _refusals_explained():
         if missed:
-            _show_missed(client, missed, as_json=json)
-            return 0
+            return EXIT_OPERATOR if _show_missed(client, missed, as_json=json) else 0
         if discard:
             client.ask(NO_KEY, DiscardJob(discard))
             print(json_module.dumps({"discarded": discard}) if json else "Discarded.")
@@ -109,8 +110,10 @@ def jobs(
             client.ask(NO_KEY, ResumeJob(resume))
         if retry:
             client.ask(NO_KEY, RetryJob(retry))
-        listed = _wait_for(client, wait) if wait else _list(client, next(iter(ids), None), limit)
+        id = next(iter(ids), None)
+        listed = _wait_for(client, wait) if wait else _list(client, id, limit or LISTED_MAX)
     _show(listed, as_json=json)
+    require_whole_list(is_cut_short=id is None and listed.total > len(listed.rows), limit=limit)
     return int(wait is not None and _has_fallen_short(listed))
 
 
@@ -191,20 +194,22 @@ def _missed_actors(client: BlockingClient, id: int) -> Iterator[tuple[str, str]]
         next_page = page.next_page
 
 
-def _show_missed(client: BlockingClient, id: int, *, as_json: bool) -> None:
+def _show_missed(client: BlockingClient, id: int, *, as_json: bool) -> int:
+    """Print the missed actors, and return how many more there are whose keys are unknown."""
     missed = list(_missed_actors(client, id))
     job = _wait_for(client, id).rows[0].progress
     unknown = job.rejected + job.failed + job.left - len(missed)
     if as_json:
         actors = [{"actor": actor, "why": why} for actor, why in missed]
         print(json_module.dumps({"id": id, "missed": actors, "unknown": unknown}, indent=2))
-        return
+        return unknown
     for actor, why in missed:
         print(f"{one_line(actor)}: {why}")
     if unknown:
         print(f"Cluster version 8 has not kept the keys of {unknown:,} missed actors.")
     elif not missed:
         print(f"Job {id} has missed no actor.")
+    return unknown
 
 
 def _fields(row: JobRow, listed: JobRows) -> dict[str, object]:

@@ -46,6 +46,7 @@ def join(
     is replaced in the same way: `--replace` with its old id removes the lost member first.
 
     Backups, limits and `forget-after` come from leftfold.toml and LEFTFOLD_*, as for `leftfold run`.
+    If that file has [web] or [fix], the replica starts its web server or FIX acceptor too.
 
     Parameters
     ----------

@@ -2,7 +2,7 @@
 
 The output is meant for pipes: jq, `head`, a file. Each command is decoded by the build that was
 active (history/builds.py), or by the app that --app names. If neither can be imported, commands are
-shown as numbers and hex.
+shown as numbers and hex, and the exit code is 1.
 """
 
 import difflib
@@ -19,13 +19,14 @@ from cyclopts import Parameter
 
 from ...actors import App
 from ...actors.protocol.plain_text import json_for_terminals
+from ...actors.protocol.slot_layout import EntryKind
 from ...actors.system_messages.system_requests import REQUESTS
 from ...runtime.errors import OperatorError
 from ..history.builds import Builds
 from ..history.cluster_log import choose_replica
-from ..history.decoding import KINDS, Line, decoders_of, lines_of
+from ..history.decoding import KINDS, NOT_DECODED, Line, decoders_of, lines_of
 from ..history.log_position import parse_position
-from ..history.log_reader import BEGINNING, TOO_OLD, open_history
+from ..history.log_reader import BEGINNING, open_history
 from .log_stat import stat
 
 
@@ -37,6 +38,7 @@ def log(
     to: str | None = None,
     type: str | None = None,
     app: str | None = None,
+    raw: bool = False,
 ) -> None:
     """Print a replica's log as JSON lines, one for each command.
 
@@ -57,6 +59,8 @@ def log(
     app
         Decode all commands with this app, as module:attribute. Default: the build that was active
         at each entry.
+    raw
+        Print commands as numbers and hex, which needs no app.
     """
     directory = choose_replica(directory)
     history = open_history(directory, parse_position(from_)[0] if from_ else BEGINNING)
@@ -68,18 +72,16 @@ def log(
         and (first, first_ordinal or 0) > (last, inf if last_ordinal is None else last_ordinal)
     ):
         raise OperatorError(f"--from {from_} is after --to {to}: swap them.")
-    if max(first, 1) < history.first:
-        raise OperatorError(
-            f"The log before entry {history.first} is not retained: omit --from to see the rest. "
-            f"{TOO_OLD}"
-        )
-    decoders = decoders_of(history, app, first, last)
+    history.require_from(first if from_ else None, history.first)
+    decoders = None if raw else decoders_of(history, app, first, last)
     type_filter = TypeFilter(type)
     type_filter.check(decoders)
     encode = msgspec.json.Encoder().encode
     output, is_empty = sys.stdout.buffer, True
+    is_decoded = decoders is None or not decoders.is_guessed
     for entry, body in history.entries(first, last):
         decoder = None if decoders is None else decoders.at(entry.index)
+        is_decoded &= decoder is not None or entry.kind != EntryKind.COMMANDS
         for line in lines_of(entry, body, decoder):
             ordinal = line.get("ordinal", 0)
             if entry.index == first and first_ordinal is not None and ordinal < first_ordinal:
@@ -90,12 +92,9 @@ def log(
                 output.write(json_for_terminals(encode(line)) + b"\n")
                 is_empty = False
     output.flush()
-    if (
-        is_empty
-        and type
-        and decoders is not None
-        and (reason := _why_absent(type, decoders, directory))
-    ):
+    if not (is_decoded or raw):
+        raise OperatorError(NOT_DECODED)
+    if is_empty and type and decoders and (reason := _why_absent(type, decoders, directory)):
         print(f"leftfold: {reason}", file=sys.stderr)
 
 

@@ -23,10 +23,11 @@ from ...actors.machine.requests.system import inner_command
 from ...actors.protocol.plain_text import json_for_terminals
 from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...actors.system_messages.system_requests import SYSTEM
+from ...runtime.errors import OperatorError
 from ...runtime.journal.records import RECORD_HEADER_BYTES
 from ...runtime.protocol.slots import ENTRY_HEADER_BYTES, padded, slots_of
 from ..history.cluster_log import choose_replica
-from ..history.decoding import NAMES, SESSION_KINDS, actor_name, decoders_of
+from ..history.decoding import NAMES, NOT_DECODED, SESSION_KINDS, actor_name, decoders_of
 from ..history.log_position import parse_position
 from ..history.log_reader import BEGINNING, History, open_history
 from ..terminal.console import stdout_console
@@ -42,6 +43,7 @@ def stat(
     from_: Annotated[str | None, Parameter(name="--from")] = None,
     to: str | None = None,
     app: str | None = None,
+    raw: bool = False,
     json: bool = False,
 ) -> None:
     """Show what fills a replica's log: by message type, by actor type and by session.
@@ -60,6 +62,8 @@ def stat(
     app
         The app that supplies the names of message and actor types, as module:attribute. Default:
         the last build recorded in the log.
+    raw
+        Show the types as numbers, which needs no app.
     json
         Print one JSON object, which lists all sessions, not just the largest.
     """
@@ -67,7 +71,8 @@ def stat(
     history = open_history(directory, parse_position(from_)[0] if from_ else BEGINNING)
     first = parse_position(from_)[0] if from_ else history.first
     last = parse_position(to)[0] if to else history.last
-    decoders = decoders_of(history, app, last, last)
+    history.require_from(first if from_ else None, history.first)
+    decoders = None if raw else decoders_of(history, app, last, last)
     last_app = None if decoders is None else decoders.at(last)
     ids = None if last_app is None else last_app.ids
     usage = count(history, max(first, history.first), min(last, history.last), ids)
@@ -77,6 +82,8 @@ def stat(
         sys.stdout.buffer.flush()
     else:
         _print(report)
+    if last_app is None and usage.messages and not raw:
+        raise OperatorError(NOT_DECODED)
 
 
 @define

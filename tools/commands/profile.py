@@ -9,7 +9,6 @@ collects the data, and profile.html draws it.
 import json
 import os
 import platform
-import sys
 import tempfile
 import time
 from pathlib import Path
@@ -26,7 +25,7 @@ from ...runtime.replica.topology import CONSENSUS, GATEWAY, PROCESSES
 from ...shm import HistogramSnapshot
 from ..metrics.diagnosis import UNSEEN, diagnosis
 from ..metrics.durations import NOTICEABLE_NS, SLOW_NS
-from ..metrics.flame_graph import MISSING, Flame, Flames, find
+from ..metrics.flame_graph import IDLE, MISSING, Flame, Flames, find
 from ..metrics.handler_times import measure_logic
 from ..metrics.sample import END_TO_END, HOPS, Reading, Window, summarize, take_reading
 from ..replicas.find_cluster import find_cluster
@@ -66,8 +65,6 @@ def profile(
             f"The replica in {directory} is not running: start it, or read its last metrics with "
             "`leftfold stat`."
         )
-    if not no_flames and find() is None:
-        print(f"leftfold: The page will have no flame graphs. {MISSING}", file=sys.stderr)
     data = observe(first, seconds, flames=not no_flames)
     try:
         with open(output, "w", encoding="utf-8", opener=open_private) as file:  # It names keys.
@@ -76,6 +73,11 @@ def profile(
         raise OperatorError(f"Cannot write {output}: {error.strerror}.") from None
     print(one_line(data["diagnosis"]))
     print(f"{output}: {output.stat().st_size / 1024:.0f} KiB. Open it in a browser.")
+    failures = {flame["reason"] for flame in data["flames"].values()} - {"", IDLE}
+    if failures and not no_flames:
+        raise OperatorError(
+            f"The page lacks flame graphs. {min(failures)} To do without them, add --no-flames."
+        )
 
 
 def page_of(data: dict[str, Any]) -> str:

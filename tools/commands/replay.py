@@ -35,7 +35,7 @@ from ..history.fold import (
     fold,
 )
 from ..history.log_position import parse_position
-from ..history.log_reader import BEGINNING, TOO_OLD, History
+from ..history.log_reader import BEGINNING, History
 from ..history.moment import reach_of, time_text
 from ..history.outputs import arguments, command_text, value_text
 from ..history.profiling import CommandProfile
@@ -68,7 +68,7 @@ def replay(
     to: str | None = None,
     until: str | None = None,
     invariants: bool = False,
-    exact: bool = False,
+    exact: Annotated[bool, Parameter(negative="--no-exact")] = True,
     from_: Annotated[str | None, Parameter(name="--from")] = None,
     app: str | None = None,
     pdb: bool = False,
@@ -95,10 +95,10 @@ def replay(
         types. These variables describe the command: index, ordinal, time_ns, actor, key, message,
         status, reply and reason.
     invariants
-        Stop after a command that breaks an @invariant. Add --exact to find the first such command.
+        Stop after the first command that breaks an @invariant.
     exact
-        Check after every command. Otherwise, the state is first scanned at intervals, which can pass
-        over a short-lived match, and find a later one.
+        Check after every command. With --no-exact, the state is first scanned at intervals. That is
+        much faster, but can pass over a short-lived match, and find a later one.
     from_
         With --until or --invariants: the first command to check. Default: the first that can be
         replayed.
@@ -204,11 +204,8 @@ def _last_command(
     start = (first, first_ordinal or 0)
     if until is not None and invariants:
         raise OperatorError("Give either --until or --invariants.")
-    retained = (history.earliest or 0) + 1
-    if from_ and (invariants or until is not None) and max(first, 1) < retained:
-        raise OperatorError(
-            f"The log before entry {retained} is not retained: omit --from to search the rest. {TOO_OLD}"
-        )
+    if invariants or until is not None:
+        history.require_from(first if from_ else None, (history.earliest or 0) + 1)
     if invariants:
         (index, ordinal), broken = find_broken(
             history, builds.app, start, index, ordinal, builds.load, exact
@@ -221,8 +218,8 @@ def _last_command(
         )
     elif from_ is not None:
         raise OperatorError(
-            "--from only applies to --until, where it names the first command to check. To stop "
-            "at a position, use --to."
+            "--from only applies to --until and --invariants, where it names the first command to "
+            "check. To stop at a position, use --to."
         )
     return index, ordinal
 

@@ -152,7 +152,9 @@ def up(
                 web_server.environment = reporting_environment(layout.servers_directory)
                 sidecars.enter_context(web_server)
             if "fix" in SettingsFile.find().tables:
-                sidecars.enter_context(fix_sidecar(app, addresses, layout.servers_directory, report))
+                sidecars.enter_context(
+                    fix_sidecar(app, addresses, layout.servers_directory, report)
+                )
             return runner.run()
 
 

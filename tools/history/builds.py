@@ -76,6 +76,8 @@ class Builds:
     too, until refused_builds.py removes them."""
     stored_ids: tuple[int, dict[str, int]] = field(factory=lambda: (0, dict[str, int]()))
     """The index of the newest snapshot, and its table of ids."""
+    is_guessed: bool = field(default=False, init=False)
+    """Whether refused_builds.py has failed to find out which of the `activations` took effect."""
     _apps: dict[str, App] = field(factory=dict[str, App], init=False)
     _unavailable: set[str] = field(factory=set[str], init=False)
 

@@ -49,6 +49,10 @@ NAMES = {
     EntryKind.QUARANTINE: "quarantine",
     EntryKind.BUILD_PART: "build_part",
 }
+NOT_DECODED = (
+    "Some commands could not be decoded for certain. Name the app with --app, or ask for numbers "
+    "in place of names with --raw."
+)
 SESSION_KINDS = {SlotType.OPEN: "open", SlotType.CLOSE: "close"}
 KINDS = ("command", *SESSION_KINDS.values(), *NAMES.values())
 

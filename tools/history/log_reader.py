@@ -77,6 +77,8 @@ class History:
     """With this, `open_history` opens the same older files again; None if it looked for none."""
     is_whole: bool = field(default=False, init=False)
     """Whether all older files were opened, or as many as are intact."""
+    is_damaged: bool = field(default=False, init=False)
+    """Whether the log begins later than it should, because one of those files is damaged."""
 
     @property
     def first(self) -> int:
@@ -117,6 +119,19 @@ class History:
     def skips(self) -> list[tuple[int, int]]:
         """The commands that an operator skipped."""
         return [(index, ordinal) for _, index, ordinal in self.log_index.skips]
+
+    def require_from(self, wanted: int | None, retained: int) -> None:
+        """Raise OperatorError if the entries before `retained` are missing from what --from asks
+        for. Without that option, it asks for all that the replica keeps."""
+        if wanted is None and self.is_damaged:
+            raise OperatorError(
+                f"The log before entry {retained} is damaged. For the rest, add --from {retained}."
+            )
+        if wanted is not None and max(wanted, 1) < retained:
+            raise OperatorError(
+                f"The log before entry {retained} is not retained. For the rest, use --from "
+                f"{retained}. {TOO_OLD}"
+            )
 
     def add_record(self, body: memoryview, segment_id: int, offset: int) -> None:
         """Index the next record of the log. Raises CorruptJournal."""
@@ -210,9 +225,10 @@ def _read_with_older(
 ) -> History:
     """If one of the older segments is damaged, the log begins after it."""
     older = {id: file for id, file in older.items() if id < min(own, default=0)}
+    is_damaged = False
     while True:
         try:
-            return read_history(directory, identity, older | own)
+            history = read_history(directory, identity, older | own)
         except CorruptJournal as damage:
             damaged = [id for id, file in older.items() if file.path == damage.file]
             if not damaged:
@@ -223,6 +239,10 @@ def _read_with_older(
                 file=sys.stderr,
             )
             older = {id: file for id, file in older.items() if id > damaged[0]}
+            is_damaged = True
+        else:
+            history.is_damaged = is_damaged
+            return history
 
 
 def read_history(directory: Path, identity: Identity, segments: dict[int, OpenFile]) -> History:

@@ -30,16 +30,18 @@ def leave_out_refused(builds: Builds, history: History, first: int, last: int) -
     snapshot = None if stored is None else (start, stored)
     earlier = [each for each in builds.activations if snapshot and each[0] < start]
     named = named_builds(history, (), snapshot)
-    if unchanged := _unchanged_entries(named, history, last):
+    unchanged = _unchanged_entries(named, history, last)
+    builds.is_guessed = unchanged is None
+    if unchanged:
         named = named_builds(history, unchanged, snapshot)
     builds.activations = earlier + named
 
 
 def _unchanged_entries(
     named: list[tuple[int, BuildRecord]], history: History, end: int
-) -> list[int]:
+) -> list[int] | None:
     """The entries up to `end` that did not activate the build that they name. If the replay fails,
-    it says so on stderr, and returns none."""
+    it says so on stderr, and returns None."""
     first = _first_unconfirmed(named, history)
     if first is None:
         return []
@@ -54,7 +56,7 @@ def _unchanged_entries(
     if process.returncode:
         reason = worker.error_text(process, errors).splitlines()[-1]
         print(f"leftfold: assuming that no build was refused: {reason}", file=sys.stderr)
-        return []
+        return None
     return [int(line) for line in output.splitlines()]
 
 

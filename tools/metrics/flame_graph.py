@@ -18,6 +18,7 @@ from attrs import define, frozen
 RATE_PER_S = 99
 GRACE_S = 30.0
 MISSING = "py-spy is not installed: install the extra `leftfold[profile]`, and profile again."
+IDLE = "The process was idle the whole time."
 FRAME = re.compile(r"(.*?) \((.*)\)")
 PACKAGES = Path(__file__).parents[2]
 OWN_FOLDERS = tuple(f"{PACKAGES / name}/" for name in ("actors", "raft", "runtime", "shm", "tools"))
@@ -143,8 +144,4 @@ def _failure_reason(errors: str, code: int) -> str:
             "container --cap-add SYS_PTRACE, else kernel.yama.ptrace_scope)."
         )
     detail = " ".join(errors.split())[-300:]
-    return (
-        f"py-spy found no stacks (code {code}): {detail}"
-        if detail
-        else "The process was idle the whole time."
-    )
+    return f"py-spy found no stacks (code {code}): {detail}" if detail or code else IDLE

@@ -48,7 +48,7 @@ class User(Actor[str]):
 
     @command
     def leave(self) -> None:
-        self.context.delete()
+        self.context.delete(cancel_effects=True)
 
     @on_result
     def charged(self, charge: Charge, result: GaveUp | None) -> None:

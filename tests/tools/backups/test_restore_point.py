@@ -63,6 +63,27 @@ def test_it_fails_short_of_the_point_and_names_the_latest(restore, tmp_path, to,
     assert restore(latest, *options)[0] == 0
 
 
+def test_it_continues_in_a_later_series(restore, tmp_path):
+    assert call(["backup", "data", "series", "--keep", "all"]) == 0
+
+    code, output = restore(LAST + 4, "--later", "series")
+    assert code == 1 and f"restore it with --to {LAST + 3}." in output.err
+    assert restore(LAST + 2, "--later", "series")[0] == 0
+    assert open_history(tmp_path / "restored").last == LAST + 2
+
+
+def test_a_list_of_what_is_forgotten_fails_if_it_has_gaps(restore, tmp_path):
+    assert call(["backup", "data", "series", "--keep", "all"]) == 0
+    preview = ["restore", "backup", "--later", "series"]
+    assert call(preview) == 0
+    next((tmp_path / "series").glob("*_entry_*")).write_bytes(b"damaged")
+
+    assert call(preview) == 1
+    code, output = restore(LAST - 1, "--later", "series", "--forgotten", "list.jsonl")
+    assert code == 1 and json.loads(output.out)["forgotten"]["gaps"] == [[LAST + 1, LAST + 3]]
+    assert open_history(tmp_path / "restored").last == LAST - 1
+
+
 def test_a_time_between_the_last_entry_and_the_backup_is_covered(restore, tmp_path):
     assert restore(time_of(LAST))[0] == 0
     assert open_history(tmp_path / "restored").last == LAST

@@ -122,7 +122,7 @@ def test_without_the_app_it_prints_numbers_and_hex(
     captured = capsys.readouterr()
     (line,) = [json.loads(text) for text in captured.out.splitlines()]
     log.close()
-    assert code == 0
+    assert code == 1
     assert "numbers and hex" in captured.err
     assert line["message_id"] == 200
     assert bytes.fromhex(line["key"]) == b"main"

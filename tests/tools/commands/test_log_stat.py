@@ -98,7 +98,7 @@ def test_without_the_app_it_prints_numbers(
     log.commands(log.command("main", Deposit("alice", 100)))
     log.close()
 
-    (message,) = report(capsys, log.directory)["messages"]
+    (message,) = report(capsys, log.directory, "--raw")["messages"]
 
     assert (message["message"], message["actor"]) == ("message 200", "unknown")
 

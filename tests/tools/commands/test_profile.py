@@ -92,11 +92,13 @@ def test_the_page_of_a_replica_under_load_draws_everything_in_a_browser(
 ) -> None:
     page = tmp_path / "report.html"
     with replica(tmp_path / "replica", LEDGER) as running, under_load(running):
-        assert call(["profile", str(running.directory), "--seconds", "3", "-o", str(page)]) == 0
+        code = call(["profile", str(running.directory), "--seconds", "3", "-o", str(page)])
     content = content_of(page)
     elements = render(page, tmp_path / "chromium")
 
-    assert str(page) in capsys.readouterr().out
+    output = capsys.readouterr()
+    assert str(page) in output.out
+    assert code == 0 or "py-spy is not" in output.err  # It may be missing, or not allowed.
     assert elements.root.get("data-drawn") == "all"
     assert elements.count("waterfall", "g", "hop") == len(content["hops"]) == 6
     assert elements.count("percentiles", "path", "curve") == 4
@@ -146,7 +148,8 @@ def test_without_py_spy_the_page_says_so(tmp_path: Path, monkeypatch: pytest.Mon
     page = tmp_path / "report.html"
     with replica(tmp_path / "replica", LEDGER) as running:
         load.throughput("127.0.0.1", running.port, commands=1_000, sessions=2)
-        assert call(["profile", str(running.directory), "--seconds", "1", "-o", str(page)]) == 0
+        command = ["profile", str(running.directory), "--seconds", "1", "-o", str(page)]
+        assert (call([*command, "--no-flames"]), call(command)) == (0, 1)
     elements = render(page, tmp_path / "chromium")
 
     assert elements.root.get("data-drawn") == "all"

@@ -3,7 +3,7 @@
 A check costs about as much as replaying one command per actor. So the log is replayed at full speed
 and checked at intervals that grow with the state; the first interval that ends with the condition
 true is searched again with shorter ones. A condition that becomes true and false again between two
-checks is missed, so short logs are not narrowed at all.
+checks is missed, so a log is narrowed only on request, and a short one not at all.
 """
 
 import sys
@@ -23,6 +23,10 @@ INTERVAL_COMMANDS = 500
 EXACT_WORK = 5_000_000
 """Commands times actors that are worth checking one by one."""
 FAN_OUT = 32
+SLOW = (
+    "Checking the state after each command can take long. --no-exact is much faster, but may find a "
+    "later match than the first."
+)
 
 
 def narrow(
@@ -32,6 +36,7 @@ def narrow(
     first: int,
     last: int,
     load: LoadBuild | None,
+    exact: bool,
 ) -> tuple[int, int] | None:
     """The entries (first, last) in which to check every command; None if no check found it true."""
     first = max(first, (history.earliest or 0) + 1)
@@ -41,16 +46,18 @@ def narrow(
             break
     else:
         return first, last
+    if exact:
+        print(f"leftfold: {SLOW}", file=sys.stderr)
+        return first, last
     start, interval = first, None
     while hit := _first_interval(history, app, holds, first, last, load, interval):
         is_narrower = hit[:2] != (first, last)
         first, last, commands, actors = hit
         if commands * actors <= EXACT_WORK or not is_narrower:
             if first > start:
-                note = (
-                    f"entries before {first} were checked at intervals; --exact checks each command"
+                print(
+                    f"leftfold: Entries before {first} were checked at intervals.", file=sys.stderr
                 )
-                print(f"leftfold: {note}.", file=sys.stderr)
             return first, last
         interval = commands // FAN_OUT
     return None

@@ -50,21 +50,21 @@ def find_first(
     index: int,
     ordinal: int | None,
     load: LoadBuild | None = None,
-    exact: bool = False,
+    exact: bool = True,
 ) -> Position:
     """The first command from `first` up to index.ordinal after which the condition holds.
 
     Unless `exact`, a condition that scans the state is narrowed down first (narrowing.py). If it
     holds at none of those checks, every command is checked. Raises NoMatch or OperatorError.
     """
-    if condition.scans and not exact:
+    if condition.scans:
 
         def holds(machine: Machine) -> bool:
             names = namespace(machine.app, machine.state)
             return condition.holds(names, (machine.state.index, 0))
 
         last = index if ordinal is None else index - 1
-        if (span := narrow(history, app, holds, first[0], last, load)) is not None:
+        if (span := narrow(history, app, holds, first[0], last, load, exact)) is not None:
             first = max(first, (span[0], 0))
         condition.evaluated = condition.failed = 0
     search = Search(condition, first)
@@ -115,7 +115,7 @@ def find_broken(
     index: int,
     ordinal: int | None,
     load: LoadBuild | None = None,
-    exact: bool = False,
+    exact: bool = True,
 ) -> tuple[Position, BrokenInvariant]:
     """The first command after which an invariant of the active build is broken, and how.
 
@@ -138,7 +138,7 @@ def find_broken(
             f"Before entry {before + 1}, where the search begins, {violations[0]}. The command "
             "that caused it is older: search from an earlier position, or in a backup."
         )
-    if not exact and (span := narrow(history, app, is_broken, before + 1, index, load)):
+    if span := narrow(history, app, is_broken, before + 1, index, load, exact):
         first = max(first, (span[0], 0))
     condition = Condition("--invariants", frozenset(), compile("broken()", "--invariants", "eval"))
     search = Search(condition, first, is_broken)

@@ -1,0 +1,74 @@
+"""A command whose result lacks something exits with another code than 0, and names the option that
+asks for less. Those of `sql`, `restore` and `profile` are tested with their other behavior."""
+
+from contextlib import nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from processes.command import leftfold
+from samples.written_log import LAST, WrittenLog, written_deposits
+
+from leftfold import Job
+from leftfold.actors import ledger
+from leftfold.actors.system_messages.job_requests import JobRow, JobRows
+from leftfold.tools.cli import call
+from leftfold.tools.commands import jobs
+from leftfold.tools.history.log_reader import open_history
+
+LOG_COMMANDS = pytest.mark.parametrize("command", [["log"], ["log", "stat"]], ids=" ".join)
+
+
+@pytest.fixture
+def trimmed(tmp_path):
+    log = written_deposits(tmp_path / "data")
+    log.snapshot(LAST - 1)
+    log.close()
+    min((log.directory / "journal").glob("0*")).unlink()
+    return str(log.directory)
+
+
+@LOG_COMMANDS
+def test_a_range_of_the_log_that_is_not_retained(command, trimmed, capsys):
+    first = open_history(Path(trimmed)).first
+
+    assert call([*command, trimmed, "--from", "2"]) == 1
+    assert f"use --from {first}." in capsys.readouterr().err
+    assert call([*command, trimmed, "--from", str(first)]) == call([*command, trimmed]) == 0
+
+
+@LOG_COMMANDS
+def test_a_log_whose_app_is_missing(command, tmp_path, capsys):
+    log = WrittenLog(tmp_path / "data", ledger.app, "nowhere_to_be_found:app")
+    log.commands(log.command("main", ledger.Deposit("alice", 100)))
+    log.close()
+
+    assert call([*command, str(log.directory)]) == 1
+    without_consent = capsys.readouterr()
+    assert "--raw" in without_consent.err
+    assert call([*command, str(log.directory), "--raw"]) == 0
+    assert capsys.readouterr() == (without_consent.out, "")
+
+
+def test_a_search_from_an_entry_that_is_not_retained(trimmed):
+    def search(until, first):
+        return leftfold("replay", trimmed, "--until", until, "--from", first)
+
+    refused = search("True", 2)
+
+    assert refused.returncode == 2 and f"use --from {LAST}." in refused.stderr
+    assert (search("True", LAST).returncode, search("False", LAST).returncode) == (0, 1)
+
+
+def test_a_list_of_jobs_that_ends_at_the_default_limit(monkeypatch, capsys):
+    row = JobRow(Job(7, 1, 0, 0, 0, 0, 1, False, 0), "Bet.pay", 0, None, [], "")
+    rows = [row] * (jobs.LISTED_MAX + 1)
+    client = SimpleNamespace(query=lambda *_: JobRows(rows, len(rows), ""))
+    monkeypatch.setattr(jobs, "system_client", lambda _: nullcontext(client))
+    command = ["jobs", "--json", "--connect", "127.0.0.1:1"]
+
+    assert call(command) == 1
+    assert "--limit" in capsys.readouterr().err
+    assert call([*command, "--limit", "5"]) == 0
+    rows.pop()
+    assert call(command) == 0
