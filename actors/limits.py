@@ -26,8 +26,8 @@ LARGE_OUTPUTS_BYTES_MAX = 64 << 20
 LARGE_REPLIES_BYTES_MAX = 256 << 20
 """The large replies that all sessions keep. Beyond it, the older ones are forgotten."""
 LARGE_DROPPED_BYTES_MAX = 64 << 20
-"""Limits large dropped timers. Before cluster version 16, it also limited large dropped results, and one
-class's large given-up effects."""
+"""Before cluster version 16, this limited large dropped timers, large dropped results, and one class's
+large given-up effects."""
 NOTE_BYTES_MAX = 240
 """How much of the error of an effect, a post or an imported message is kept."""
 HOLDS_MAX = 64

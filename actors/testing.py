@@ -352,10 +352,10 @@ class Folded:
     def retry_dropped(self, *, timers: bool = False) -> None:
         """Redeliver the messages in `dropped`. With `timers=True`, redeliver rejected timers
         instead."""
-        if timers:
-            self.ask_system(requests.RetryDroppedTimers(None))
-        else:
-            requests.retry_all_dropped(self.ask_system, len(self.machine.state.timers.dropped))
+        kept = self.machine.state.timers
+        request = requests.RetryDroppedTimers if timers else requests.RetryDropped
+        total = len(kept.dropped_timers if timers else kept.dropped)
+        requests.retry_all_dropped(self.ask_system, request, total)
         self.advance()
 
     def upgrade(self, app: App) -> None:

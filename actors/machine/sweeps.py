@@ -18,10 +18,11 @@ from ..machine_state.pending_effects import CANCELLED_NS
 from ..machine_state.state import State
 from ..protocol.rules import Rules
 from ..protocol.time_bodies import Sweep
+from .upgrade.converting.build_change import rules_of
 
 KEPT_SHARE = 4
 OWED_PER_ENTRY = 1_000
-"""An entry forgets at most this many dropped results and given-up effects. More entries follow."""
+"""An entry forgets at most this many dropped items and given-up effects. More entries follow."""
 EXPIRED_TEXT = b"the reply has expired, since the cluster forgets old data"
 EXPIRED_REASON = "the reason has expired, since the cluster forgets old data"
 
@@ -38,9 +39,8 @@ def apply(state: State, sweep: Sweep, rules: Rules) -> None:
     cutoff_ns = now_ns - sweep.period_ns // KEPT_SHARE
     state.events.expire(cutoff_ns)
     state.jobs.expire(cutoff_ns)
-    state.timers.expire_dropped_timers(cutoff_ns)
-    state.timers.expire_owed(cutoff_ns, OWED_PER_ENTRY if rules.owed_work_kept else sys.maxsize)
-    oldest_ns = _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns)
+    dropped_ns = _expire_dropped(state, cutoff_ns, rules)
+    oldest_ns = min(dropped_ns, _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns))
     mark = forgetting.swept = _mark(state, state.index, oldest_ns)
     progress_ns = max(now_ns - marks[-1].time_ns, oldest_ns - marks[-1].oldest_ns)
     if progress_ns >= sweep.period_ns // MARKS_PER_PERIOD:
@@ -52,19 +52,33 @@ def apply(state: State, sweep: Sweep, rules: Rules) -> None:
 
 
 def is_unfinished(state: State) -> bool:
-    """Whether the last sweep has left expired results or effects to the entries after it."""
+    """Whether the last sweep has left expired timers, results or effects to the entries after it."""
     if not state.forgetting.period_ns:
         return False
     cutoff_ns = _last_cutoff_ns(state.forgetting)
     # This is asked after every entry, so the cheap test comes first.
     has_left_some = state.forgetting.swept.oldest_ns <= cutoff_ns
-    return has_left_some and state.timers.oldest_owed_ns() <= cutoff_ns
+    if not has_left_some or state.timers.oldest_owed_ns() > cutoff_ns:
+        return False
+    return rules_of(state.build).owed_work_kept
 
 
 def proceed(state: State) -> None:
     """Forget the next of those."""
     if is_unfinished(state):
         state.timers.expire_owed(_last_cutoff_ns(state.forgetting), OWED_PER_ENTRY)
+
+
+def _expire_dropped(state: State, cutoff_ns: int, rules: Rules) -> int:
+    """Returns the date of the oldest dropped item or given-up effect that is left."""
+    timers = state.timers
+    if rules.owed_work_kept:
+        timers.expire_owed(cutoff_ns, OWED_PER_ENTRY)
+        return timers.oldest_owed_ns()
+    timers.expire_dropped_timers(cutoff_ns)
+    timers.expire_owed(cutoff_ns, sys.maxsize)
+    deadlines_ns = (item.timer.deadline_ns for item in timers.dropped_timers.values())
+    return min([timers.oldest_owed_ns(), *deadlines_ns])
 
 
 def _last_cutoff_ns(forgetting: Forgetting) -> int:
@@ -114,7 +128,7 @@ def _expire_replies(state: State, cutoff_ns: int) -> int:
 
 
 def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
-    """The date of the oldest copy that is left. Notes what keeps it, if it should be gone."""
+    """The date of the oldest other copy that is left. Notes what keeps it, if it should be gone."""
     forgetting = state.forgetting
     forgetting.exporter, forgetting.parked_timer = "", 0
     events_ns = state.events.oldest_ns or state.time_ns
@@ -133,5 +147,4 @@ def _oldest_copy(state: State, replies_ns: int, cutoff_ns: int) -> int:
         _, forgetting.exporter = min(waiting, default=(None, ""))
     elif parked_ns <= cutoff_ns:
         forgetting.parked_timer = timer
-    dropped_ns = (item.timer.deadline_ns for item in state.timers.dropped_timers.values())
-    return min(replies_ns, events_ns, parked_ns, state.timers.oldest_owed_ns(), *dropped_ns)
+    return min(replies_ns, events_ns, parked_ns)

@@ -1,7 +1,7 @@
 """`Shelf`: dropped timers, dropped results or given-up effects, which wait for an operator.
 
 Guarantees: the items stay in the order in which they were added, and no operation on one item or one
-actor takes longer because the shelf is large. Items are stored encoded, which is compact.
+actor takes longer because others have many items. Items are stored encoded, which is compact.
 
 Deleting an actor changes none of its items. Each has a serial number, and is read as orphaned if its
 actor has no entry from that number or an earlier one. The numbers are not replicated.
@@ -37,8 +37,8 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         self._serial = 0
         self._first_serials = Table[bytes, int]()
         """For each living actor that has items: the number of its first."""
-        self._counts = Table[bytes, int]()
-        """How many items each of those has."""
+        self._names_by_owner = Table[bytes, Name | Table[Name, None]]()
+        """Orphans included. Most actors have a single item, which needs no table."""
 
     def __len__(self) -> int:
         return len(self._encoded)
@@ -55,35 +55,52 @@ class Shelf(MutableMapping[Name, "Dropped"]):
 
     def __setitem__(self, name: Name, item: "Dropped") -> None:
         if name in self._encoded:
-            self._uncount(name)
+            self._unlist(name)
         self._serial += 1
         self._encoded[name] = msgspec.msgpack.encode((self._serial, item))
+        key = _key_of(item.timer.owner)
+        self._list(name, key)
         if not item.is_orphaned:
-            key = _key_of(item.timer.owner)
             self._first_serials.setdefault(key, self._serial)
-            self._counts[key] = self._counts.get(key, 0) + 1
 
     def __delitem__(self, name: Name) -> None:
-        self._uncount(name)
+        self._unlist(name)
         del self._encoded[name]
 
     def _has_owner(self, serial: int, item: "Dropped") -> bool:
         first = self._first_serials.get(_key_of(item.timer.owner))
         return not item.is_orphaned and first is not None and first <= serial
 
-    def _uncount(self, name: Name) -> None:
-        serial, item = self._decode(self._encoded[name])
-        if self._has_owner(serial, item):
-            key = _key_of(item.timer.owner)
-            self._counts[key] -= 1
-            if not self._counts[key]:
-                del self._counts[key], self._first_serials[key]
+    def _list(self, name: Name, key: bytes) -> None:
+        names = self._names_by_owner.get(key)
+        if names is None:
+            self._names_by_owner[key] = name
+        elif isinstance(names, Table):
+            names[name] = None
+        else:
+            self._names_by_owner[key] = Table({names: None, name: None})
+
+    def _unlist(self, name: Name) -> None:
+        _, item = self._decode(self._encoded[name])
+        key = _key_of(item.timer.owner)
+        names = self._names_by_owner[key]
+        if isinstance(names, Table) and len(names) > 1:
+            del names[name]
+        else:
+            del self._names_by_owner[key]
+            self._first_serials.pop(key, None)
 
     def orphan(self, owner: Owner) -> None:
         """Mark the items of an actor that was deleted."""
-        key = _key_of(owner)
-        if key in self._counts:
-            del self._counts[key], self._first_serials[key]
+        self._first_serials.pop(_key_of(owner), None)
+
+    def forget_all_of(self, owner: Owner) -> None:
+        """Remove the items of all actors that have had this key."""
+        self.orphan(owner)
+        names = self._names_by_owner.pop(_key_of(owner), None)
+        if names is not None:
+            for name in names if isinstance(names, Table) else [names]:
+                del self._encoded[name]
 
     def names(self, skip: int, count: int) -> list[Name]:
         """Some names, oldest first. It decodes no item, and counts from the nearer end."""

@@ -43,8 +43,7 @@ PAGE_TIMERS = 256
 PARKED_RUNS_MAX = 100
 """A schedule with this many parked runs is parked itself, so that it cannot fill the table."""
 DROPPED_MAX = 1_000
-"""Beyond this many dropped timers, the oldest is forgotten: an app may reject them on purpose. Before
-cluster version 16, this also applied to dropped results."""
+"""Before cluster version 16, only this many dropped timers were kept, and as many dropped results."""
 GIVEN_UP_MAX = 10_000
 """Before that version, only this many given-up effects of each class were kept."""
 SMALL_DROPPED_BYTES_MAX = 64 << 10
@@ -200,7 +199,7 @@ class Timers:
     dropped: Shelf[int] = field(factory=_new_shelf, kw_only=True)
     """The dropped results and returned posts, by timer id, oldest first."""
     dropped_timers: Shelf[int] = field(factory=_new_shelf, kw_only=True)
-    """The latest dropped timers. A schedule has only its last run."""
+    """The dropped timers, in the same way. A schedule has only its last dropped run."""
     given_up: dict[int, Shelf[str]] = field(factory=dict[int, Shelf[str]], kw_only=True)
     """The effects that were given up, by message id and key, oldest first. No class is empty."""
 
@@ -257,9 +256,9 @@ class Timers:
         self.park(run, failure)
 
     def drop(self, item: Dropped, rules: Rules) -> None:
-        """Keep a timer, a result or an effect, which was taken out. It may displace older ones."""
+        """Keep a timer, a result or an effect, which was taken out."""
         shelf = self.shelve(item)
-        if rules.owed_work_kept and shelf is not self.dropped_timers:
+        if rules.owed_work_kept:
             return
         if len(shelf) > (GIVEN_UP_MAX if item.is_given_up else DROPPED_MAX):
             shelf.forget_oldest()
@@ -323,42 +322,38 @@ class Timers:
         return chain.from_iterable(shelf.values() for shelf in self._shelves())
 
     def forget_dropped_of(self, owner: tuple[int, bytes]) -> None:
-        """Remove the dropped items of all actors that have had this key. It reads every item."""
+        """Remove the dropped items of all actors that have had this key."""
         for shelf in self._shelves():
-            for name in [name for name, item in shelf.items() if item.timer.owner == owner]:
-                del shelf[name]
+            shelf.forget_all_of(owner)
         self._forget_empty_classes()
 
     def _forget_empty_classes(self) -> None:
         self.given_up = {id: kept for id, kept in self.given_up.items() if kept}
 
-    def _owed_shelves(self) -> list[Shelf[Any]]:
-        """The shelves without a limit. Their deadlines say when each item was added, so they ascend."""
-        return [shelf for shelf in self._shelves() if shelf is not self.dropped_timers]
-
     def oldest_owed_ns(self) -> int:
-        """When the oldest dropped result or given-up effect was added; NEVER_NS if there is none."""
-        items = filter(None, (shelf.oldest() for shelf in self._owed_shelves()))
+        """The deadline of the next dropped item to expire; NEVER_NS if there is none."""
+        items = filter(None, (shelf.oldest() for shelf in self._shelves()))
         return min((item.timer.deadline_ns for item in items), default=NEVER_NS)
 
     def expire_owed(self, cutoff_ns: int, count_max: int) -> None:
-        """Forget up to this many of those that were added by this time."""
-        for shelf in self._owed_shelves():
+        """Forget up to this many of those that were added by this time. Deadlines ascend on a shelf,
+        except that of a timer which failed again. That one expires after the items before it."""
+        for shelf in self._shelves():
             while count_max and (item := shelf.oldest()) and item.timer.deadline_ns <= cutoff_ns:
                 shelf.forget_oldest()
                 count_max -= 1
         self._forget_empty_classes()
 
     def expire_dropped_timers(self, cutoff_ns: int) -> None:
-        """Forget the dropped timers that were due by this time."""
+        """Forget the dropped timers that were due by this time. It reads all of them."""
         for id, item in [*self.dropped_timers.items()]:
             if item.timer.deadline_ns <= cutoff_ns:
                 del self.dropped_timers[id]
 
     @property
     def owed_count(self) -> int:
-        """How many effects and results wait for a worker or an operator."""
-        return len(self.effects.by_key) + sum(map(len, self._owed_shelves()))
+        """How many effects, results and dropped timers wait for a worker or an operator."""
+        return len(self.effects.by_key) + sum(map(len, self._shelves()))
 
     def unpark(self, id: int) -> None:
         """Make a parked timer due again."""

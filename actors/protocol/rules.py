@@ -519,9 +519,9 @@ class Rules:
     a build that was written for this version, a client's query applies the guards of nested queries,
     and a function's web event needs receivers. Before, each gave away more than a guard had offered."""
     owed_work_kept = Rule(16)
-    """Given-up effects, dropped results and holds of posts have no limit, and a hold of events needs
-    none. A release must not harm a dropped result, and a TIME entry may be a `MemoryWait`. Before, the
-    cluster bounded its memory by forgetting the oldest items, and by dropping holds."""
+    """Given-up effects, dropped results and timers, and holds of posts have no limit, and a hold of
+    events needs none. A release must not harm a dropped item, and a TIME entry may be a `MemoryWait`.
+    Before, the cluster bounded its memory by forgetting the oldest items, and by dropping holds."""
     limits_named = Rule(16)
     """A reason or a note that is cut ends with its limit, and a refusal for deep nesting or for an
     integer's digits gives the number (codec/parser_limits.py). Before, none of them did."""

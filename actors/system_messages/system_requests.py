@@ -308,14 +308,6 @@ class DiscardDropped(Command[Affected]):
     id: int | None
 
 
-def retry_all_dropped(ask: Callable[[RetryDropped], Affected], total: int) -> int:
-    """Retry this many dropped results, in as many requests as it takes. Returns how many could be."""
-    retried = 0
-    for passed in range(0, total, DROPPED_PER_REQUEST):
-        retried += ask(RetryDropped(None, skip=passed - retried)).count
-    return retried
-
-
 @system_message(110, since=8)
 class ListDroppedTimers(Command[ParkedRows]):
     """A query: a page of the timers that were rejected, oldest first."""
@@ -325,16 +317,29 @@ class ListDroppedTimers(Command[ParkedRows]):
 
 @system_message(111, since=8)
 class RetryDroppedTimers(Command[Affected]):
-    """Fire one of those again; with None, all that can be."""
+    """Like `RetryDropped`, for those."""
 
     id: int | None
+    skip: Count = added(since=16, default=0, repr=False)
 
 
 @system_message(112, since=8)
 class DiscardDroppedTimers(Command[Affected]):
-    """Forget one of those; with None, all."""
+    """Like `DiscardDropped`, for those."""
 
     id: int | None
+
+
+def retry_all_dropped(
+    ask: Callable[[Command[Affected]], Affected],
+    request: type[RetryDropped | RetryDroppedTimers],
+    total: int,
+) -> int:
+    """Retry this many dropped items, in as many requests as it takes. Returns how many could be."""
+    retried = 0
+    for passed in range(0, total, DROPPED_PER_REQUEST):
+        retried += ask(request(None, skip=passed - retried)).count
+    return retried
 
 
 # Quarantined actors

@@ -3,10 +3,11 @@
     an event    {"position": "7.0.1", "time_ns": 1, "actor": "Lot", "key": "lamp", "message": "Sold", "fields": {}}
     a command   {"key": "lamp", "message": "Bid", "fields": {}}, perhaps with "version": 0
     a method    {"key": "lamp", "message": "Lot.bid", "fields": {}}; a function has no "key"
-    a post      {"position": "7.0.2", "time_ns": 1, "sender": "shop", "post": {}}
+    a post      {"position": "7.0.2", "time_ns": 1, "sender": "shop", "post": {}, "key": "lamp"}
 
 Values are in the format MESSAGES of actors/codec/json_values.py. An event's fields are read without its class, so an exporter with older code leaves
-out none. A post carries its command as msgpack, which keeps every value as it is.
+out none. A post carries its command as msgpack, which keeps every value as it is. Its
+"key" repeats the target's key for people who search the stream; no importer reads it.
 """
 
 import codecs
@@ -238,8 +239,16 @@ class PostRecords:
         if event.message_id != POST or (post := decode_post(event.body)).to != self.to:
             return None
         head = {"position": position_text(event.position), "time_ns": event.time_ns}
-        line = _encode_line(head | {"sender": self.sender, "post": post})
+        key = _readable_key(post.command)
+        line = _encode_line(head | {"sender": self.sender, "post": post, "key": key})
         return Record(event.position, event.time_ns, "posts", "", self.to, line, line, line)
+
+
+def _readable_key(command: EncodedCommand) -> Key | None:
+    try:
+        return decode_key(KEY_TYPES[command.key_type], command.key)
+    except ValueError:  # The post is being returned for its malformed key.
+        return None
 
 
 class _Incoming(msgspec.Struct, forbid_unknown_fields=True):

@@ -231,7 +231,7 @@ def test_idle_sessions_keep_only_the_newer_large_replies(monkeypatch):
 
 @pytest.mark.filterwarnings("ignore:W202")
 @pytest.mark.parametrize("way", ["rejected timer", "notice"])
-def test_large_dropped_timers_displace_older_large_ones_but_effects_stay(way, monkeypatch):
+def test_large_dropped_items_displace_none(way, monkeypatch):
     monkeypatch.setattr(timers, "LARGE_DROPPED_BYTES_MAX", MIB // 2)
     fold, article = started(strict=False)
     for size in 40_000, 200_000, 210_000, 220_000, 230_000:
@@ -240,5 +240,4 @@ def test_large_dropped_timers_displace_older_large_ones_but_effects_stay(way, mo
         if way == "notice":
             fold.finish(Notify(text_for(size, 0)), GaveUp())
     kept = [round(len(item.timer.body), -3) for item in fold.machine.state.timers.all_dropped()]
-    owed = [200_000, 210_000] if way == "notice" else []
-    assert kept == [40_000, *owed, 220_000, 230_000]
+    assert kept == [40_000, 200_000, 210_000, 220_000, 230_000]

@@ -30,7 +30,6 @@ def test_the_page_of_limits_has_the_values_of_the_source():
         "A message": f"{limits.enlarged(replicated).message_bytes_max >> 10} KiB",
         "Outputs of one": f"{limits.LARGE_OUTPUTS_BYTES_MAX >> 20} MiB",
         "Replies above": f"{limits.LARGE_REPLIES_BYTES_MAX >> 20} MiB",
-        "Dropped timers": f"{limits.LARGE_DROPPED_BYTES_MAX >> 20} MiB",
         "The answer": f"{limits.ANSWER_BYTES_MAX >> 20} MiB",
         "A key": f"{replicated.key_bytes_max:,} bytes",
         "Sends, events": f"{replicated.outputs_per_command_max:,}",

@@ -86,10 +86,11 @@ def parked(
             if total and not ((dropped or dropped_timers) and id is None):
                 count = client.ask(NO_KEY, (RetryParked if retry else DiscardParked)(id)).count
             if dropped_total and not count and (dropped or id is not None):
-                count = _change_dropped(client, id, dropped_total, is_retry=bool(retry))
+                request = RetryDropped if retry else DiscardDropped
+                count = _change_dropped(client, request, id, dropped_total)
             if timers_total and not count and (dropped_timers or id is not None):
-                request = (RetryDroppedTimers if retry else DiscardDroppedTimers)(id)
-                count = client.ask(NO_KEY, request).count
+                request = RetryDroppedTimers if retry else DiscardDroppedTimers
+                count = _change_dropped(client, request, id, timers_total)
             if id is not None and not count:
                 raise OperatorError(f"Nothing with id {id} is parked: see `leftfold parked`.")
             verb = "retried" if retry else "discarded"
@@ -124,14 +125,19 @@ def parked(
     return 0
 
 
-def _change_dropped(client: BlockingClient, id: int | None, total: int, *, is_retry: bool) -> int:
-    """Retry or discard one dropped result, or all. Returns how many that were."""
+def _change_dropped(
+    client: BlockingClient,
+    request: type[RetryDropped | RetryDroppedTimers | DiscardDropped | DiscardDroppedTimers],
+    id: int | None,
+    total: int,
+) -> int:
+    """Retry or discard one dropped item, or all. Returns how many that were."""
     if id is not None:
-        return client.ask(NO_KEY, (RetryDropped if is_retry else DiscardDropped)(id)).count
-    if is_retry:
-        return retry_all_dropped(lambda request: client.ask(NO_KEY, request), total)
+        return client.ask(NO_KEY, request(id)).count
+    if issubclass(request, RetryDropped | RetryDroppedTimers):
+        return retry_all_dropped(lambda batch: client.ask(NO_KEY, batch), request, total)
     batches = range(0, total, DROPPED_PER_REQUEST)
-    return sum(client.ask(NO_KEY, DiscardDropped(None)).count for _ in batches)
+    return sum(client.ask(NO_KEY, request(None)).count for _ in batches)
 
 
 def _parse_id(text: str) -> int | None:

@@ -80,8 +80,7 @@ class ParkedTimers:
     ) -> requests.Affected:
         """Make them due. Those that cannot be delivered stay, and asking for one is rejected."""
         dropped, count = self._dropped(request), 0
-        skip = request.skip if isinstance(request, requests.RetryDropped) else 0
-        for id in _chosen_dropped(request.id, dropped, skip):
+        for id in _chosen_dropped(request.id, dropped, request.skip):
             try:
                 self.state.timers.restore(self._deliverable(dropped[id]))
             except Rejected:

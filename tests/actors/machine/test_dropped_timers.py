@@ -5,11 +5,15 @@ from datetime import timedelta
 import pytest
 
 from leftfold import Actor, App, Folded, Rejected, command, timer
-from leftfold.actors.machine_state.timers import DROPPED_MAX
+from leftfold.actors.machine import sweeps
+from leftfold.actors.machine_state import timers
 from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import OWED_WORK_KEPT
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.time_bodies import Sweep
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
+from leftfold.testing import UpgradeRefused
 
 pytestmark = pytest.mark.filterwarnings("ignore:W202")
 DAY = timedelta(days=1)
@@ -82,16 +86,80 @@ def test_status_counts_them_until_they_are_discarded():
     assert line not in failure_lines(reports[-1]["failures"])
 
 
-def test_only_the_last_are_kept_and_those_of_a_deleted_actor_cannot_be_retried():
-    fold = Folded(app, strict=False)
+@pytest.mark.parametrize(("rules", "kept"), [(OWED_WORK_KEPT - 1, 2), (OWED_WORK_KEPT, 6)])
+def test_all_are_kept_but_older_versions_keep_the_last(rules, kept, monkeypatch):
+    monkeypatch.setattr(timers, "DROPPED_MAX", 2)
+    fold = Folded(app, rules=rules)
+    fold.at(Subscription, 1).start(count=6)
+    fold.advance(DAY)
+    assert dropped(fold).total == kept
+    assert fold.ask_system(requests.DiscardDroppedTimers(None)).count == kept
+
+
+def test_a_retry_of_all_passes_over_those_of_a_deleted_actor(monkeypatch):
+    monkeypatch.setattr(requests, "DROPPED_PER_REQUEST", 2)
+    fold = Folded(app)
     for key in (1, 2):
-        fold.at(Subscription, key).start(count=DROPPED_MAX // 2 + 1)
+        fold.at(Subscription, key).start(count=3)
     fold.advance(DAY)
     fold.at(Subscription, 1).end()
-    assert dropped(fold).total == DROPPED_MAX
-    with pytest.raises(Rejected, match="deleted"):
-        fold.ask_system(requests.RetryDroppedTimers(dropped(fold).rows[0].id))
-    assert fold.ask_system(requests.DiscardDroppedTimers(None)).count == DROPPED_MAX
+    fold.at(Subscription, 2).pay(15)
+    fold.retry_dropped(timers=True)
+    assert fold.actor(Subscription, 2).renewals == dropped(fold).total == 3
+    fold.check_replay()
+
+
+def test_they_expire_over_several_entries(monkeypatch):
+    monkeypatch.setattr(sweeps, "OWED_PER_ENTRY", 2)
+    fold = Folded(app)
+    for count in (7, 1):
+        fold.at(Subscription, 1).start(count=count)
+        fold.advance(DAY)
+
+    fold.apply(EntryKind.TIME, Sweep(3_600 * 10**9).encode())
+    assert dropped(fold).total == 4
+    fold.advance()
+    assert dropped(fold).total == 1
+    fold.check_replay()
+
+
+def without_renewals():
+    class Subscription(Actor[int]):
+        cents: int = 0
+        renewals: int = 0
+
+        @command
+        def end(self) -> None:
+            self.context.delete()
+
+    return App(actors=[Subscription])
+
+
+@pytest.mark.filterwarnings("ignore:W206")
+def test_a_release_must_keep_their_method_until_they_are_discarded():
+    fold, later = Folded(app), without_renewals()
+    fold.at(Subscription, 1).start()
+    fold.advance(DAY)
+    with pytest.raises(UpgradeRefused, match=r"1 dropped timer.*leftfold parked"):
+        fold.upgrade(later)
+    fold.ask_system(requests.DiscardDroppedTimers(None))
+    fold.upgrade(later)
+
+
+def test_a_quarantine_reads_no_item_of_another_actor(monkeypatch):
+    fold = Folded(app)
+    for key, count in (1, 2), (2, 1), (3, 2):
+        fold.at(Subscription, key).start(count=count)
+    fold.advance(DAY)
+    kept = fold.machine.state.timers
+    first, _, second, *_ = (item.timer.owner for item in kept.all_dropped())
+    fold.at(Subscription, 1).end()
+
+    with monkeypatch.context() as patch:
+        patch.setattr(kept.dropped_timers, "_decode", None)
+        for owner in first, second, second:
+            kept.forget_dropped_of(owner)
+    assert [row.actor for row in dropped(fold).rows] == ["Subscription 3"] * 2
 
 
 @pytest.mark.parametrize("strict", [False, True])

@@ -25,6 +25,7 @@ from leftfold.actors.machine_state.jobs import ENDED_MAX
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.system_messages.system_requests import DiscardDroppedTimers
 from leftfold.testing import CommandFailed
 
 LIBC = ctypes.CDLL(None)
@@ -92,7 +93,6 @@ LOOPS = {
     "failed": (RECENT_MAX, [Account.put("failed")]),
     "nested": (RECENT_MAX, [Account.nest()]),
     "timer": (RECENT_MAX, [Account.ring("")]),
-    "dropped timer": (RECENT_MAX, [Account.ring("rejected")]),
     "parked timer": (RECENT_MAX, [Account.ring("failed"), Account.leave()]),
     "deletion": (RECENT_MAX, [Account.put(), Account.mail(), Account.leave()]),
     "sets": (RECENT_MAX, [Account.pop(False), Account.pop(True), Office.tag()]),
@@ -118,6 +118,15 @@ def test_memory_levels_off_under_commands(fold, name):
                 fold.advance()
 
     assert_levels_off(fold, act, turns_to_fill)
+
+
+def test_memory_levels_off_if_dropped_timers_are_discarded(fold):
+    def act():
+        fold.ask(LONG, Account.ring("rejected"))
+        fold.advance()
+        assert fold.ask_system(DiscardDroppedTimers(None)).count == 1
+
+    assert_levels_off(fold, act, RECENT_MAX)
 
 
 def test_memory_levels_off_under_effects(fold):

@@ -954,6 +954,14 @@ def export_posts(east, stream, **options):
     return exporter.written
 
 
+def test_an_exported_post_shows_its_key(tmp_path):
+    east = FoldedCluster(sharded_shop.app)
+    wire(east, 1)
+    export_posts(east, stream_at(str(tmp_path / "posts"), ""))
+
+    assert '"key":"west/bob"' in (tmp_path / "posts").read_text()
+
+
 @on(*BROKERS)
 def test_an_import_of_posts_does_not_begin_after_a_gap_by_itself(link):
     east = FoldedCluster(sharded_shop.app)

@@ -200,6 +200,18 @@ HELD_EVENTS = Part(
     rollback_remedy="wait until the exporters have caught up",
     replace=stored_messages.replace_events,
 )
+DROPPED_TIMERS = Part(
+    noun="dropped timer",
+    fields="timers.dropped_timers",
+    classes=_timer_classes,
+    items=stored_messages.dropped_timers,
+    stake=Stake.OWED,
+    remedy="keep it until `leftfold parked` lists none, or declare a rename with `was=` or `Was`",
+    rollback_remedy="retry or discard those that `leftfold parked` lists",
+    give_up=stored_messages.give_up_dropped,
+    rewrite=stored_messages.rewrite_dropped,
+    is_empty=lambda state: not state.timers.dropped_timers,
+)
 DROPPED_RESULTS = Part(
     noun="dropped result",
     fields="timers.dropped",
@@ -261,16 +273,7 @@ PARTS = (
         rewrite=stored_messages.rewrite_job,
         is_empty=lambda state: not state.jobs.ended,
     ),
-    Part(
-        noun="dropped timer",
-        fields="timers.dropped_timers",
-        classes=_timer_classes,
-        items=stored_messages.dropped_timers,
-        stake=Stake.SPARE,
-        give_up=stored_messages.give_up_dropped,
-        rewrite=stored_messages.rewrite_dropped,
-        is_empty=lambda state: not state.timers.dropped_timers,
-    ),
+    DROPPED_TIMERS,
     DROPPED_RESULTS,
     GIVEN_UP_EFFECTS,
     Part(
@@ -299,7 +302,7 @@ PARTS = (
 
 def parts_at_stake(rules: Rules) -> list[Part]:
     """`PARTS`, with the stakes that they have under these rules."""
-    spare = [] if rules.owed_work_kept else [DROPPED_RESULTS]
+    spare = [] if rules.owed_work_kept else [DROPPED_TIMERS, DROPPED_RESULTS]
     if not rules.given_up_effects_guarded:
         spare.append(GIVEN_UP_EFFECTS)
     return [evolve(part, stake=Stake.SPARE) if part in spare else part for part in PARTS]

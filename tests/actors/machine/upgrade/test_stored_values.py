@@ -234,7 +234,8 @@ def test_no_part_of_the_state_is_misread(release, part, is_rollback):
     switch = fold.roll_back if is_rollback else lambda: fold.upgrade(reader.app)
     named = f"as VOID, and 1 {part.noun} holds"
     is_unguarded = part is inventory.GIVEN_UP_EFFECTS and not reader.app.strict_releases
-    is_unguarded |= part is inventory.DROPPED_RESULTS  # Only from cluster version 16 on.
+    # These are guarded only from cluster version 16 on.
+    is_unguarded |= part in (inventory.DROPPED_RESULTS, inventory.DROPPED_TIMERS)
     if part.stake is inventory.Stake.SPARE or is_unguarded:
         switch()
         assert named in fold.machine.given_up[0]
