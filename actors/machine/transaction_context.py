@@ -230,6 +230,7 @@ class TransactionContext(Context):
             running_message_id=self._position[2],
             running_job=self._cause.job if type(self._cause) is JobSteps else None,
             running_timer=self._cause if type(self._cause) is Timer else None,
+            outputs=self._outputs,
             position=self.position,
             time_ns=self.time_ns,
             actor=self._actor,

@@ -1,7 +1,7 @@
 """Makes a job from the arguments of `context.for_each`. It joins the state when its command commits."""
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from types import NoneType
 from typing import Any
 
@@ -40,6 +40,8 @@ class JobStarter:
     running_job: StoredJob | None
     """The job of which the handler is a visit or the final method, if any."""
     running_timer: Timer | None
+    outputs: Iterable[object]
+    """What the running command has put out so far."""
     position: tuple[int, int]
     time_ns: int
     actor: ActorType
@@ -76,6 +78,7 @@ class JobStarter:
             job.total += count
             job.waiting += [job.mark(number) + run for run in runs]
         if filters:
+            self._check_overtakes_no_backfill()
             _count_quarantined(job, self.state, self.rules)
         if self.rules.jobs_accounted:
             job.cause = self.cause_of(job.command.message_id)
@@ -83,6 +86,20 @@ class JobStarter:
         if self.rules.jobs_follow_runs:
             self._mark_run(job)
         return job
+
+    def _check_overtakes_no_backfill(self) -> None:
+        """Backfills run in their order, but filters are applied at once. The judge of a release
+        (upgrade/judging/migration_rules.py) sees only the backfills of other migrations."""
+        if not self.rules.lost_work_noticed or self.running_job is not None:
+            return
+        for job in self.outputs:
+            is_own = type(job) is StoredJob and job.migration_id == self.running_message_id
+            if is_own and job.total:
+                raise ContextMisuse(
+                    "for_each would apply its filters before this migration's earlier backfill has "
+                    "run: leave them out and test them in the command. If they do not depend on "
+                    "that backfill, move this one to a migration of its own, with `overtakes=`"
+                )
 
     def _mark_run(self, job: StoredJob) -> None:
         if timer := self.running_timer:

@@ -9,7 +9,7 @@ from leftfold.actors.limits import Limits
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.time_bodies import encode_batch
 from leftfold.actors.system_messages.job_requests import ListJobs
-from leftfold.testing import simulate
+from leftfold.testing import UpgradeRefused, simulate
 
 pytestmark = pytest.mark.filterwarnings("ignore:W501")
 
@@ -61,6 +61,39 @@ def test_no_batch_lets_a_backfill_overtake_an_earlier_one():
 
     assert [fold.actor(City, key).url for key in range(3)] == ["/a", "/b", "/c"]
     fold.check_replay()
+
+
+def test_a_filter_cannot_run_ahead_of_its_migrations_earlier_backfill():
+    @migration
+    def links(context: Context) -> None:
+        context.for_each(City.fill_slug())
+        context.for_each(City.fill_url(), slug="a")
+
+    fold = Folded(App(actors=[City]))
+    fold.at(City, 0).rename("A")
+
+    with pytest.raises(UpgradeRefused, match="before this migration's earlier backfill has run"):
+        fold.upgrade(App(actors=[City], functions=[links]))
+    assert not fold.jobs
+
+
+def test_a_filter_may_come_first_or_declare_that_it_overtakes():
+    @migration
+    def slugs(context: Context) -> None:
+        context.for_each(City.fill_slug(), name="A")
+        context.for_each(City.rename("C"))
+
+    @migration(overtakes=["slugs"])
+    def urls(context: Context) -> None:
+        context.for_each(City.fill_url(), name="A")
+
+    fold = Folded(App(actors=[City]))
+    for key, name in enumerate("AB"):
+        fold.at(City, key).rename(name)
+    fold.upgrade(App(actors=[City], functions=[slugs, urls]))
+    fold.run_jobs()
+
+    assert [fold.actor(City, key).url for key in range(2)] == ["/a", ""]
 
 
 @pytest.mark.parametrize(("remedy", "url"), [(Folded.retry_job, "/b"), (Folded.discard_job, "/")])
