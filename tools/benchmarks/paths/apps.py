@@ -102,6 +102,8 @@ class Subject(NamedTuple):
     source: str
     key: Callable[[int], str]
     fields: Callable[[int], dict[str, Any]]
+    tables: tuple[str, ...]
+    """Those that the mirror fills."""
 
 
 def _account(number: int) -> dict[str, Any]:
@@ -118,6 +120,6 @@ def _shipment(number: int) -> dict[str, Any]:
 
 
 SUBJECTS = {
-    "bank": Subject(BANK, "account-{}".format, _account),
-    "carrier": Subject(CARRIER, _shipment_id, _shipment),
+    "bank": Subject(BANK, "account-{}".format, _account, ("item",)),
+    "carrier": Subject(CARRIER, _shipment_id, _shipment, ("item", "item_scans")),
 }

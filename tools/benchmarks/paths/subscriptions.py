@@ -15,6 +15,7 @@ from ..load import plain_bank_app
 from .costs import Row
 
 Account: Any = plain_bank_app.Account  # Type checkers take its `leftfold` for another package.
+Address = tuple[str, int]
 APP = f"{plain_bank_app.__name__}:app"
 HOST = "127.0.0.1"
 RETAINED_PER_SUBSCRIPTION = 12
@@ -33,13 +34,12 @@ def measure(scratch: Path, count: int) -> Iterator[Row]:
         few, many = max(1, count // 20), count // 2
         few_us, many_us = (asyncio.run(_event_us(replica.port, each)) for each in (few, many))
         yield Row(f"an event, with {many:,} subscriptions", many_us, "µs", f"with {few:,}", few_us)
-        yield _burst(replica.port, count)
+        yield _burst((HOST, replica.port), count)
     finally:
         replica.kill()
     with running(scratch, APP) as cluster:
-        _, port = cluster.address()
-        term = cluster.term()
-        row = _burst(port, count + count // 4)
+        leader, term = cluster.address(), cluster.term()
+        row = _burst(leader, count + count // 4)
         yield row._replace(path=f"{row.path} on three replicas ({cluster.term() - term} elections)")
 
 
@@ -61,17 +61,17 @@ async def _event_us(port: int, count: int) -> float:
         return (time.process_time() - began_s) / TIMED_EVENTS * 1e6
 
 
-def _burst(port: int, count: int) -> Row:
+def _burst(address: Address, count: int) -> Row:
     keys = [f"user-{number}" for number in range(count)]
-    with BlockingClient(HOST, port) as client:
+    with BlockingClient(*address) as client:
         client.ask_many(map(_emitting, ["busy"] * (count * RETAINED_PER_SUBSCRIPTION) + keys))
     ours, theirs = multiprocessing.Pipe()
-    other = multiprocessing.get_context("fork").Process(target=_wait, args=(port, theirs))
+    other = multiprocessing.get_context("fork").Process(target=_wait, args=(address, theirs))
     other.start()
     theirs.close()
     try:
         quiet_s = ours.recv()
-        asyncio.run(_subscribe(port, keys))
+        asyncio.run(_subscribe(address, keys))
         ours.send(None)
         longest_s = ours.recv()
     finally:
@@ -81,14 +81,14 @@ def _burst(port: int, count: int) -> Row:
     return Row(path, longest_s * 1e3, "ms", "before them", quiet_s * 1e3)
 
 
-async def _subscribe(port: int, keys: list[str]) -> None:
-    async with Client(HOST, port) as client:
+async def _subscribe(address: Address, keys: list[str]) -> None:
+    async with Client(*address) as client:
         await asyncio.gather(*(anext(client.subscribe(actor=Account, key=key)) for key in keys))
 
 
-def _wait(port: int, parent: "Connection[Any, Any]") -> None:
+def _wait(address: Address, parent: "Connection[Any, Any]") -> None:
     """Report the longest wait for a deposit: in a quiet second, and then until the parent asks."""
-    with BlockingClient(HOST, port) as client:
+    with BlockingClient(*address) as client:
 
         def wait_s() -> float:
             began_s = time.perf_counter()

@@ -1,7 +1,8 @@
 """The commands that read, copy and check one replica's data, in CPU time.
 
 Most must replay the log, so their floor is a restart from it. That of a command which writes JSON is
-msgspec reading and writing the same lines, and that of PostgreSQL's tables is COPY.
+msgspec reading and writing the same lines, and that of PostgreSQL's tables is COPY. The mirror
+does both.
 """
 
 import asyncio
@@ -55,10 +56,11 @@ REPLAYING = {
 def measure(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
     """Give a replica in this new directory that many actors, and run each tool."""
     with _loaded(project, subject, actors) as bench:
-        yield from bench.replaying()
+        restart_s = bench.restart_s()
+        yield from bench.replaying(restart_s)
         yield from bench.starting()
         if not postgresql_bank.missing():
-            yield from asyncio.run(bench.in_postgresql())
+            yield from asyncio.run(bench.in_postgresql(restart_s))
         yield from bench.writing_json()
     yield bench.reload()
 
@@ -114,9 +116,9 @@ class Bench:
         pids = self.replica.process.pid, read_status(self.replica.directory)["pids"]["logic"]
         return sum(map(cpu_time_ns, pids)) / 1e9
 
-    def replaying(self) -> Iterator[Row]:
+    def replaying(self, restart_s: float) -> Iterator[Row]:
         """The tools that read the whole log."""
-        floor = "a restart", self.restart_s()
+        floor = "a restart", restart_s
         for name, words in REPLAYING.items():
             yield Row(name, leftfold(self.project, words).cpu_s, "s", *floor)
         yield Row("the console", console_cost(self.project).cpu_s, "s", *floor)
@@ -143,10 +145,11 @@ class Bench:
             floor = cost_of([sys.executable, "-c", RECODE, file], self.project)
             yield Row(name, cost.cpu_s, "s", "msgspec", floor.cpu_s)
 
-    async def in_postgresql(self) -> list[Row]:
+    async def in_postgresql(self, restart_s: float) -> list[Row]:
         """The mirror's first load, with its replay, and an export. Both include the server's work."""
         async with postgresql_bank.empty_database(None) as (url, _):
-            return [await asyncio.to_thread(row, url) for row in (self._mirror, self._export_rows)]
+            mirror = await asyncio.to_thread(self._mirror, url, restart_s)
+            return [mirror, await asyncio.to_thread(self._export_rows, url)]
 
     def _export_rows(self, url: str) -> Row:
         server = server_pid(url)
@@ -155,7 +158,7 @@ class Bench:
         cpu_s += (tree_cpu_ns(server) - before_ns) / 1e9
         return Row("export to PostgreSQL", cpu_s, "s", "COPY", _copy_s(url, "exported"))
 
-    def _mirror(self, url: str) -> Row:
+    def _mirror(self, url: str, restart_s: float) -> Row:
         server = server_pid(url)
         command = [*LEFTFOLD, "mirror", "Item", "--to", url, "--dir", "data"]
         before_ns = tree_cpu_ns(server)
@@ -165,7 +168,8 @@ class Bench:
                 cpu_s = (tree_cpu_ns(mirror.pid) + tree_cpu_ns(server) - before_ns) / 1e9
             finally:
                 mirror.terminate()
-        return Row("the mirror's start", cpu_s, "s", "COPY", _copy_s(url, "leftfold.item"))
+        copy_s = sum(_copy_s(url, f"leftfold.{table}") for table in self.subject.tables)
+        return Row("the mirror's start", cpu_s, "s", "a restart and COPY", restart_s + copy_s)
 
     def reload(self) -> Row:
         """The time from a save until `leftfold dev` serves again, and that of its start."""
