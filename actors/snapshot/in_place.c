@@ -213,7 +213,7 @@ static int write_record(struct in_place *walk, PyObject *details, PyObject *reco
         if (offset) {
             value = slot_value(record, offset);
         } else if (dict) {
-            value = PyDict_GetItem(dict, name);
+            value = PyDict_GetItemWithError(dict, name);
             unwritten--;
         }
         done = !walk->at || write_value(walk->at, walk->end, name);
@@ -249,12 +249,12 @@ int write_in_place(struct in_place *walk, PyObject *place, PyObject *value, Py_s
 {
     if (!value || walk->depth == IN_PLACE_DEPTH_MAX)
         return 0;
-    unsigned int plain_kind = kind_of(value) & (unsigned int)number_at(place, PLACE_PLAIN_KINDS);
-    if (plain_kind)
+    unsigned int plain_kind = kind_of(value);
+    if (plain_kind && plain_kind & (unsigned int)number_at(place, PLACE_PLAIN_KINDS))
         return write_plain(walk, value, plain_kind);
 
     PyTypeObject *class = is_tracked(value) ? shape_of(value)->type : Py_TYPE(value);
-    PyObject *form = PyDict_GetItem(PyTuple_GetItem(place, PLACE_FORMS), (PyObject *)class);
+    PyObject *form = PyDict_GetItemWithError(PyTuple_GetItem(place, PLACE_FORMS), (PyObject *)class);
     struct in_place inside = *walk;
     inside.depth++;
     inside.is_shared |= Py_REFCNT(value) > holders;
