@@ -37,6 +37,8 @@ INTEGER_CHARACTERS_MAX = 4_300
 DEPTH_MAX = 100
 _TOO_LOW, _TOO_HIGH = -(10 ** (INTEGER_CHARACTERS_MAX - 1)), 10**INTEGER_CHARACTERS_MAX
 _encode = msgspec.json.Encoder().encode
+_is_record = lru_cache(CLASSES_MAX)(is_record)
+_declared_order = lru_cache(CLASSES_MAX)(field_names)
 _TEXTS = frozenset(row.cls for row in SCALARS.values() if row.group == "text")
 _NUMBER_AS_KEY = re.compile(rb',"(?:-?[0-9][-0-9.e]*|nan|-?inf)":')
 """Finds any key that may repeat an earlier one, as 1 does after "1"."""
@@ -101,7 +103,7 @@ def _with_tags(value: object) -> bytes:
 
 
 def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> Any:
-    cls = cast(type[Any], type(value))
+    cls = cast("type[Any]", type(value))
     if cls is str:
         return value if value.isascii() else value.encode(errors="backslashreplace").decode()
     if cls is int:
@@ -119,13 +121,13 @@ def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> An
     depth += 1
     if issubclass(cls, Enum):
         return _plain(value._value_, format, False, depth)
-    if is_record(cls):
+    if _is_record(cls):
         return _plain_record(value, format, may_have_tag, depth)
     may_have_tag |= format.is_for_state
-    if issubclass(cls, dict | Table):
+    if issubclass(cls, (dict, Table)):
         return _plain_dict(value, format, may_have_tag, depth)
-    if issubclass(cls, list | tuple | set | frozenset | deque):
-        members = in_order(list(value)) if issubclass(cls, set | frozenset) else value
+    if issubclass(cls, (list, tuple, set, frozenset, deque)):
+        members = in_order(list(value)) if issubclass(cls, (set, frozenset)) else value
         items = [_plain(member, format, may_have_tag, depth) for member in members]
         return tuple(items) if issubclass(cls, tuple) and not format.is_for_state else items
     try:
@@ -135,12 +137,12 @@ def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> An
 
 
 def _plain_record(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> dict[str, Any]:
-    cls = cast(type[Any], type(value))
+    cls = cast("type[Any]", type(value))
     tag = tag_of(cls) if may_have_tag else None
     with_unions = vars(cls).get("__union_fields__", ())
     is_as_declared = format.is_for_state or tag or (with_unions and (may_have_tag or depth == 1))
     fields: dict[str, Any] = {TAG: tag} if tag else {}
-    for name in field_names(cls) if is_as_declared else _encoded_order(cls):
+    for name in _declared_order(cls) if is_as_declared else _encoded_order(cls):
         if (field := getattr(value, name, None)) is not msgspec.UNSET:
             fields[name] = _plain(field, format, format.is_for_state or name in with_unions, depth)
     return fields

@@ -12,7 +12,7 @@ from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from functools import partial
 from types import NoneType
-from typing import Any, cast
+from typing import Any, cast, get_origin
 from uuid import UUID
 
 import msgspec
@@ -20,7 +20,9 @@ from attrs import frozen
 from msgspec import inspect as info
 
 from ...actors.codec.field_types import scalar_class
-from ...actors.codec.json_values import DEPTH_MAX, STATE, to_plain
+from ...actors.codec.json_values import DEPTH_MAX, STATE, encode_json, to_plain
+from ...actors.codec.records import field_names, is_open, is_record
+from ...actors.codec.unions import tag_of
 from ..sql.declared_types import common_type, simplified
 
 NULL = r"\N"
@@ -148,8 +150,37 @@ def _json(kind: info.Type, value: object) -> str:
     text = msgspec.json.encode(plain).decode()
     if '"..."' in text and _depth(plain) >= DEPTH_MAX:  # `to_plain` has cut it off.
         raise Misfit
+    return _storable(text)
+
+
+def _json_by_msgspec(value: object) -> str:
+    """As `_json`, but several times faster, for a type that `_is_as_in_messages`."""
+    try:
+        return _storable(encode_json(value).decode())
+    except TypeError:
+        raise Misfit from None
+
+
+def _storable(text: str) -> str:
     storable = _SPECIAL_IN_JSON.sub(lambda match: _JSON_ESCAPES[match[0]], text)
     return storable.replace("\\", r"\\")
+
+
+def _is_as_in_messages(kind: info.Type, outer: tuple[type, ...] = ()) -> bool:
+    """Whether values of this type have the same JSON in the state as in a message (json_values.py).
+    `outer` has the records around it."""
+    match kind := simplified(kind):
+        case info.DataclassType(cls=cls, fields=fields):
+            if get_origin(cls) or cls in outer or not is_record(cls) or is_open(cls) or tag_of(cls):
+                return False
+            is_whole = len(fields) == len(field_names(cls))
+            return is_whole and all(_is_as_in_messages(each.type, (*outer, cls)) for each in fields)
+        case info.CollectionType():
+            return _is_as_in_messages(kind.item_type, outer)
+        case info.EnumType():
+            return _is_as_in_messages(common_type(member.value for member in kind.cls))
+        case _:
+            return scalar_class(kind) in SCALARS.keys() - {bytes, float}
 
 
 def _plain(kind: info.Type, value: object) -> object:
@@ -194,4 +225,7 @@ def column_type(kind: info.Type) -> ColumnType:
         members = {scalar_class(simplified(member)) for member in kind.types} - {NoneType}
         if members <= _NUMBERS:
             return SCALARS[Decimal]
-    return SCALARS.get(scalar_class(kind)) or ColumnType("jsonb", (object,), partial(_json, kind))
+    if scalar := SCALARS.get(scalar_class(kind)):
+        return scalar
+    text_of = _json_by_msgspec if _is_as_in_messages(kind) else partial(_json, kind)
+    return ColumnType("jsonb", (object,), text_of)
