@@ -20,7 +20,7 @@ F = TypeVar("F", bound=Callable[[Any, Any], None])
 def on(message: type, /) -> Callable[[F], F]:
     """Mark a session's method as the handler for one message class.
 
-        @fix.message("D")
+        @fix.message("D", ignores=[21, 60])
         class NewOrder:
             client_id: str = fix.tag(11)
 

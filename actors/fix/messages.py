@@ -1,13 +1,13 @@
 """FIX messages as classes, and how they are written as text.
 
-A class declares the tags that the app cares about, and reading skips all others, or only those that
-the class names. Writing follows the order of the class, with header fields first. The instances are
+A class declares the tags that the app cares about, and reading skips only those that the class says
+it ignores. Writing follows the order of the class, with header fields first. The instances are
 ordinary `@state` objects, so actors can store them and pass them on.
 """
 
 from collections.abc import Callable, Iterable, Sequence
 from datetime import datetime
-from types import NoneType, UnionType
+from types import EllipsisType, NoneType, UnionType
 from typing import (
     Annotated,
     Any,
@@ -77,6 +77,7 @@ class Layout:
     written: tuple[Tagged, ...]
     allowed: frozenset[int] | None
     """The tags that a received message may have; None for any."""
+    declares_ignores: bool
 
     @property
     def first_tag(self) -> int:
@@ -172,11 +173,11 @@ def tag(
 
 @dataclass_transform(kw_only_default=True, field_specifiers=(tag,))
 def message(
-    type: str, /, *, resend: bool = True, ignores: Iterable[int] | None = None
+    type: str, /, *, resend: bool = True, ignores: Iterable[int] | EllipsisType | None = ...
 ) -> Callable[[C], C]:
     """Declare a FIX application message with this MsgType.
 
-        @fix.message("D")
+        @fix.message("D", ignores=[21, 60])
         class NewOrder:
             client_id: str = fix.tag(11)
             price: Decimal | None = fix.tag(44, default=None)
@@ -185,16 +186,16 @@ def message(
     `Literal`, or a list of `@fix.group` entries. `resend=False` is for messages that go stale, such
     as quotes: they are dropped while the member is disconnected, and a resend skips them.
 
-    By default, tags that the class does not declare are skipped. With `ignores`, only the listed
-    tags and header tags are skipped. Any other undeclared tag causes a Reject. This keeps you from
-    silently ignoring part of an order.
+    A class that a session receives needs `ignores`: the undeclared tags to skip, besides those of
+    the header. Any other causes a Reject, so that no order runs without its stop price or its time
+    in force. `ignores=None` skips every undeclared tag.
     """
     if not (isinstance(type, str) and type.isascii() and type.isalnum()):  # pyright: ignore[reportUnnecessaryIsInstance]
         raise DefinitionError('@fix.message takes the MsgType, as in @fix.message("D")')
     if type in ADMINISTRATIVE:
         raise DefinitionError(f"MsgType {type} is administrative: the session handles it itself")
-    ignored = None if ignores is None else tuple(ignores)
-    if not all(each.__class__ is int for each in ignored or ()):
+    ignored = ignores if ignores is None or ignores is ... else tuple(ignores)
+    if isinstance(ignored, tuple) and not all(each.__class__ is int for each in ignored):
         raise DefinitionError("`ignores` takes tags, as in ignores=[21, 60]")
     return lambda cls: _declare(cls, type, resend, ignored)
 
@@ -216,7 +217,9 @@ def group(cls: C, /) -> C:
     return _declare(cls, "", False, None)
 
 
-def _declare(written: C, type: str, is_resent: bool, ignored: tuple[int, ...] | None) -> C:
+def _declare(
+    written: C, type: str, is_resent: bool, ignored: tuple[int, ...] | EllipsisType | None
+) -> C:
     cls: Any = state(written)
     try:
         hints = get_type_hints(cls)
@@ -237,8 +240,9 @@ def _declare(written: C, type: str, is_resent: bool, ignored: tuple[int, ...] | 
         tagged.sort(key=lambda each: each.tag not in HEADER_TAGS)
     by_tag = {each.tag: each for each in tagged}
     sent = tuple(each for each in tagged if each.tag not in READABLE_TAGS)
-    allowed = None if ignored is None else HEADER_TAGS | TRAILER_TAGS | {*tags, *ignored}
-    cls.__fix__ = Layout(cls, type, is_resent, by_tag, frozenset(tags), sent, allowed)
+    allowed = HEADER_TAGS | TRAILER_TAGS | {*tags, *ignored} if isinstance(ignored, tuple) else None
+    is_declared = ignored is not ...
+    cls.__fix__ = Layout(cls, type, is_resent, by_tag, frozenset(tags), sent, allowed, is_declared)
     return cls
 
 

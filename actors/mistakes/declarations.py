@@ -44,6 +44,21 @@ def refuse_idle_declarations(app: "App") -> None:
         _check_defaults_fit(cls, methods.get(cls))
     for cls in app.shapes.classes:
         _check_defaults_keep_their_class(cls, app)
+    for route in app.commands.values():
+        _check_ignored_tags(route.method.function)
+
+
+def _check_ignored_tags(function: Any) -> None:
+    """This is not in actors/fix/, whose sources other releases load from the log."""
+    layout: Any = getattr(function, "__fix__", None)
+    if layout is not None and not layout.declares_ignores:
+        refuse_new_code(
+            f"{function.__qualname__} would run without the FIX tags that {layout.cls.__qualname__} "
+            "does not declare, such as an order's stop price",
+            "List the harmless ones, as in `@fix.message(..., ignores=[21, 60])`, or pass "
+            "`ignores=None` to skip them all",
+            at=function.__handler__,
+        )
 
 
 def _check_class(cls: type, role: Role, at: object) -> None:

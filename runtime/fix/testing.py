@@ -70,7 +70,7 @@ class Received:
 class FixMember:
     """A simulated counterparty's FIX engine, for testing a session in `Folded`.
 
-        @fix.message("B")
+        @fix.message("B", ignores=[])
         class News:
             headline: str = fix.tag(148)
 

@@ -1,7 +1,7 @@
 """An app that uses what release 2b45309 added: collections, tuple keys, a mixin, a compound index,
 typed errors and a FIX session.
 
-Stored data depends on every byte of this file.
+The stored builds have this code, apart from `ignores`, which the upgrade to 0.11.0 needs.
 """
 
 from collections import Counter, defaultdict, deque
@@ -62,7 +62,7 @@ def busiest(port: str) -> list[str]:
     ]
 
 
-@fix.message("D")
+@fix.message("D", ignores=None)
 class Booking:
     id: str = fix.tag(11)
     tons: Decimal = fix.tag(38)

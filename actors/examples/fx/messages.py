@@ -53,7 +53,7 @@ class ReplaceOrder(NewOrder):
     original_id: str = fix.tag(41)
 
 
-@fix.message("H")
+@fix.message("H", ignores=None)
 class StatusRequest:
     client_id: str = fix.tag(11)
     request_id: str = fix.tag(790, default="")
@@ -61,7 +61,7 @@ class StatusRequest:
     side: Side = fix.tag(54)
 
 
-@fix.message("F")
+@fix.message("F", ignores=None)
 class CancelOrder:
     original_id: str = fix.tag(41)
     client_id: str = fix.tag(11)
@@ -123,7 +123,7 @@ class Instrument:
     value_date: date | None = fix.tag(64, default=None)
 
 
-@fix.message("V")
+@fix.message("V", ignores=None)
 class MarketDataRequest:
     request_id: str = fix.tag(262)
     action: Literal["1", "2"] = fix.tag(263, default="1")  # Subscribe, or unsubscribe.

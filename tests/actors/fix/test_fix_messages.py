@@ -14,6 +14,7 @@ from leftfold.actors import _native
 from leftfold.actors.fix.handlers import handlers_of
 from leftfold.actors.fix.messages import layout_of
 from leftfold.actors.fix.values import Invalid, Reason
+from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.runtime.fix.wire import Parser, frame, read_message
 
 
@@ -34,7 +35,7 @@ class Party:
     role: Role | None = fix.tag(452, default=None)
 
 
-@fix.message("U1")
+@fix.message("U1", ignores=None)
 class Everything:
     text: str = fix.tag(11)
     parties: list[Party] = fix.tag(453, default=[])
@@ -220,6 +221,22 @@ def test_a_class_that_lists_what_it_ignores_refuses_other_tags():
     assert len(read_message(layout_of(Strict), known).parties) == 1
     with pytest.raises(Invalid, match="not defined for this message type: tag 15"):
         read_message(layout_of(Strict), [*known, (15, "USD")])
+
+
+def test_only_a_stored_build_may_receive_a_class_that_does_not_say_what_it_ignores():
+    @fix.message("D")
+    class Order:
+        quantity: int = fix.tag(38)
+
+    class Member(fix.Session):
+        @fix.on(Order)
+        def order(self, message: Order) -> None: ...
+
+    with pytest.raises(DefinitionError, match=r"Member\.order would run without the FIX tags"):
+        App(actors=[Member])
+    with code_of_a_log(15):
+        App(actors=[Member])
+    assert read_message(layout_of(Order), [(38, "5"), (99, "1.25")]).quantity == 5
 
 
 def test_a_release_without_the_c_can_load_these_sources_from_a_log(monkeypatch):

@@ -121,8 +121,8 @@ SHIPPED_CODE = {
     "tickets": "98b88bde0b85fff7",
     "exchange": "4ded9715a4207999",
     "cache": "90a44b25b0c7e060",
-    "fix": "d8b38c9eb06bd63e",
-    "fx": "636b9705c57b9c68",
+    "fix": "ad3a75cea998b5e9",
+    "fx": "af7cdace58d1ed38",
 }
 
 

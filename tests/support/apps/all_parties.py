@@ -93,7 +93,7 @@ class Motor(Actor[str], emits=[Hummed], allow="anyone"):
             self.context.emit(Hummed())
 
 
-@fix.message("D")
+@fix.message("D", ignores=None)
 class Order:
     id: str = fix.tag(11)
 

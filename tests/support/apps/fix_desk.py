@@ -23,7 +23,7 @@ class Party:
     qualifier: str = fix.tag(2376, default="a default that makes an order larger than its FIX text")
 
 
-@fix.message("D")
+@fix.message("D", ignores=None)
 class NewOrder:
     client_id: str = fix.tag(11)
     symbol: str = fix.tag(55, default="EUR/USD")
@@ -52,7 +52,7 @@ class News:
     headline: str = fix.tag(148)
 
 
-@fix.message("U1")
+@fix.message("U1", ignores=None)
 class Ping:
     sent: datetime = fix.tag(52)
     first_sent: datetime | None = fix.tag(122, default=None)

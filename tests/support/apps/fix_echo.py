@@ -4,7 +4,7 @@ their text unchanged and their tags in ascending order."""
 from leftfold import App, fix
 
 
-@fix.message("D")
+@fix.message("D", ignores=None)
 class Order:
     is_resend: bool | None = fix.tag(97, default=None)
     client_id: str = fix.tag(11)
@@ -17,7 +17,7 @@ class Order:
     security_type: str = fix.tag(167, default="")
 
 
-@fix.message("d")
+@fix.message("d", ignores=None)
 class Definition:
     source: str = fix.tag(22)
     symbol: str = fix.tag(55)

@@ -7,7 +7,7 @@ from leftfold import App, fix, query
 usleep = ctypes.CDLL(None).usleep
 
 
-@fix.message("D")
+@fix.message("D", ignores=None)
 class Order:
     client_id: str = fix.tag(11)
 

@@ -31,7 +31,7 @@ class Desk(Actor[str], allow="anyone"):
         return self.served
 
 
-@fix.message("D")
+@fix.message("D", ignores=None)
 class Order:
     client_id: str = fix.tag(11)
     delay_ms: int = fix.tag(38)

@@ -32,7 +32,7 @@ class Mill(Actor[int], allow="anyone"):
         return self.turned_s
 
 
-@fix.message("D")
+@fix.message("D", ignores=None)
 class Order:
     client_id: str = fix.tag(11)
 

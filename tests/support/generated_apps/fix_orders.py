@@ -60,7 +60,7 @@ def fix_definitions(actors, calls):
         put = command_type(actors[call.actor], field, "put").name
         length = ", length=5001" * isinstance(call.value, bytes)
         classes.append(
-            f'@fix.message("U{number}")\nclass FixOrder{number}:\n'
+            f'@fix.message("U{number}", ignores=[])\nclass FixOrder{number}:\n'
             f"    value: {field.type.annotation()} = fix.tag(5002{length})"
         )
         key = actors[call.actor].python_key(call.key)

@@ -5,7 +5,7 @@ from decimal import Decimal
 from leftfold import App, fix
 
 
-@fix.message("D")
+@fix.message("D", ignores=None)
 class Order:
     client_id: str = fix.tag(11)
     symbol: str = fix.tag(55)
