@@ -40,6 +40,10 @@ from .openapi import openapi
 
 WAITING_MAX = 10_000
 """The most requests that may wait for the cluster."""
+KEY_MISSING = (
+    "A browser may repeat a POST without telling the page, so its commands need a key: send the "
+    "header Idempotency-Key, with a new value such as crypto.randomUUID() for each command."
+)
 OVERLOADED = Problem(
     HTTPStatus.SERVICE_UNAVAILABLE,
     "Overloaded",
@@ -116,6 +120,8 @@ class HttpApi:
         call = HttpCall(self._parts, client, request, verb, names)
         if room.is_limited and overload.turns_away(call.user):
             return OVERLOADED
+        if verb == "ask" and not call.idempotency_key and "Origin" in request.headers:
+            raise Problem(HTTPStatus.BAD_REQUEST, "IdempotencyKeyMissing", KEY_MISSING)
         if not self._gate.is_open:
             await self._wait_for_cluster()
         waiting = room.in_flight + room.waiting + self._parts.dense_bodies.http_count

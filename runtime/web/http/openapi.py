@@ -46,7 +46,7 @@ PROBLEM: dict[str, Any] = {
     },
 }
 FAILURES = {
-    "400": "A key or a field is not valid",
+    "400": "A key or a field is not valid, or a browser's command has no Idempotency-Key",
     "401": "The token is missing or not accepted",
     "403": "This caller, or this origin, is not allowed",
     "429": "The caller has exceeded a limit; see Retry-After",

@@ -86,6 +86,13 @@ def test_another_site_cannot_embed_what_needs_a_login(headers, status):
     assert [each for each, _, _ in answered] == [status, status, status, 200]
 
 
+def test_a_browsers_command_needs_an_idempotency_key():
+    sent = request("POST /ask/Room/hall/Say", "Origin: http://localhost", body="{}")
+    [(status, _, body)] = responses(sent)
+
+    assert status == 400 and b"IdempotencyKeyMissing" in body
+
+
 @pytest.mark.sampled
 def test_a_proxy_that_replaces_the_host_header_is_named_as_the_cause():
     [(status, _, body)] = responses(request(QUERY).replace(b"localhost", b"upstream"))

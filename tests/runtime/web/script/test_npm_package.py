@@ -101,7 +101,7 @@ GUIDE_MAIN = """
 import { createRoot } from "react-dom/client";
 import { Lot } from "./lot.jsx";
 
-window.bid = cents => fetch("/ask/Lot/lamp/bid", { method: "POST", body: JSON.stringify({ cents }) });
+window.bid = cents => fetch("/ask/Lot/lamp/bid", { method: "POST", headers: { "Idempotency-Key": crypto.randomUUID() }, body: JSON.stringify({ cents }) });
 createRoot(document.querySelector("main")).render(<Lot id="lamp" />);
 """
 BOARD = """
