@@ -1,16 +1,18 @@
 """The web server and the replica agree with the model of access, which notices when they do not."""
 
+import linecache
 import os
 import re
 import subprocess
 import sys
 from itertools import islice
+from unittest import mock
 
 import pytest
-from access_model.apps import build, draw_unchecked
+from access_model.apps import METHODS, build, draw_unchecked
 from access_model.histories import run_history
 from access_model.judge import Disagreement
-from access_model.planted import PLANTED
+from access_model.planted import PLANTED, SKIPPED_CHECKS
 from campaign_length import as_option, fresh_seeds, rounds
 from paths import APPS
 
@@ -26,6 +28,7 @@ VERDICTS = (
     *("actor quota reached", "admitted on the way"),
     *("read after a silence", "read on a full disk", "query undecided"),
     *("addressed event", "listed event", "current event", "public event"),
+    *("no receivers", "no caller", "invalid password", "browser without a key"),
 )
 
 
@@ -48,22 +51,47 @@ def test_fresh_histories_agree_with_the_model_of_access():
     run_seeds(fresh_seeds(rounds(2_000)))
 
 
+REFUSALS = {
+    r"reply of {}\w*\.read would give pages": "actor in a reply",
+    "event {}Said would give pages": "actor in an event",
+    r"{}Full\.room would give pages": "actor in a rejection",
+    r'returns "owner".*keyword_of_{}': "keyword",
+    "shout_in_{} is a function": "function",
+    r"follow {}Said without a key": "needs_key",
+    r"{}\w*\.\w+ has its own guard": "to",
+    "event {}Said has no guard": "Said",
+    **{rf"{{}}\w*\.{method} has no guard": method for method in METHODS},
+}
+"""For the words of each refusal, with the place of a class's name: what the model calls it."""
+
+
+def is_refused_as_modelled(seed):
+    release = draw_unchecked(seed)
+    with listing_mistakes() as mistakes:
+        build([release], 0, has_listing=False)
+
+    problems = "\n".join(f"{each.problem} {definition_at(each.place)}" for each in mistakes)
+    found = {
+        cls: {name for words, name in REFUSALS.items() if re.search(words.format(cls), problems)}
+        for cls in release
+    }
+    return found == {cls: rules.refusals() for cls, rules in release.items()}
+
+
+def definition_at(place):
+    """The line after a decorator, which names the function."""
+    return linecache.getline(place.file, place.line + 1).strip()
+
+
 def test_a_build_is_refused_for_exactly_what_the_model_finds_missing():
-    for seed in range(rounds(100)):
-        release = draw_unchecked(seed)
-        with listing_mistakes() as mistakes:
-            build([release], 0, has_listing=False)
-
-        for cls, rules in release.items():
-            problems = [each.problem for each in mistakes if cls in each.problem]
-            found = {missing_in(problem) for problem in problems}
-            assert found == rules.refusals(), (seed, cls)
+    assert not [seed for seed in range(rounds(100)) if not is_refused_as_modelled(seed)]
 
 
-def missing_in(problem):
-    if unguarded := re.search(r"(\.\w+|Said) has no guard", problem):
-        return unguarded[1].removeprefix(".")
-    return "needs_key" if "without a key" in problem else "to"
+@pytest.mark.long
+@pytest.mark.parametrize("check", SKIPPED_CHECKS)
+def test_the_model_notices_a_skipped_check(check):
+    with mock.patch.object(SKIPPED_CHECKS[check], check):
+        assert not all(map(is_refused_as_modelled, range(20)))
 
 
 def is_noticed(bug, seed):

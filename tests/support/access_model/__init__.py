@@ -13,6 +13,7 @@ departures.py    present users who are removed or logged out
 founders.py      callers who use up their quota of actors
 silences.py      access that ends by the clock, also on a full disk
 forgeries.py     frames that the script would never send
+slips.py         `None` as receivers or as a caller, an invalid password, and a missing key
 histories.py     one seed
 stage.py         the replica, the web server and the operator
 logins.py        the caller function, and the credentials that no output may hold
@@ -36,8 +37,9 @@ how long it runs        the guard of `Inbox`
 which actors exist      the actor quota, with what handlers create, and with outages
 the shared limits       the users' reserve, by the example of timers
 
-A handler can refuse too: it raises `Forbidden`, or makes a guarded nested call. A build is refused if it
-exposes what no guard offers, so a history's builds have none of `Rules.refusals`.
+A handler can refuse too: it raises `Forbidden`, or makes a guarded nested call, as a query is by
+default. A build is refused if it exposes what no guard offers, so a history's builds have none of
+`Rules.refusals`.
 
 The classes have their own or inherited members, and one has neither commands nor queries. Functions have
 no class at all. These are left out:
@@ -54,5 +56,7 @@ int and UUID keys       A rule sees only their `str`, and so it does for such na
 `creates=True`          It decides whether a missing actor is an error, after the guard has run.
 message classes, `was=` They give the same routes and guards, which is all that a check sees.
 the other quotas        Rates, connections and keys limit a request by itself, whatever the state.
+the machine's users     The simulated cluster has no kernel to own a socket or a file, so the tests of the
+                        replica's ports, the console and the exports run as a second user.
 older cluster versions  Each rule has a test of both its sides.
 """

@@ -10,7 +10,7 @@ from functools import cache
 from attrs import evolve
 from simulated_cluster import build_of
 
-from .model import FUNCTIONS, RELAYS, Rules
+from .model import FUNCTIONS, GIVEAWAYS, OPEN_RULES, PASSWORD_LENGTH_MIN, RELAYS, Rules
 
 CLASSES = ("Club", "Team")
 METHODS = ("say", "leave", "read", "mine")
@@ -62,9 +62,10 @@ STYLES = 24
 HEAD = """
 from typing import Annotated
 
+from annotated_types import MinLen
 from simulated_cluster.costs import spend
 
-from leftfold import Actor, App, Context, Forbidden, Index, UsualAudience
+from leftfold import Actor, App, Context, Forbidden, Index, Rejected, UsualAudience
 from leftfold import audience, command, event, query, timer
 
 
@@ -154,6 +155,10 @@ def read() -> str:
     return Desk.at(0).last
 
 
+@command(web=True, allow="users")
+def register(password: Annotated[str, MinLen({password_length_min})]) -> None: ...
+
+
 @event(web=True)
 class InboxSaid:
     text: str
@@ -215,6 +220,7 @@ CLASS = """
 @event({Said})
 class {cls}Said:
     text: str
+    {event_field}
 
 
 class {name}(Actor[str], emits=[{cls}Said], {options}):
@@ -244,7 +250,7 @@ class {name}(Actor[str], emits=[{cls}Said], {options}):
         return self._note(text)
 
     @query({read})
-    def read(self) -> str:
+    def read(self) -> {read_type}:
         return self.last
 
     @query({mine})
@@ -262,6 +268,16 @@ class {name}(Actor[str], emits=[{cls}Said], {options}):
         last = self.context.query(self.key, {cls}.read(){query_guard})
         {check}
         return last
+
+    @command({quote}, allow="anyone")
+    def quote(self, text: str, to: list[str] | None = None) -> str:
+        {nested_read}
+        {check}
+        return self._note(text, to)
+
+    @command(allow="anyone")
+    def whisper(self, to: list[str] | None) -> None:
+        self.context.emit({cls}Said("a whisper"), to=to)
 
     @command(allow="anyone")
     def manage(
@@ -287,6 +303,30 @@ AUDIENCE = """
         return {}
 """
 
+GIVEAWAY_SOURCES = {
+    "actor in a rejection": """
+    @command(internal=True)
+    def refuse(self) -> None:
+        raise {cls}Full(room=self)
+
+
+class {cls}Full(Rejected):
+    room: Desk
+""",
+    "keyword": """
+
+@query(allow=lambda: ["owner"])
+def keyword_of_{cls}() -> int: ...
+""",
+    "function": """
+
+@command(allow="users")
+def shout_in_{cls}(context: Context) -> None:
+    context.emit({cls}Said(""))
+""",
+}
+"""They follow a class in this order, since only the first continues its body."""
+
 SUBCLASS = """
 
 class {cls}({cls}Base): ...
@@ -302,8 +342,9 @@ LISTING = """
 listing = App(
     actors=ACTORS,
     web=[
-        *(Club.say, Club.leave, Club.read, Club.mine, Club.relay, Club.peek, ClubSaid),
-        *(Team.say, Team.leave, Team.read, Team.mine, Team.relay, Team.peek, TeamSaid),
+        *(Club.say, Club.leave, Club.read, Club.mine, Club.relay, Club.peek, Club.quote),
+        *(Team.say, Team.leave, Team.read, Team.mine, Team.relay, Team.peek, Team.quote),
+        *(ClubSaid, TeamSaid),
     ],
 )
 """
@@ -342,7 +383,14 @@ def _accepted(rules, *, is_listed):
 def draw_unchecked(seed):
     """The rules of one build, which may have to be refused."""
     rng = random.Random(seed)
-    return {cls: _consistent(_draw_rules(rng)) for cls in CLASSES}
+    return {cls: _with_giveaways(rng, _consistent(_draw_rules(rng))) for cls in CLASSES}
+
+
+def _with_giveaways(rng, rules):
+    giveaways = frozenset(name for name in GIVEAWAYS if rng.random() < 0.3)
+    if rules.event not in OPEN_RULES:  # Its guard needs an actor, which a function lacks.
+        giveaways -= {"function"}
+    return evolve(rules, giveaways=giveaways)
 
 
 def _draw_rules(rng):
@@ -393,8 +441,9 @@ def _consistent(rules):
 
 def build(releases, number, *, has_listing=True):
     classes = (_class_source(cls, releases[number][cls]) for cls in CLASSES)
+    head = HEAD.format(build=number, password_length_min=PASSWORD_LENGTH_MIN)
     listing = LISTING if number == 0 and has_listing else ""
-    return build_of(HEAD.format(build=number) + "".join(classes) + TAIL + listing)
+    return build_of(head + "".join(classes) + TAIL + listing)
 
 
 def _class_source(cls, rules):
@@ -408,6 +457,11 @@ def _class_source(cls, rules):
     options["is_guarded"] = rules.relays == "guarded"
     is_default = rules.relays == "guarded" and rules.style % 2
     options["query_guard"] = "" if is_default else f", guarded={options['is_guarded']}"
+    options["nested_read"] = f"self.context.query(self.key, {cls}.read(){options['query_guard']})"
+    if is_default and rules.style % 4 == 1:
+        options["nested_read"] = "self.read()"
+    options["read_type"] = "Desk" if "actor in a reply" in rules.giveaways else "str"
+    options["event_field"] = "by: Desk | None = None" * ("actor in an event" in rules.giveaways)
     options["usual"] = ", to=UsualAudience" if rules.names_usual_audience else ""
     options["check"] = CHECK if rules.relays == "members" else ""
     options["options"] = _allow(rules.allow, rules.style)
@@ -417,6 +471,9 @@ def _class_source(cls, rules):
     source = CLASS.format(cls=cls, name=f"{cls}Base" if is_inherited else cls, **options)
     if rules.audience in LISTS:
         source += AUDIENCE.format(_function(rules.audience, rules.style))
+    for name, giveaway in GIVEAWAY_SOURCES.items():
+        if name in rules.giveaways:
+            source += giveaway.format(cls=cls)
     return source + SUBCLASS.format(cls=cls) if is_inherited else source
 
 

@@ -18,8 +18,12 @@ the other members. With "sender_too" it goes to its sender and the members, and 
 the members, if one of the staff has sent it."""
 STRANGER = "a stranger"
 QUERIES = ("read", "mine", "peek")
-RELAYS = {"relay": "say", "peek": "read"}
-"""These methods are open to anyone, and each makes a nested call of another."""
+RELAYS = {"relay": "say", "peek": "read", "quote": "read"}
+"""These methods are open to anyone, and each makes a nested call of another. `quote` is a command."""
+GIVEAWAYS = ("actor in a reply", "actor in an event", "actor in a rejection", "keyword", "function")
+"""What no guard can offer: an actor's fields, a keyword that is taken for a user's name, and an event
+that a function emits without `to=`."""
+PASSWORD_LENGTH_MIN = 12
 
 # How soon a change takes effect. A change of members does so at once.
 RECHECK_S = 0.4
@@ -72,11 +76,13 @@ class Rules:
     event: str | None = None
     """The event's own `allow=`."""
     relays: str = "guarded"
-    """Whom the handlers of RELAYS admit. "guarded" is `guarded=True`, which a query may leave out,
-    and "open" is `guarded=False`. With "members", they also raise `Forbidden` for all others, after
-    the nested call."""
+    """Whom the handlers of RELAYS admit. "guarded" is `guarded=True`, which the call of a query
+    may leave out, and "open" is `guarded=False`. With "members", they also raise `Forbidden` for all
+    others, after the nested call."""
     names_usual_audience: bool = False
     """Whether the event is emitted with `to=UsualAudience`, instead of without `to=`."""
+    giveaways: frozenset[str] = frozenset()
+    """Those of GIVEAWAYS that the class's code has."""
 
     @property
     def reads_time(self):
@@ -127,7 +133,18 @@ class Rules:
                 missing.add("needs_key")
             if self.needs_receivers and not self.names_usual_audience:
                 missing.add("to")
-        return missing
+        return missing | (self.giveaways - self._harmless_giveaways())
+
+    def _harmless_giveaways(self):
+        """A rejection never is, since a nested call can pass it on to any web method."""
+        harmless = set()
+        if "read" not in self.exposed:
+            harmless.add("actor in a reply")
+        if "Said" not in self.exposed:
+            harmless |= {"actor in an event", "function"}
+        if self.event:
+            harmless.add("function")
+        return harmless
 
     def served_with(self, own, listed, default_allow):
         """These rules at a web server with an App of its own. `web=True` counts only in both. What
@@ -407,6 +424,16 @@ class ActorQuota:
             self.addressed_min += burst.addressed
             self.charged_min += burst.addressed + nested
             self.has_nested |= nested > 0
+
+
+def is_named(receivers_or_caller):
+    """None is often a lookup that found nobody, so it is an error, and never a wider default."""
+    return receivers_or_caller is not None
+
+
+def may_post(*, is_from_browser, has_key):
+    """A browser may repeat a command without telling its page."""
+    return has_key or not is_from_browser
 
 
 def may_affect_session(caller, owner):

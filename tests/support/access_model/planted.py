@@ -13,8 +13,10 @@ from unittest import mock
 
 from attrs import evolve
 
-from leftfold.actors.access import Admits
+from leftfold.actors import context, mistakes
+from leftfold.actors.access import Admits, private_events
 from leftfold.actors.clock.read_time import ReadTime
+from leftfold.actors.fields.constraints import Constraint
 from leftfold.actors.machine import machine, transaction_context
 from leftfold.actors.machine.execution import Executor
 from leftfold.actors.machine.requests import access_verdicts, system
@@ -23,9 +25,11 @@ from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
 from leftfold.actors.machine.requests.web_requests import WebRequests
 from leftfold.actors.machine_state.first_events import FirstEvents
 from leftfold.actors.machine_state.wills import Wills
+from leftfold.actors.mistakes import open_access
 from leftfold.actors.protocol.rules import Rules
 from leftfold.actors.system_messages.access_requests import SessionOwner
 from leftfold.actors.system_messages.web_requests import Existence, FindActor
+from leftfold.runtime.client import asyncio_client, callers
 from leftfold.runtime.consensus.read_times import ReadTimes
 from leftfold.runtime.logic import reads
 from leftfold.runtime.protocol.read_time_slots import NeededTime
@@ -108,6 +112,11 @@ def _withdraws_and_opens(old, new, method="say"):
 
 def _withdraws_and_opens_presence(old, new):
     return old.leaves and _withdraws_and_opens(old, new, "leave")
+
+
+def _nests_guarded_query(old, _):
+    has_default = old.relays == "guarded" and old.style % 2
+    return has_default and {"peek", "quote"} <= old.exposed and old.for_method("read") in FUNCTIONS
 
 
 def _launches_events(old, new):
@@ -266,6 +275,68 @@ def actor_admitted_on_the_way_is_free():
 @planted(steps.release)
 def withdrawn_open_will_runs():
     return mock.patch.object(Rules, "open_wills_cancelled", False)
+
+
+# Bugs of version 0.10.0
+
+
+def _unguarded_in(*, commands):
+    def check_query(original, context, message, key):
+        if (context._asking is None) != commands:
+            original(context, message, key)
+
+    return wrapped(transaction_context.TransactionContext, "_check_query", check_query)
+
+
+@planted(shows_in=_nests_guarded_query)
+def query_skips_the_guard_of_a_nested_query():
+    return _unguarded_in(commands=False)
+
+
+@planted(shows_in=_nests_guarded_query)
+def command_skips_the_guard_of_a_nested_query():
+    return _unguarded_in(commands=True)
+
+
+@planted(steps.make_slips)
+def none_is_the_usual_audience():
+    def named_receivers(event, to):
+        return None if to is None else private_events.named_receivers(event, to)
+
+    return mock.patch.object(context, "named_receivers", named_receivers)
+
+
+@planted(steps.make_slips)
+def none_is_the_clients_own_caller():
+    def other_caller(named, own):
+        return None if named is None else callers.other_caller(named, own)
+
+    return mock.patch.object(asyncio_client, "other_caller", other_caller)
+
+
+@planted(steps.make_slips)
+def constraint_quotes_the_value():
+    return mock.patch.object(Constraint, "complaint", lambda self, value: f" is {value!r}")
+
+
+@planted(steps.make_slips)
+def browser_needs_no_key():
+    def call(original, api, request, *arguments):
+        request.headers.pop("Origin", None)
+        return original(api, request, *arguments)
+
+    return wrapped(HttpApi, "call", call)
+
+
+SKIPPED_CHECKS = {
+    "_check_method": open_access,
+    "_check_event": open_access,
+    "_check_emits": open_access,
+    "_check_holds_no_actor": open_access,
+    "_check_rejection": open_access,
+    "refuse_keyword_guards": mistakes,
+}
+"""Checks at import, with their modules. No history shows their absence, but a refused build does."""
 
 
 # Bugs that let too much through

@@ -6,7 +6,7 @@ from math import inf
 from attrs import evolve
 from simulated_cluster import MS, SECOND
 
-from . import departures, forgeries, founders, silences
+from . import departures, forgeries, founders, silences, slips
 from .http_clients import Call, EventSource
 from .judge import WILLS, require
 from .model import (
@@ -103,7 +103,7 @@ def _receivers(stage):
 
 
 def _command(stage):
-    (method,) = stage.rng.choices(("say", "relay", "manage"), (15, 4, 1))
+    (method,) = stage.rng.choices(("say", "relay", "quote", "manage"), (15, 4, 3, 1))
     return method
 
 
@@ -682,3 +682,11 @@ def fill_timers(stage):
 @step(CHANGES, 5)
 def use_up_actor_quota(stage):
     founders.found_projects(stage)
+
+
+@step(CHANGES, 4)
+def make_slips(stage):
+    slips.look_up_receivers(stage)
+    slips.look_up_caller(stage)
+    slips.mistype_password(stage)
+    slips.post_from_a_browser(stage)
