@@ -1,12 +1,14 @@
 """The units of `leftfold deploy systemd` under a real systemd, with its nginx.conf in front, and
 the manual's runbooks for them."""
 
+import contextlib
 import json
 import re
 import shlex
 import shutil
 from pathlib import Path
 
+import psycopg
 import pytest
 from documentation.bank_machines import (
     HOSTS,
@@ -23,6 +25,7 @@ from faults.machines import machines
 from faults.systemd import cgroup_for_machines
 from processes.replica import wait_until
 from processes.turns import CLUSTER_TURNS
+from services.external_services import Postgresql
 
 from leftfold.tools.cli import call
 
@@ -30,6 +33,12 @@ pytestmark = [pytest.mark.long, pytest.mark.timeout(600)]
 
 BACKUP = "leftfold backup /var/lib/bank/data /mnt/backups --keep all"
 BALANCE = "curl -sS --cacert /public-ca.pem https://bank.example/query/Account/alice/balance"
+BRIDGE = "192.0.2.1"
+"""This test's own address on the machines' network."""
+WRITER = """
+select distinct host(client_addr) from pg_stat_activity join pg_locks using (pid)
+where locktype = 'advisory' and granted
+"""
 
 
 def deposit(machine, cents):
@@ -71,6 +80,46 @@ def test_an_effect_runs_and_the_proxy_is_answered_even_after_a_machine_is_lost(
             assert [int(proxy.shell(BALANCE)) for _ in HOSTS] == [105] * 3
             stop = "systemctl stop bank-worker; systemctl show --property Result bank-worker"
             assert replicas[0].shell(stop) == "Result=success\n"
+        finally:
+            print_logs(replicas)
+
+
+def mirrored_cents(database):
+    with contextlib.suppress(psycopg.errors.UndefinedTable):
+        return database.call("select cents from leftfold.account")
+
+
+def test_the_mirrors_and_the_metrics_are_served_even_after_a_machine_is_lost(tmp_path, monkeypatch):
+    CLUSTER_TURNS.wait()
+    monkeypatch.chdir(tmp_path)
+    with (
+        cgroup_for_machines() as cgroup,
+        machines(tmp_path) as world,
+        Postgresql(tmp_path, host=BRIDGE) as database,
+    ):
+        Path("bank.py").write_text(bank_with_receipts())
+        settings = f'[mirror]\nto = "{database.url}"\nclasses = ["Account"]\n'
+        Path("leftfold.toml").write_text(settings)
+        assert call(shlex.split(manual("Write the files")[0])[1:]) == 0
+        replicas = [install(world, cgroup, name) for name in HOSTS]
+        try:
+            on_each(replicas, *manual("Start the service"))
+            on_each(replicas, "systemctl start bank bank-mirror")
+            deposit(replicas[0], 100)
+            wait_until(lambda: mirrored_cents(database) == [(100,)], "the table has the deposit")
+            metrics = "curl -sS 127.0.0.1:9464/metrics || true"
+            wait_until(
+                lambda: "leftfold_ready 1" in replicas[0].shell(metrics), "metrics are served"
+            )
+
+            ((writer,),) = database.call(WRITER)
+            (lost,) = (machine for machine in replicas if machine.address == writer)
+            replicas.remove(lost)
+            lost.end()
+            deposit(replicas[0], 5)
+            wait_until(
+                lambda: mirrored_cents(database) == [(105,)], "another mirror has taken over"
+            )
         finally:
             print_logs(replicas)
 

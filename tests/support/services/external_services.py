@@ -279,7 +279,7 @@ class Postgresql(Server):
     """Runs outside pytest's directories: it refuses to run as root, and other users cannot enter
     them."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, host="127.0.0.1"):
         initdb = shutil.which("initdb") or max(
             Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None
         )
@@ -304,14 +304,15 @@ class Postgresql(Server):
             "-N",
         ]
         subprocess.run(init_command, check=True, capture_output=True, **options)
-        (port,) = free_ports("127.0.0.1", 1)
-        self.url = f"postgresql://test@127.0.0.1:{port}/postgres"
+        Path(self.data, "pg_hba.conf").write_text("host all all samenet trust\n")
+        (port,) = free_ports(host, 1)
+        self.url = f"postgresql://test@{host}:{port}/postgres"
         command = [
             Path(initdb).resolve().with_name("postgres"),
             "-D",
             ".",
             "-h",
-            "127.0.0.1",
+            host,
             "-p",
             port,
         ]
