@@ -10,13 +10,14 @@ import os
 import re
 import shutil
 import subprocess
+import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from attrs import frozen
 from built_wheels import WHEELS_TIMEOUT_S, built_wheels, shares_wheels
-from container_rig.docker import add_compiler, start_docker
+from container_rig.docker import add_compiler, download_wheels, start_docker
 from container_rig.kubernetes import kill_node, start_kubernetes
 from container_rig.load import Load
 from container_rig.namespaces import Rig, eventually, running_rig
@@ -31,6 +32,16 @@ FIVE, RESTORE, OPERATOR = "Five replicas, and back", "A restore", "An operator's
 OTHER_CASES = "Other cases of a restore"
 WEB = "bank-web.default.svc:8000"
 MISTAKE = "forgotten_name"
+WITHOUT_CONTEXTS = """
+services:
+  dev: {build: {additional_contexts: !reset null}}
+  web: {build: {additional_contexts: !reset null}}
+"""
+VOTE = """
+import leftfold, lunch
+with leftfold.BlockingClient.connect("127.0.0.1:7700") as client:
+    client.at(lunch.Poll, "today", caller="ann").vote("soup")
+"""
 
 
 def runbook(section: str, heading: str = "", block: int = 0) -> list[str]:
@@ -110,6 +121,31 @@ class TestClone:
             output = rig.shell("\n".join(runbook("The image")))
 
         assert re.search(r"^same +the whole state", output, re.MULTILINE)
+
+
+class TestNewProject:
+    def test_its_compose_file_serves_pages_and_clients(
+        self, rig: Rig, clone: Path, tmp_path: Path
+    ) -> None:
+        project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+        extras = project["optional-dependencies"]
+        download_wheels(
+            tmp_path / "wheels", project["dependencies"] + extras["dev"] + extras["web"]
+        )
+        add_compiler(rig, tmp_path / "wheels")
+        rig.shell(f"cd {tmp_path}; leftfold new lunch; echo LEFTFOLD={clone} >lunch/.env")
+
+        with contextlib.chdir(tmp_path / "lunch"):
+            # Debian 12's Docker has no additional contexts, so an image of that name stands in.
+            rig.shell(f"docker build --tag leftfold --file - {clone}", "FROM scratch\nCOPY . /")
+            Path("compose.override.yaml").write_text(WITHOUT_CONTEXTS)
+            rig.shell("docker compose up --detach")
+            rig.wait_for("curl -fsS 127.0.0.1:8080/healthz")
+            rig.shell(f"python -c '{VOTE}'")
+            results = rig.shell("curl -fsS 127.0.0.1:8080/query/Poll/today/results")
+            rig.shell("curl -fsS 127.0.0.1:8080; docker compose exec dev leftfold status")
+
+        assert json.loads(results) == [["soup", 1]]
 
 
 @pytest.fixture(scope="class")

@@ -23,6 +23,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 from attrs import Factory, define, field
+from cyclopts import Parameter
 from rich.console import Console
 
 from ...actors.protocol import error_texts
@@ -70,6 +71,7 @@ def dev(
     console_port: Port | None = None,
     no_console: bool = False,
     fresh: bool = False,
+    insecure_i_know: Annotated[bool, Parameter(env_var="LEFTFOLD_INSECURE_I_KNOW")] = False,
 ) -> int:
     """Run a replica that restarts on every save, and show which replies the new code changes.
 
@@ -99,6 +101,8 @@ def dev(
         Do not start `leftfold console`. By default, the console opens in a browser.
     fresh
         Start with empty data. The existing data is moved to a numbered sibling directory.
+    insecure_i_know
+        Let the replica serve everyone who can reach --host, without TLS or a token.
     """
     watch = _watchfiles()
     root, directory = Path.cwd(), directory.resolve()
@@ -128,6 +132,7 @@ def dev(
         processes = Processes(app, directory, host, port, pages, caller, say, "fix" in tables)
         processes.routes = routes and DevRoutes(routes, say)
         processes.console_port = console_port
+        processes.is_insecure = insecure_i_know
         stack.callback(processes.close)
         session = Session(processes, root, last, console)
         stack.callback(session.end_checks)

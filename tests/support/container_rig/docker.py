@@ -33,6 +33,7 @@ def start_docker(rig: Rig) -> None:
         cp -a {SLIM} {root}; cd {root}
         cp -a {PYTHON} usr/local
         rm -rf usr/share/{{doc,locale,man}} usr/local/{{conda-meta,man,share}}
+        sed -i '1c #!/usr/local/bin/python' usr/local/bin/pip
         mkdir -m 1777 tmp
         echo root:x:0:0::/root:/bin/sh >etc/passwd
     """)
@@ -45,9 +46,14 @@ def add_compiler(rig: Rig, wheels: Path) -> None:
     """Let python:3.13 build leftfold from its sources, with these wheels as its index."""
     root = rig.directory / "image"
     rig.shell(f"cp -a {COMPILER}/. {root}; cp -r {wheels} {root}/wheels")
-    pip = [PYTHON / "bin/python", "-m", "pip", "download", "--quiet"]
-    subprocess.run([*pip, "--dest", root / "wheels", "setuptools"], check=True)
+    download_wheels(root / "wheels", ["setuptools"])
     _import(rig, "python:3.13", "PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels")
+
+
+def download_wheels(folder: Path, requirements: list[str]) -> None:
+    """Those that the images' Python needs for these requirements."""
+    pip = [PYTHON / "bin/python", "-m", "pip", "download", "--quiet"]
+    subprocess.run([*pip, "--dest", folder, *requirements], check=True)
 
 
 def _import(rig: Rig, image: str, variables: str = "") -> None:

@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Self
 
 import pytest
+from faults.network import network
 from processes.console_server import RunningConsole
 from processes.replica import DEADLINE_S, shm_leftovers, wait_until
 
@@ -121,6 +122,15 @@ def test_it_starts_the_console(root: Path):
         url = re.search(r"Console on (\S+)", dev.wait_for("Console on "))[1]
         assert re.fullmatch(rf"http://127.0.0.1:{port}/\w{{32}}/", url)
         assert RunningConsole(url, dev.process).indexed()["app"] == "bank:app"
+        dev.process.terminate()
+        assert dev.process.wait(DEADLINE_S) == 0
+
+
+@pytest.mark.sampled
+def test_it_serves_a_network_address_with_the_variable_of_the_compose_file(root: Path, monkeypatch):
+    monkeypatch.setenv("LEFTFOLD_INSECURE_I_KNOW", "true")
+    with network(), Dev(root, "--host", "0.0.0.0", "--no-console") as dev:
+        dev.wait_for("Ready on 0.0.0.0:")
         dev.process.terminate()
         assert dev.process.wait(DEADLINE_S) == 0
 

@@ -80,6 +80,7 @@ class Processes:
     caller: str | None
     say: Callable[[str], None]
     has_fix: bool = False
+    is_insecure: bool = False
     routes: DevRoutes | None = None
     console_port: int | None = None
     """None until the console has chosen one."""
@@ -221,6 +222,7 @@ class Processes:
     def _new_replica(self, skips: Sequence[str]) -> Sidecar:
         options = ["--host", self.host, "--port", str(self.port)]
         options += [f"--skip={position}" for position in skips]
+        options += ["--insecure-i-know"] if self.is_insecure else []
         return Sidecar(
             ["run", self.app, f"--directory={self.directory}", *options],
             self._on_replica_event,

@@ -20,6 +20,7 @@ def dev_replica(
     json: bool,
     end_with: int,
     skip: tuple[str, ...] = (),
+    insecure_i_know: bool = False,
 ) -> int:
     """Run a replica. If the log does not have the old sources, the saved code replays all of it."""
     return run(
@@ -30,6 +31,7 @@ def dev_replica(
         json=json,
         end_with=end_with,
         skip=skip,
+        insecure_i_know=insecure_i_know,
         accept_build=True,
         listed=False,  # `dev` reports the replies that differ.
         lazy_rings=True,
