@@ -384,6 +384,7 @@ class Context:
             # Each leader refreshes the key of UUIDs. Only a test's machine has none.
             key = self._state.uuid_key or self._state.random_key or b"seed %d" % self._seed
             self._secure_rng = SecureRandom(key, origin)
+            self._secure_rng.draw_in_c()
         return self._secure_rng
 
     def _public_rng(self) -> Random:

@@ -8,6 +8,7 @@ breakpoints.py     what `breakpoint()` does in a handler
 address_hashes.py  finds results that depend on a set whose order differs in each process
 stack_allowance.py how many calls a handler may nest; with stack_allowance.c
 secure_random.py   random numbers that clients cannot predict
+random_bits.c      draws them
 portable_math.py   `**` and `math` with the same results on every machine
 nearest_float.c    its fast path: a proof that the C library has given that result
 portable_sum.c     `sum` with the results of a chosen Python

@@ -68,6 +68,7 @@ PyObject *list_of_items(PyObject *items);
  * version 6, these read the table if Python 3.13 or later wrote the entry: TABLE_ORDER repeats that. */
 PyObject *in_reading_order(PyObject *items);
 int add_sorted_sets(PyObject *module);
+int add_random_bits(PyObject *module);
 
 /* portable_sum.c */
 

@@ -14,12 +14,14 @@ logs and in tests, UUIDs follow from the log position.
 import gc
 import sys
 from collections.abc import Iterable, Iterator
+from functools import partial
 from hashlib import blake2b, blake2s
 from random import Random
 from struct import Struct, pack
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NoReturn, Self
 
+from .. import _native
 from ..app_modules.own_packages import is_declared_own
 from ..errors import ContextMisuse
 from ..protocol.file_paths import is_installed
@@ -72,10 +74,8 @@ class SecureRandom(Random):
             raise ValueError("number of bits must be non-negative")
         length = (k + 7) // 8
         while len(self._unused) < length:
-            block = self._hash.copy()
-            block.update(pack("<Q", self._blocks))
+            self._unused += _block_at(self._hash, self._blocks)
             self._blocks += 1
-            self._unused += block.digest()
         number = int.from_bytes(self._unused[:length], "little")
         del self._unused[:length]
         return number >> (8 * length - k)
@@ -83,10 +83,23 @@ class SecureRandom(Random):
     def random(self) -> float:
         return self.getrandbits(FLOAT_BITS) / (1 << FLOAT_BITS)
 
+    def draw_in_c(self) -> None:
+        """Call this before the first number. The numbers stay the same, but not the errors for wrong
+        arguments, which old logs may hold."""
+        bits = _native.RandomBits(partial(_block_at, self._hash))
+        self.getrandbits = bits.getrandbits
+        self.random = bits.random
+
     def _refuse(self, *arguments: Any, **keywords: Any) -> NoReturn:
         raise ContextMisuse("secure_rng cannot be seeded, saved or copied: its state is secret")
 
     seed = getstate = setstate = _refuse
+
+
+def _block_at(keyed: blake2b, number: int) -> bytes:
+    block = keyed.copy()
+    block.update(pack("<Q", number))
+    return block.digest()
 
 
 def uses_secure_rng(actors: Iterable[type]) -> bool:

@@ -14,6 +14,7 @@
  *   HandlerTimes    machine/recording/handler_times.c           how often each handler was called
  *   intercept       determinism/handler_calls.c       the clock, files, `**` and `sum`, when a handler reaches them
  *                   determinism/sorted_sets.c         the order of sets
+ *   RandomBits      determinism/random_bits.c         the numbers of `context.rng`
  *   call_with_stack determinism/stack_allowance.c     how deep a handler may recurse
  *   call_and_check  machine/replay_only/nested_values.c      wrong values inside of an actor
  *   Sessions        machine_state/session_table.c     the session table; its rules are in machine_state/sessions.c
@@ -112,7 +113,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_tracked_fields(module) && add_list_functions(module) && add_pop_orders(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
         add_fix_writing(module) && add_fix_splitting(module) && add_fix_reading(module) && add_fix_framing(module) &&
-        add_finalizers(module) && add_slot_columns(module) && add_field_changes(module) &&
+        add_random_bits(module) && add_finalizers(module) && add_slot_columns(module) && add_field_changes(module) &&
         add_instance_dicts(module) && add_trial_rollback(module) && add_python_versions(module) && add_nested_values(module))
         return module;
     Py_XDECREF(module);

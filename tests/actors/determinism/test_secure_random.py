@@ -51,6 +51,19 @@ def test_the_numbers_are_uniform_and_the_state_is_secret() -> None:
         SecureRandom(b"", (1, 2, 3))
 
 
+def test_c_draws_the_same_numbers_as_python() -> None:
+    in_python, in_c = SecureRandom(bytes(32), (1, 2, 3)), SecureRandom(bytes(32), (1, 2, 3))
+    in_c.draw_in_c()
+    for bits in [*range(140), 511, 512, 513, 5_000]:
+        assert in_c.getrandbits(bits) == in_python.getrandbits(bits)
+        assert in_c.random() == in_python.random()
+        assert in_c.sample(range(52), 5) == in_python.sample(range(52), 5)
+    with pytest.raises(ValueError, match="non-negative"):
+        in_c.getrandbits(-1)
+    with pytest.raises(TypeError):
+        in_c.getrandbits(1.5)
+
+
 def test_only_apps_that_use_them_depend_on_entropy_and_zones(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
