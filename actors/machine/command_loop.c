@@ -103,7 +103,6 @@ static int apply_control(struct command_loop *self, const struct execution *exec
 static int apply_slots(struct command_loop *self, struct execution *execution, const uint8_t *slots, size_t bytes,
                        PyObject *skips)
 {
-    self->context_target = NULL; /* timers and queries may have changed the context since */
     struct prefetch ahead;
     int fetches = large_tables != 0;
     if (fetches)

@@ -81,8 +81,7 @@ struct command_loop {
     int has_failures;            /* a reply of this entry says FAILED */
     int ran_system_request;      /* it may have set a deadline (entry_loop.c) */
     int running;                 /* an entry is being applied */
-    const struct target *context_target; /* whose actor and ... */
-    PyObject *context_key;               /* ... which key the context holds; NULL: unknown */
+    PyObject *context_key;               /* the key of the latest command; NULL: there was none */
     struct key table_key;                /* the same, for the table of actors */
     const struct execution *enclosing;   /* the system request that Python is running, if C may run the command in it */
     struct live_calls live;

@@ -206,7 +206,6 @@ static int begin_step(const struct step *step, uint16_t message_id)
     position[1] = step->execution->ordinal;
     position[2] = message_id;
     step->loop->ran_system_request = 1;
-    step->loop->context_target = NULL;
     PyObject *key = of_timer(step, TIMER_KEY);
     return has_succeeded(PyObject_CallMethodObjArgs(step->loop->executor, names[NOTE_ACTOR], step->simple->declared,
                                                     key, NULL));

@@ -59,7 +59,7 @@ static int answer_with(struct command_loop *self, const struct execution *execut
     return done;
 }
 
-/* The path in Python. It sets the context, so what the context holds is unknown afterwards. */
+/* The path in Python */
 
 static int run_slowly(struct command_loop *self, const struct execution *execution)
 {
@@ -68,7 +68,6 @@ static int run_slowly(struct command_loop *self, const struct execution *executi
     if (execution->wrapper)
         execution = execution->wrapper;
     const struct command *command = execution->command;
-    self->context_target = NULL;
     return answer_with(self, execution,
                        PyObject_CallFunction(self->run_command, "IHHy#y#", execution->ordinal, command->tag,
                                              command->version, execution->key, (Py_ssize_t)command->key_length,
@@ -118,7 +117,6 @@ static PyObject *plain_reason(const struct command_loop *self, PyObject *error)
 static int end_raised(struct command_loop *self, const struct execution *execution)
 {
     PyObject *new_error = take_raised(), *new_reason = plain_reason(self, new_error);
-    self->context_target = NULL;
     if (new_reason) {
         Py_ssize_t length;
         const char *text = PyUnicode_AsUTF8AndSize(new_reason, &length);
@@ -167,7 +165,6 @@ static inline int set_context(struct command_loop *self, const struct target *ta
         if (is_long(&self->table_key.stored)) /* it outlives the entry */
             self->table_key.stored.outside.bytes = (uint8_t *)PyBytes_AsString(self->context_key);
     }
-    self->context_target = target;
     return 1;
 }
 
@@ -232,7 +229,6 @@ static int commit(struct command_loop *self, const struct execution *execution)
     for (Py_ssize_t at = 0; at < count; at++) {
         PyObject *audience, *output = PyList_GetItem(self->outputs, at);
         if (!event_in(output, &audience) && !(transaction && is_timer_output(transaction, output))) {
-            self->context_target = NULL; /* a delivery sets the context */
             PyObject *new_none = PyObject_CallFunctionObjArgs(self->commit, NULL);
             Py_XDECREF(new_none);
             return new_none != NULL;
