@@ -61,6 +61,7 @@ from .schema.routes import (
     reply_types,
 )
 from .schema.schema import schema_of
+from .transaction.constants import Constants
 from .transaction.shapes import Shapes
 
 BUILD_MAX = 200
@@ -182,6 +183,7 @@ class App:
             self._check_web()
             self._declare_releases(strict_releases, removed, past_migrations)
             self._check_imports()
+        self.constants = Constants([cls for cls, _ in self._contents.actors])
 
     def _declare_access(self, deny_by_default: bool | None) -> None:
         self.guards_by_default = Definitions.rules.access_offered

@@ -3,6 +3,7 @@
 
 #include "tracked.h"
 #include "type_object.h"
+#include "used_items.h"
 
 struct transaction *active_transaction(void)
 {
@@ -146,6 +147,7 @@ int begin_transaction(struct transaction *self, int is_query)
     active_log = &self->log;
     self->times = is_query ? self->query_times : self->command_times;
     self->is_query = is_query;
+    self->log.used.are_noted = self->log.keeps_values && !is_query;
     self->call_depth = self->send_depth = self->inspects = self->has_rolled_back = self->has_new_target = self->has_deleted = 0;
     self->has_just_called = 0;
     self->delivering = NULL;
@@ -281,6 +283,8 @@ static inline void end_transaction(struct transaction *self)
     drop_visits(&self->sends, 0);
     drop_visits(&self->touched, 0);
     Py_CLEAR(self->log.message);
+    if (self->log.used.count)
+        forget_used_items(&self->log.used);
     if (self->unsent_count)
         forget_unsent(self);
     while (self->spent_count)

@@ -124,6 +124,7 @@ class TransactionExecutor(Executor):
             command_times=self.handlers,
             query_times=self._query_handlers,
             classes=app.shapes.classes,
+            constants=app.constants.by_address,
             actors=tuple(map(self._describe_actors, actors)),
             actors_numbers={actor.cls: number for number, actor in enumerate(actors)},
             routes=tuple(

@@ -86,6 +86,12 @@ static PyObject *changes_count(PyObject *object, PyObject *unused)
     return PyLong_FromSize_t(((struct transaction *)object)->log.count);
 }
 
+static PyObject *searched_count(PyObject *object, PyObject *unused)
+{
+    (void)unused;
+    return PyLong_FromSize_t(((struct transaction *)object)->log.searched);
+}
+
 static PyObject *delivering(PyObject *object, PyObject *unused)
 {
     (void)unused;
@@ -207,21 +213,21 @@ static int read_arguments(struct transaction *self, PyObject *arguments, PyObjec
                                  "classes", "actors", "actors_numbers", "routes", "route_numbers", "outputs_max",
                                  "message_bytes_max", "key_bytes_max", "send_depth_max", "is_watched",
                                  "covers_all_writes", "hook_runs", "timers", "lifetimes", "effects", "converts_outputs",
-                                 "freezes_buffers", "keeps_values", "fails_lost_calls", NULL};
+                                 "freezes_buffers", "keeps_values", "fails_lost_calls", "constants", NULL};
     PyObject *all_actors, *routes, *timers, *lifetimes, *effects;
     int converts_outputs;
     self->owned = Py_BuildValue("ON", arguments, named ? PyDict_Copy(named) : Py_NewRef(Py_None));
     if (!self->owned)
         return 0;
     if (!PyArg_ParseTupleAndKeywords(
-            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippOO!O!O!pppp", parameters, &self->context, &PyList_Type, &self->outputs,
+            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippOO!O!O!ppppO!", parameters, &self->context, &PyList_Type, &self->outputs,
             &PyDict_Type, &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
             handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
             &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
             &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_watched,
             &self->log.covers_all_writes, &self->log.hook_runs, &PyDict_Type, &timers, &PyDict_Type, &lifetimes,
             &PyDict_Type, &effects, &converts_outputs, &self->log.freezes_buffers, &self->log.keeps_values,
-            &self->fails_lost_calls))
+            &self->fails_lost_calls, table_type, &self->log.constants))
         return 0;
     PyTypeObject *context_base = PyType_GetSlot(Py_TYPE(self->context), Py_tp_base);
     if (!read_lifetime_calls(&self->lifetimes, lifetimes, Py_TYPE(self->context)))
@@ -255,6 +261,7 @@ static void transaction_end(PyObject *object)
     if (active_log == &self->log)
         roll_back_transaction(self);
     free(self->log.changes);
+    free(self->log.used.all);
     free(self->touched.all);
     free(self->sends.all);
     fifo_free(&self->buffered);
@@ -282,6 +289,7 @@ static PyMethodDef methods[] = {
     {"set_witnessed", set_witnessed, METH_O, "Whether the commit of timers is left to Python, which tells a witness."},
     {"mark_changes", mark_changes, METH_O, "({actor type id: (changed, deleted)}): each commit adds its keys to these Tables."},
     {"changes_count", changes_count, METH_NOARGS, "The length of the undo log."},
+    {"searched_count", searched_count, METH_NOARGS, "How many values the searches for an object's second place have read."},
     {"delivering", delivering, METH_NOARGS, "The number of the route whose delivery has failed, or None."},
     {NULL, NULL, 0, NULL},
 };

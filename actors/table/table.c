@@ -6,7 +6,7 @@
 #include "table.h"
 
 #include "rows.h"
-#include "undo_log.h"
+#include "used_items.h"
 
 enum { EXTEND_AHEAD = 32 };
 enum { KEYS, VALUES, ITEMS, POSITIONS };
@@ -130,9 +130,16 @@ PyObject *table_value(PyObject *table, PyObject *key)
     return record ? value_object(table, record) : NULL;
 }
 
+PyObject *table_reference(PyObject *table, PyObject *key)
+{
+    const struct record *record = find(table, key);
+    return record ? object_in(record->value) : NULL;
+}
+
 static PyObject *table_subscript(PyObject *self, PyObject *key)
 {
     PyObject *new_value = table_value(self, key);
+    note_lookup(self, key, 0, new_value);
     return new_value ? new_value : raise_missing(key);
 }
 
@@ -143,6 +150,7 @@ static PyObject *table_get(PyObject *self, PyObject *const *arguments, Py_ssize_
     if (count < 1 || count > 2)
         return PyErr_Format(PyExc_TypeError, "get takes a key, and may take a default");
     PyObject *new_value = table_value(self, arguments[0]);
+    note_lookup(self, arguments[0], 0, new_value);
     return new_value || PyErr_Occurred() ? new_value : Py_NewRef(count == 2 ? arguments[1] : Py_None);
 }
 

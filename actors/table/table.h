@@ -34,6 +34,8 @@ static inline PyObject *table_object(PyObject *table, const uint8_t *bytes, uint
 
 /* A new reference; NULL: there is no such key, or an exception is set. */
 PyObject *table_value(PyObject *table, PyObject *key);
+/* Borrowed; NULL: the table holds no reference under this key, or an exception is set. */
+PyObject *table_reference(PyObject *table, PyObject *key);
 PyObject *key_object(const union stored_key *key);
 PyObject *table_copy(PyObject *table, PyObject *unused);
 /* A new reference to the value of a record. */

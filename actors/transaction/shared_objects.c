@@ -4,24 +4,36 @@
  * save work:
  *
  * 1. Before the command each object had one place, so only what it has written can have two. Of that, a *suspect* is
- *    whatever keeps a second reference once the transaction has dropped its own. Most commands have none.
- * 2. The second reference may be harmless, as from a constant or from another actor. So the touched actors are searched,
- *    in rounds that read ever more of each container, until no suspect can be in one of them twice.
+ *    whatever keeps a second reference once the transaction has dropped its own. A constant or a new container had no
+ *    place, so it must also have been written twice. Most commands have no suspect.
+ * 2. The second reference may be harmless, as from another actor. So the touched actors are searched until no suspect can
+ *    be in one of them twice. Of a large container, the first round reads only the items that the command has used
+ *    (used_items.h). Further rounds read ever more from both ends, and so follow a handler that has looped over it.
+ * 3. Only a search that reads everything in order fails the command, so that all replicas name the same two places.
  *
- * Nothing here runs code of the app, and all values are borrowed from the state or the log.
+ * All values are borrowed from the state or the log. No code of the app runs, except to compare the keys that it has used.
  */
 #include "tracked.h"
 #include "transaction_steps.h"
+#include "used_items.h"
 
-enum { NOTES_KEPT = 64, RELEASE_DEPTH_MAX = 64, ITEMS_FIRST = 8, ITEMS_GROWTH = 8 };
+enum { NOTES_KEPT = 64, RELEASE_DEPTH_MAX = 64, SMALL_MAX = 4, END_ITEMS_FIRST = 2, END_ITEMS_GROWTH = 4 };
+
+/* A field of one record. It is all zero for an item of a container. */
+struct field_place {
+    const PyObject *record;
+    uintptr_t field; /* the offset of its slot, or else its name */
+};
 
 /* What is known of one object. */
 struct note {
     PyObject *object;
     size_t command;        /* the note is void unless this is `commands` */
     Py_ssize_t references; /* those that outlast the transaction */
+    Py_ssize_t writes;     /* at least as many as the places that the command has given it */
+    Py_ssize_t places_max; /* in all actors; it is a suspect if this is more than 1 */
     Py_ssize_t unfound;    /* of a suspect: those of them that this round has not found */
-    int is_written, is_suspect;
+    struct field_place last_write;
     size_t search; /* the last one that has found it */
     size_t round;  /* the last that has searched this actor, or found this suspect in an actor that it read in part */
     struct note *next_found;
@@ -33,13 +45,15 @@ static size_t notes_capacity, notes_count, commands;
 
 struct walk {
     struct transaction *transaction;
-    int has_counted, has_suspects;
+    size_t release_steps; /* how many `counted_note` has taken */
+    int has_suspects;
     unsigned int flags;          /* a place that lacks any of these is skipped */
     unsigned int suspects_flags; /* every place of a suspect has these */
-    Py_ssize_t items_max;        /* to read of each container */
+    Py_ssize_t end_items;        /* how many to read at each end of a container */
     int is_partial;              /* a container had more */
     size_t depth, round, search, suspects_above;
     Py_ssize_t passing; /* references to the visited value that are known to end with the transaction */
+    struct field_place place; /* of the visited value */
     struct note *found; /* by this search */
     PyObject *sought;   /* the object that has two places */
     PyObject *path;     /* a list that receives the steps to it, innermost first; or NULL */
@@ -155,82 +169,146 @@ static int stop_at(struct walk *walk, PyObject *new_step)
     return 1;
 }
 
-/* The newest items of a container are the likeliest to be suspects, so a partial visit skips the oldest. */
-static Py_ssize_t items_to_skip(struct walk *walk, Py_ssize_t count)
+static struct field_place place_of(const PyObject *record, size_t offset, const PyObject *name)
 {
-    if (count <= walk->items_max)
-        return 0;
-    walk->is_partial = 1;
-    return count - walk->items_max;
+    return (struct field_place){record, offset ? offset : (uintptr_t)name};
 }
 
-static int visit_fields(struct walk *walk, PyObject *record, visitor visit)
+static int visit_fields(struct walk *walk, PyObject *record, const struct shape *shape, visitor visit)
 {
-    const struct shape *shape = class_shape(&walk->transaction->log, Py_TYPE(record));
-    for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++)
-        if (may_hold_suspect(walk, field->shape) && visit(walk, get_field(record, field)))
+    for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++) {
+        if (!may_hold_suspect(walk, field->shape))
+            continue;
+        walk->place = place_of(record, field->offset, field->name);
+        if (visit(walk, get_field(record, field)))
             return stop_at(walk, Py_NewRef(field->name));
+    }
     return 0;
 }
 
-static int visit_sequence(struct walk *walk, PyObject *items, visitor visit)
+static int visit_item(struct walk *walk, PyObject *item, visitor visit)
 {
-    for (Py_ssize_t at = items_to_skip(walk, Py_SIZE(items)); at < Py_SIZE(items); at++)
-        if (visit(walk, PyList_Check(items) ? PyList_GetItem(items, at) : PyTuple_GetItem(items, at)))
+    walk->place = (struct field_place){0};
+    return visit(walk, item);
+}
+
+/* Each of these four visits `count` items, the oldest or the newest. */
+
+static int visit_sequence(struct walk *walk, PyObject *items, Py_ssize_t count, int are_newest, visitor visit)
+{
+    Py_ssize_t start = are_newest ? Py_SIZE(items) - count : 0;
+    for (Py_ssize_t at = start; at < start + count; at++)
+        if (visit_item(walk, PyList_Check(items) ? PyList_GetItem(items, at) : PyTuple_GetItem(items, at), visit))
             return stop_at(walk, Py_BuildValue("(n)", at));
     return 0;
 }
 
-static int visit_dict(struct walk *walk, PyObject *dict, visitor visit)
+/* The position after the newest item. Deleted keys keep their positions, so it may be beyond the dict's length. */
+static Py_ssize_t end_of_dict(PyObject *dict)
+{
+    Py_ssize_t end = PyDict_Size(dict);
+    for (Py_ssize_t step = end; step; step /= 2)
+        for (Py_ssize_t position = end + step - 1; PyDict_Next(dict, &position, NULL, NULL); position += step - 1)
+            end = position;
+    return end;
+}
+
+static int visit_dict(struct walk *walk, PyObject *dict, Py_ssize_t count, int are_newest, visitor visit)
 {
     PyObject *key, *value;
-    Py_ssize_t position = items_to_skip(walk, PyDict_Size(dict));
-    for (Py_ssize_t left = walk->items_max; left && PyDict_Next(dict, &position, &key, &value); left--)
-        if (visit(walk, value))
+    Py_ssize_t position = are_newest ? end_of_dict(dict) - count : 0;
+    for (; count && PyDict_Next(dict, &position, &key, &value); count--)
+        if (visit_item(walk, value, visit))
             return stop_at(walk, PyTuple_Pack(1, key));
     return 0;
 }
 
-static int visit_table(struct walk *walk, PyObject *table, visitor visit)
+static int visit_table(struct walk *walk, PyObject *table, Py_ssize_t count, int are_newest, visitor visit)
 {
     const struct hash_table *items = items_of(table);
-    for (uint32_t at = items->first + (uint32_t)items_to_skip(walk, items->end - items->first); at < items->end; at++)
-        if (visit(walk, object_in(items->records[at].value)))
-            return stop_at(walk, Py_BuildValue("(N)", key_object(&items->records[at].key)));
+    for (uint32_t at = are_newest ? items->end - (uint32_t)count : items->first; count && at < items->end; at++) {
+        const struct record *record = &items->records[at];
+        count -= record->value != 0;
+        if (visit_item(walk, object_in(record->value), visit))
+            return stop_at(walk, Py_BuildValue("(N)", key_object(&record->key)));
+    }
     return 0;
 }
 
-static int visit_deque(struct walk *walk, PyObject *deque, visitor visit)
+static int visit_deque(struct walk *walk, PyObject *deque, Py_ssize_t count, int are_newest, visitor visit)
 {
-    PyObject *new_iterator = PyObject_CallMethod((PyObject *)deque_type, "__reversed__", "O", deque);
-    Py_ssize_t skipped = items_to_skip(walk, Py_SIZE(deque));
+    PyObject *new_iterator = PyObject_CallMethod((PyObject *)deque_type, are_newest ? "__reversed__" : "__iter__", "O", deque);
     int has_stopped = !new_iterator;
-    for (Py_ssize_t at = Py_SIZE(deque) - 1; !has_stopped && at >= skipped; at--) {
+    for (Py_ssize_t at = 0; !has_stopped && at < count; at++) {
         PyObject *item = PyIter_Next(new_iterator);
         Py_XDECREF(item); /* it would count as a second reference */
-        if (!item || visit(walk, item))
-            has_stopped = stop_at(walk, Py_BuildValue("(n)", at));
+        if (!item || visit_item(walk, item, visit))
+            has_stopped = stop_at(walk, Py_BuildValue("(n)", are_newest ? Py_SIZE(deque) - 1 - at : at));
     }
     Py_XDECREF(new_iterator);
     return has_stopped;
 }
 
+static int visit_end(struct walk *walk, PyObject *container, Py_ssize_t count, int are_newest, visitor visit)
+{
+    if (PyList_Check(container) || PyTuple_Check(container))
+        return visit_sequence(walk, container, count, are_newest, visit);
+    if (PyDict_Check(container))
+        return visit_dict(walk, container, count, are_newest, visit);
+    if (PyObject_TypeCheck(container, table_type))
+        return visit_table(walk, container, count, are_newest, visit);
+    return visit_deque(walk, container, count, are_newest, visit);
+}
+
+static int visit_used_items(struct walk *walk, PyObject *container, visitor visit)
+{
+    const struct used_items *used = &walk->transaction->log.used;
+    for (size_t at = first_use(used, container); at < used->count && used->all[at].container == container; at++)
+        if (visit_item(walk, used_value(container, &used->all[at]), visit))
+            return 1;
+    return 0;
+}
+
 /* Keys and the members of sets are immutable, and so are left out. */
-static int visit_items(struct walk *walk, PyObject *container, visitor visit)
+static int may_items_hold_suspect(const struct walk *walk, PyObject *container)
 {
     if (PyList_CheckExact(container) || PyTuple_CheckExact(container))
-        return visit_sequence(walk, container, visit);
+        return 1;
     const struct shape *shape = shape_in_state(container);
     int may_hold = !shape;
     for (Py_ssize_t at = 0; shape && at < shape->count; at++)
         may_hold |= may_hold_suspect(walk, shape->parts[at].shape);
-    if (!may_hold || PySet_Check(container))
-        return 0;
-    if (PyList_Check(container) || PyTuple_Check(container))
-        return visit_sequence(walk, container, visit);
+    return may_hold && !PySet_Check(container);
+}
+
+/* Without the __len__ of a subclass. */
+static Py_ssize_t size_of(PyObject *container)
+{
     if (PyDict_Check(container))
-        return visit_dict(walk, container, visit);
-    return PyObject_TypeCheck(container, table_type) ? visit_table(walk, container, visit) : visit_deque(walk, container, visit);
+        return PyDict_Size(container);
+    int is_table = !PyList_Check(container) && PyObject_TypeCheck(container, table_type);
+    return is_table ? (Py_ssize_t)items_of(container)->count : Py_SIZE(container);
+}
+
+/* A partial visit may reach an item more than once. */
+static int visit_items(struct walk *walk, PyObject *container, visitor visit)
+{
+    if (!may_items_hold_suspect(walk, container))
+        return 0;
+    Py_ssize_t count = size_of(container);
+    if (count <= SMALL_MAX || count / 2 <= walk->end_items)
+        return visit_end(walk, container, count, 0, visit);
+    walk->is_partial = 1;
+    if (visit_used_items(walk, container, visit))
+        return 1;
+    if (!walk->end_items)
+        return 0;
+    return visit_end(walk, container, walk->end_items, 0, visit) || visit_end(walk, container, walk->end_items, 1, visit);
+}
+
+static const struct shape *record_shape(struct walk *walk, PyObject *record)
+{
+    return class_shape(&walk->transaction->log, Py_TYPE(record));
 }
 
 static int visit_parts(struct walk *walk, PyObject *value, enum form_of_value form, visitor visit)
@@ -238,7 +316,7 @@ static int visit_parts(struct walk *walk, PyObject *value, enum form_of_value fo
     if (walk->depth > DEPTH_MAX) /* it has passed the check of types, so it is not in the state */
         return 0;
     walk->depth++;
-    int has_stopped = form == RECORD ? visit_fields(walk, value, visit) : visit_items(walk, value, visit);
+    int has_stopped = form == RECORD ? visit_fields(walk, value, record_shape(walk, value), visit) : visit_items(walk, value, visit);
     walk->depth--;
     return has_stopped;
 }
@@ -249,14 +327,14 @@ static int can_change(struct walk *walk, PyObject *value)
     enum form_of_value form = form_of(walk, value);
     if (form == SCALAR || form == CONTAINER)
         return form == CONTAINER;
-    if (form == RECORD && !(class_shape(&walk->transaction->log, Py_TYPE(value))->flags & IS_FROZEN))
+    if (form == RECORD && !(record_shape(walk, value)->flags & IS_FROZEN))
         return 1;
     return visit_parts(walk, value, form, can_change);
 }
 
 /* The references that end with the transaction */
 
-static int release(PyObject *object, void *depth);
+static inline int release(PyObject *object, void *depth);
 
 static int release_parts(PyObject *object, uintptr_t depth)
 {
@@ -264,10 +342,9 @@ static int release_parts(PyObject *object, uintptr_t depth)
     return depth < RELEASE_DEPTH_MAX && traverse ? traverse(object, release, (void *)(depth + 1)) : 0;
 }
 
-/* Count as if a reference were dropped. As for any `visitproc`, -1 is a failure. */
-static int release(PyObject *object, void *depth)
+static int release_holder(PyObject *object, uintptr_t depth)
 {
-    unsigned long flags = object && !kind_of(object) ? PyType_GetFlags(Py_TYPE(object)) : 0;
+    unsigned long flags = PyType_GetFlags(Py_TYPE(object));
     if (!(flags & Py_TPFLAGS_HAVE_GC) || flags & Py_TPFLAGS_TYPE_SUBCLASS)
         return 0;
     if (Py_REFCNT(object) > 1) {
@@ -277,40 +354,87 @@ static int release(PyObject *object, void *depth)
         if (--note->references)
             return 0;
     }
-    return release_parts(object, (uintptr_t)depth);
+    return release_parts(object, depth);
 }
 
-static int count_references(struct walk *walk)
+/* Count as if a reference were dropped. As for any `visitproc`, -1 is a failure. */
+static inline int release(PyObject *object, void *depth)
 {
-    struct transaction *transaction = walk->transaction;
+    return object && !kind_of(object) ? release_holder(object, (uintptr_t)depth) : 0;
+}
+
+/* These explain the second reference to a record that has arrived in a message, or has left in one. */
+static int release_values_and_messages(struct transaction *transaction)
+{
     struct undo_log *log = &transaction->log;
-    walk->has_counted = 1;
     for (const struct change *change = log->changes; change < log->changes + log->count; change++)
-        if (release(change->owner, NULL) || release(change->old, NULL) || release(change->value, NULL))
-            return 0;
-    for (size_t at = 0; at < transaction->touched.count; at++)
-        if (release(transaction->touched.all[at].object, NULL))
+        if (release(change->value, NULL))
             return 0;
     for (size_t at = 0; at < transaction->spent_count; at++)
         if (release(transaction->spent[at], NULL))
             return 0;
     /* Its callers hold the message, and no actor does unless its class is part of the state. */
-    if (log->message && !class_shape(log, Py_TYPE(log->message)) && release_parts(log->message, 0))
-        return 0;
+    return !log->message || class_shape(log, Py_TYPE(log->message)) || !release_parts(log->message, 0);
+}
+
+static int release_the_rest(struct transaction *transaction)
+{
+    struct undo_log *log = &transaction->log;
+    for (const struct change *change = log->changes; change < log->changes + log->count; change++)
+        if (release(change->owner, NULL) || release(change->old, NULL))
+            return 0;
+    for (size_t at = 0; at < transaction->touched.count; at++)
+        if (release(transaction->touched.all[at].object, NULL))
+            return 0;
     PyObject *new_baselines = PyObject_GetAttr(log->hook_runs, context_names[BASELINES]);
     int done = new_baselines && !release_parts(new_baselines, 0);
     Py_XDECREF(new_baselines);
     return done;
 }
 
+/* The note of an object, once its references are counted or are known to be fewer than two. NULL: an exception is set. */
+static struct note *counted_note(struct walk *walk, PyObject *object)
+{
+    static int (*const steps[])(struct transaction *) = {release_values_and_messages, release_the_rest};
+    struct note *note = note_for(object);
+    while (note && note->references > 1 && walk->release_steps < sizeof steps / sizeof *steps)
+        note = steps[walk->release_steps++](walk->transaction) ? note_for(object) : NULL;
+    return note;
+}
+
 /* Suspects */
 
-static void suspect(struct walk *walk, struct note *note, enum form_of_value form)
+static int is_constant(const struct walk *walk, PyObject *record)
 {
-    const struct shape *record = form == RECORD ? class_shape(&walk->transaction->log, Py_TYPE(note->object)) : NULL;
-    note->is_suspect = walk->has_suspects = 1;
-    note->unfound = note->references;
-    walk->suspects_flags &= IS_MUTABLE | (record ? record->holds : 0);
+    const struct hash_table *constants = items_of(walk->transaction->log.constants);
+    if (!constants->count)
+        return 0;
+    struct key key;
+    int64_t address = (int64_t)(uintptr_t)record;
+    make_key(&key, KEY_INT, &address, sizeof address);
+    return hash_table_find(constants, &key) != NULL;
+}
+
+/* A write to the field of a new record is seen twice: in the log, and in the record. */
+static void count_write(struct note *note, struct field_place place)
+{
+    int is_counted = place.record && place.record == note->last_write.record && place.field == note->last_write.field;
+    note->writes += !is_counted;
+    note->last_write = place;
+}
+
+/* Decide whether a written object is a suspect. `is_new`: it had no place before the command. */
+static int limit_places(struct walk *walk, PyObject *value, enum form_of_value form, int is_new)
+{
+    struct note *note = counted_note(walk, value);
+    if (!note)
+        return 0;
+    note->unfound = note->places_max = is_new ? Py_MIN(note->writes, note->references) : note->references;
+    if (note->places_max > 1) {
+        walk->has_suspects = 1;
+        walk->suspects_flags &= IS_MUTABLE | (form == RECORD ? record_shape(walk, value)->holds : 0);
+    }
+    return 1;
 }
 
 static int find_suspects(struct walk *walk, PyObject *value)
@@ -321,16 +445,17 @@ static int find_suspects(struct walk *walk, PyObject *value)
     Py_ssize_t passing = walk->passing, others = Py_REFCNT(value) - passing;
     int was_in_state = form == CONTAINER && !PyList_CheckExact(value) && shape_in_state(value);
     if (others > 1) {
+        struct field_place place = walk->place;
         if (!can_change(walk, value))
             return 0;
-        struct note *note = walk->has_counted || count_references(walk) ? note_for(value) : NULL;
+        struct note *note = note_for(value);
         if (!note)
             return 1;
-        /* A new container has no former place, so it needs two writes to have two places. */
-        int is_repeated = note->is_written, is_new = form == CONTAINER && !was_in_state;
-        note->is_written = 1;
-        if (note->references > 1 && (is_repeated || !is_new))
-            suspect(walk, note, form);
+        int is_repeated = note->writes > 0;
+        count_write(note, place);
+        int is_new = form == CONTAINER ? !was_in_state : is_constant(walk, value);
+        if ((note->writes > 1 || !is_new) && !limit_places(walk, value, form, is_new))
+            return 1;
         if (is_repeated)
             return 0;
     }
@@ -344,16 +469,21 @@ static int find_suspects(struct walk *walk, PyObject *value)
 
 /* The search */
 
+static int is_suspect(const struct note *note) { return note->command == commands && note->places_max > 1; }
+
 static int search(struct walk *walk, PyObject *value)
 {
+    walk->transaction->log.searched++;
     enum form_of_value form = form_of(walk, value);
     if (form == SCALAR)
         return 0;
     if (walk->sought)
         return value == walk->sought || visit_parts(walk, value, form, search);
     struct note *note = Py_REFCNT(value) > 1 ? slot_for(value) : NULL;
-    if (!note || note->command != commands || !note->is_suspect)
+    if (!note || !is_suspect(note))
         return visit_parts(walk, value, form, search);
+    if (note->search == walk->search && walk->is_partial)
+        return 0; /* it may be the same place; if not, the other one stays unfound */
     if (note->search == walk->search) {
         walk->sought = value;
         return 1;
@@ -369,12 +499,17 @@ static int search(struct walk *walk, PyObject *value)
     return has_stopped;
 }
 
+static int search_actor(struct walk *walk, const struct visit *visit)
+{
+    return visit_fields(walk, visit->object, record_shape(walk, visit->object), search);
+}
+
 /* The search has stopped at the second place. Repeat it up to the first, and have the context raise the error. */
 static void report(struct walk *walk, const struct visit *visit)
 {
     PyObject *second = walk->path, *new_first = PyList_New(0), *new_details = NULL;
     walk->path = new_first;
-    if (new_first && visit_fields(walk, visit->object, search) && !PyErr_Occurred())
+    if (new_first && search_actor(walk, visit) && !PyErr_Occurred())
         new_details = PyTuple_Pack(3, walk->sought, new_first, second);
     walk->path = second;
     if (new_details)
@@ -383,34 +518,38 @@ static void report(struct walk *walk, const struct visit *visit)
     Py_XDECREF(new_first);
 }
 
-/* Returns whether it has left a part of an actor unread; -1: an exception is set. */
-static int search_actors(struct walk *walk)
+/* STOPPED: a suspect has two places, or an exception is set. */
+enum round_result { READ_WHOLE, READ_IN_PART, STOPPED };
+
+static enum round_result search_actors(struct walk *walk)
 {
     const struct visits *touched = &walk->transaction->touched;
-    int is_any_partial = 0;
+    enum round_result result = READ_WHOLE;
+    walk->round++;
     for (const struct visit *visit = touched->all; visit < touched->all + touched->count; visit++) {
         const uint8_t *key = (uint8_t *)PyBytes_AsString(visit->key);
         if (table_object(visit->actors->instances, key, (uint32_t)Py_SIZE(visit->key)) != visit->object)
             continue; /* it was deleted */
         struct note *actor = note_for(visit->object);
         if (!actor)
-            return -1;
+            return STOPPED;
         if (actor->round == walk->round || form_of(walk, visit->object) != RECORD)
             continue;
         actor->round = walk->round;
         walk->search++;
         walk->found = NULL;
         walk->is_partial = 0;
-        if (visit_fields(walk, visit->object, search)) {
-            if (!PyErr_Occurred())
+        if (search_actor(walk, visit)) {
+            if (walk->path && !PyErr_Occurred())
                 report(walk, visit);
-            return -1;
+            return STOPPED;
         }
         for (struct note *note = walk->found; note && walk->is_partial; note = note->next_found)
             note->round = walk->round;
-        is_any_partial |= walk->is_partial;
+        if (walk->is_partial)
+            result = READ_IN_PART;
     }
-    return is_any_partial;
+    return result;
 }
 
 /* Whether the unread parts may give a suspect two places in one actor. It also prepares the next round. */
@@ -418,27 +557,55 @@ static int is_undecided(const struct walk *walk)
 {
     int is_open = 0;
     for (struct note *note = notes; note < notes + notes_capacity; note++) {
-        if (note->command != commands || !note->is_suspect)
+        if (!is_suspect(note))
             continue;
         is_open |= note->unfound > 1 || (note->unfound == 1 && note->round == walk->round);
-        note->unfound = note->references;
+        note->unfound = note->places_max;
     }
     return is_open;
 }
 
+static void fail_at_first_pair(struct walk *walk)
+{
+    walk->sought = NULL;
+    walk->end_items = PY_SSIZE_T_MAX;
+    walk->path = PyList_New(0);
+    if (walk->path)
+        search_actors(walk);
+    Py_CLEAR(walk->path);
+}
+
 static int search_in_rounds(struct walk *walk)
 {
+    sort_used_items(&walk->transaction->log);
     walk->flags = walk->suspects_flags;
-    if (!(walk->path = PyList_New(0)))
-        return 0;
-    for (walk->items_max = ITEMS_FIRST;; walk->items_max *= ITEMS_GROWTH) {
-        walk->round++;
-        int is_partial = search_actors(walk);
-        if (is_partial <= 0 || !is_undecided(walk))
-            break;
-    }
-    Py_CLEAR(walk->path);
+    walk->end_items = 0;
+    enum round_result result;
+    while ((result = search_actors(walk)) == READ_IN_PART && is_undecided(walk))
+        walk->end_items = Py_MAX(END_ITEMS_FIRST, walk->end_items * END_ITEMS_GROWTH);
+    if (result == STOPPED && !PyErr_Occurred())
+        fail_at_first_pair(walk);
     return !PyErr_Occurred();
+}
+
+/* A field that was deleted gets its next value without another change. */
+static int find_suspects_in_field(struct walk *walk, const struct change *change)
+{
+    struct part field = {.name = change->key, .offset = (size_t)change->at};
+    walk->place = place_of(change->owner, field.offset, field.name);
+    walk->passing = change->value != NULL;
+    return find_suspects(walk, change->value ? change->value : get_field(change->owner, &field));
+}
+
+static int find_suspects_in(struct walk *walk, const struct change *change)
+{
+    if (change->kind == &field_written)
+        return find_suspects_in_field(walk, change);
+    /* What these two hold is reached through the change that has stored them, if there is one. */
+    if (change->kind == &dict_exposed ? is_constant(walk, change->owner) : is_provisional(tracking_shape(change->owner)))
+        return 0;
+    walk->passing = 1;
+    return visit_item(walk, change->value, find_suspects);
 }
 
 int check_single_places(struct transaction *transaction)
@@ -447,16 +614,14 @@ int check_single_places(struct transaction *transaction)
         .transaction = transaction,
         .flags = IS_MUTABLE,
         .suspects_flags = ~0U,
-        .items_max = PY_SSIZE_T_MAX,
-        .passing = 1,
+        .end_items = PY_SSIZE_T_MAX,
     };
     const struct undo_log *log = &transaction->log;
     int done = 1;
     commands++;
-    /* What a provisional container holds is reached through the change that has written the container. */
     for (const struct change *change = log->changes; done && change < log->changes + log->count; change++)
-        if (change->value && !is_provisional(tracking_shape(change->owner)))
-            done = !find_suspects(&walk, change->value);
+        if (change->value || (change->is_pending && change->kind == &field_written))
+            done = !find_suspects_in(&walk, change);
     if (done && walk.has_suspects)
         done = search_in_rounds(&walk);
     forget_notes();

@@ -7,6 +7,7 @@
  * not performance-critical.
  */
 #include "tracked.h"
+#include "used_items.h"
 
 #define FAST(function) ((PyCFunction)(void (*)(void))(function))
 
@@ -302,6 +303,38 @@ static int delete_entry(PyObject *dict, PyObject *key, PyObject *value)
 
 /* Methods */
 
+static binaryfunc plain_subscript;
+
+static PyObject *dict_subscript(PyObject *self, PyObject *key)
+{
+    PyObject *new_value = plain_subscript(self, key);
+    note_lookup(self, key, 0, new_value);
+    return new_value;
+}
+
+/* Have dict's own method raise its error, which may become a reply. */
+static PyObject *refuse_get(PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    PyObject *new_dict = PyDict_New();
+    PyObject *new_method = new_dict ? PyObject_GetAttrString(new_dict, "get") : NULL;
+    if (new_method)
+        Py_XDECREF(PyObject_Vectorcall(new_method, arguments, (size_t)count, names));
+    Py_XDECREF(new_method);
+    Py_XDECREF(new_dict);
+    return NULL;
+}
+
+static PyObject *dict_get(PyObject *self, PyObject *const *arguments, Py_ssize_t count, PyObject *names)
+{
+    if (count < 1 || count > 2 || (names && Py_SIZE(names)))
+        return refuse_get(arguments, count, names);
+    PyObject *value = PyDict_GetItemWithError(self, arguments[0]);
+    note_lookup(self, arguments[0], 0, value);
+    if (value || PyErr_Occurred())
+        return Py_XNewRef(value);
+    return Py_NewRef(count == 2 ? arguments[1] : Py_None);
+}
+
 static int dict_assign(PyObject *self, PyObject *key, PyObject *value)
 {
     PyObject *old = PyDict_GetItemWithError(self, key);
@@ -320,6 +353,7 @@ static PyObject *dict_setdefault(PyObject *self, PyObject *const *arguments, Py_
     if (count < 1 || count > 2)
         return PyErr_Format(PyExc_TypeError, "setdefault takes a key, and may take a default");
     PyObject *value = PyDict_GetItemWithError(self, arguments[0]);
+    note_lookup(self, arguments[0], 0, value);
     if (value || PyErr_Occurred())
         return Py_XNewRef(value);
     value = count == 2 ? arguments[1] : Py_None;
@@ -385,6 +419,7 @@ static void dict_end(PyObject *self)
 PyObject *new_dict_class(struct shape *shape)
 {
     static const PyMethodDef methods[] = {
+        {"get", FAST(dict_get), METH_FASTCALL | METH_KEYWORDS, NULL},
         {"setdefault", FAST(dict_setdefault), METH_FASTCALL, NULL},
         {"pop", FAST(dict_pop), METH_FASTCALL, NULL},
         {"popitem", dict_popitem, METH_NOARGS, NULL},
@@ -393,8 +428,9 @@ PyObject *new_dict_class(struct shape *shape)
     };
     PyType_Slot slots[7] = {
         {Py_mp_ass_subscript, dict_assign},
-        {Py_mp_subscript, PyType_GetSlot(&PyDict_Type, Py_mp_subscript)},
+        {Py_mp_subscript, dict_subscript},
         {Py_tp_dealloc, dict_end},
     };
+    plain_subscript = (binaryfunc)PyType_GetSlot(&PyDict_Type, Py_mp_subscript);
     return new_tracked_class(shape, slots, 3, methods);
 }

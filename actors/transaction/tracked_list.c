@@ -7,6 +7,7 @@
 #include "handler_calls.h"
 #include "tracked.h"
 #include "type_object.h"
+#include "used_items.h"
 
 #define FAST(function) ((PyCFunction)(void (*)(void))(function))
 
@@ -174,6 +175,18 @@ static int set_slice(PyObject *list, Py_ssize_t start, Py_ssize_t end, PyObject 
     return done;
 }
 
+static binaryfunc plain_subscript;
+
+static PyObject *list_subscript(PyObject *self, PyObject *index)
+{
+    PyObject *new_item = plain_subscript(self, index);
+    if (new_item && !kind_of(new_item) && PyLong_CheckExact(index)) {
+        Py_ssize_t at = PyLong_AsSsize_t(index);
+        note_lookup(self, NULL, at < 0 ? at + Py_SIZE(self) : at, new_item);
+    }
+    return new_item;
+}
+
 static int list_assign(PyObject *self, PyObject *index, PyObject *value)
 {
     objobjargproc assign = (objobjargproc)PyType_GetSlot(&PyList_Type, Py_mp_ass_subscript);
@@ -259,12 +272,14 @@ PyObject *new_list_class(struct shape *shape)
         {"pop", FAST(list_pop), METH_FASTCALL, NULL},
         {NULL, NULL, 0, NULL},
     };
-    PyType_Slot slots[7] = {
+    PyType_Slot slots[8] = {
+        {Py_mp_subscript, list_subscript},
         {Py_mp_ass_subscript, list_assign},
         {Py_sq_ass_item, list_assign_item},
         {Py_sq_inplace_concat, list_concatenate},
     };
-    return new_tracked_class(shape, slots, 3, methods);
+    plain_subscript = (binaryfunc)PyType_GetSlot(&PyList_Type, Py_mp_subscript);
+    return new_tracked_class(shape, slots, 4, methods);
 }
 
 /* heapq. The items must end up where CPython's functions put them. */

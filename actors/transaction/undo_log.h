@@ -45,6 +45,13 @@ struct change {
     uint8_t shifts;     /* it moved the later items of a list */
 };
 
+/* See used_items.h. */
+struct used_items {
+    struct used_item *all;
+    size_t count, capacity;
+    int are_noted;
+};
+
 struct undo_log {
     struct change *changes;
     size_t count, capacity;
@@ -62,6 +69,9 @@ struct undo_log {
     int has_touched;             /* `hook_runs` has work for the commit */
     PyObject *message;           /* a reference to the command's, if its caller holds it until the end; else NULL */
     PyObject *hook_runs;         /* see hook_runs.py; None under older rules */
+    PyObject *constants;         /* a Table of the app's records that no actor holds, by address (constants.py) */
+    size_t searched;             /* how many values all searches for a second place have read */
+    struct used_items used;
     /* New containers that a handler may still write to past the log (savepoint.c), oldest first. */
     size_t held_count;
     struct held {

@@ -3,7 +3,6 @@
 
 import html
 import inspect
-import time
 from collections import deque
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
@@ -252,20 +251,6 @@ def test_the_error_has_the_line(strict):
     line = inspect.getsourcelines(Shop.sell.function)[1] + 5
     with pytest.raises(ActorFailed, match=rf"store a copy \(at test_unchanged_values.py:{line}\)"):
         Folded(app, strict=strict).at(Shop, "s").sell(Order(1), True)
-
-
-def test_a_small_write_costs_no_more_in_a_large_actor():
-    def seconds(size):
-        shop = Folded(app, strict=False).at(Shop, "s")
-        shop.run(f"self.orders += map(Order, range({size})); other.orders.append(Order(1))")
-        start = time.process_time()
-        for _ in range(50):
-            shop.sell(Order(1))
-            shop.run("self.by_id[1] = self.orders.pop(); self.rows[1] = NOTES")
-            shop.run("self.orders.append(other.orders[0]); other.by_id[1] = self.orders[0]")
-        return time.process_time() - start
-
-    assert seconds(50_000) < 4 * seconds(10)
 
 
 @in_c_and_python

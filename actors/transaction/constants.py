@@ -1,0 +1,60 @@
+"""The records that an app's modules hold when its App is created.
+
+A commit copies whatever has a second reference, so no actor ever holds one of these. A command that
+stores one therefore need not search its actor for another place of it (shared_objects.c). A record that
+is missing here gets the same verdict, only later.
+"""
+
+import gc
+import sys
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Collection, Iterator
+from types import CellType, FunctionType, MappingProxyType, ModuleType
+
+from ..codec.records import is_record
+from ..plain.mentions import is_library, packages_of
+from ..table import Table
+
+HOLDERS = (dict, defaultdict, OrderedDict, MappingProxyType, list, tuple, deque, Table, CellType)
+
+
+class Constants:
+    """The records that some classes and functions, or their modules, lead to."""
+
+    def __init__(self, roots: Collection[object]) -> None:
+        self._packages = packages_of(roots)
+        self._own_modules: dict[object, bool] = {}
+        self.by_address = Table[int, tuple[object]]()
+        """Each is in a tuple, since a Table might store a record inline and free its address."""
+        modules = (sys.modules.get(root.__module__) for root in roots)
+        for record in self._records_in([*roots, *modules]):
+            self.by_address[id(record)] = (record,)
+
+    def __deepcopy__(self, _memo: object) -> "Constants":
+        return self  # Old logs hold the error that a handler got from copying its context.
+
+    def _records_in(self, level: list[object]) -> Iterator[object]:
+        """Breadth first, and by class, since a catalog may have very many values."""
+        seen: set[int] = set()
+        while level:
+            classes = {*map(type, level)}
+            code = {
+                cls for cls in classes if cls in (ModuleType, FunctionType) or type in cls.__mro__
+            }
+            data = {cls for cls in classes - code if cls in HOLDERS or self._is_own(cls)}
+            entered = {
+                id(value): value
+                for value in level
+                if (type(value) in data or (type(value) in code and self._is_own(value)))
+                and id(value) not in seen
+            }
+            seen.update(entered)
+            records = {*filter(is_record, data)}
+            yield from (value for value in entered.values() if type(value) in records)
+            level = gc.get_referents(*entered.values())
+
+    def _is_own(self, thing: object) -> bool:
+        module = thing if type(thing) is ModuleType else getattr(thing, "__module__", None)
+        if module not in self._own_modules:
+            self._own_modules[module] = not is_library(thing, self._packages)
+        return self._own_modules[module]
