@@ -105,6 +105,11 @@ def trace(
         stdout_console().print(_table(report))
         if hops:
             stdout_console().print("", waterfall(hops))
+    if report["reply"] is None:
+        raise OperatorError(
+            "The reply is unknown: replaying the command needs the app, which --app can name, and "
+            "the state before it. `leftfold log` shows the command alone."
+        )
     return EXIT_OPERATOR if report["difference"] and app is None else 0
 
 
@@ -277,7 +282,7 @@ def _table(report: dict[str, Any]) -> Table:
             "not known: this is not one of the last entries that this replica sequenced as leader",
         )
     table.add_row(
-        "reply", output_text(report["reply"]) if report["reply"] else "not known without the app"
+        "reply", output_text(report["reply"]) if report["reply"] else "unknown"
     )
     if report["sent_again"]:
         table.add_row("sent again as", ", ".join(report["sent_again"]))

@@ -50,6 +50,14 @@ def test_a_log_whose_app_is_missing(command, tmp_path, capsys):
     assert capsys.readouterr() == (without_consent.out, "")
 
 
+def test_a_command_whose_reply_cannot_be_replayed(trimmed):
+    partial = leftfold("trace", trimmed, f"{LAST - 1}.0")
+
+    assert partial.returncode == 1 and "The reply is unknown" in partial.stderr
+    assert "Deposit" in partial.stdout
+    assert leftfold("trace", trimmed, f"{LAST}.0").returncode == 0
+
+
 def test_a_search_from_an_entry_that_is_not_retained(trimmed):
     def search(until, first):
         return leftfold("replay", trimmed, "--until", until, "--from", first)
