@@ -22,7 +22,8 @@ READING = ("BOUND_REF", "BOUND_COLUMN_REF", "BOUND_SUBQUERY")
 SOURCES = frozenset(("VARCHAR", "STRUCT", "LIST", "MAP"))
 """A DECIMAL that is parsed or extracted from one of these may be a stored one."""
 WRITTEN_CAST = re.compile(
-    r"(?:::|(?:try_)?cast\s*\(.*\bas\s)\s*(?:(?P<float>double|float|real)|dec|numeric)",
+    r"(?:::|(?:try_)?cast\s*\(.*\bas\s)\s*"
+    r"(?:(?P<float>double|float|real)|(?P<nested>struct|map)|dec|numeric)",
     re.IGNORECASE | re.DOTALL,
 )
 IN_FLOATING_POINT = (
@@ -65,19 +66,28 @@ def _rounding_in(node: Node, statement: bytes) -> str:
     operands = [child for child in _children(node) if _id_of(child) == "DECIMAL"]
     if _id_of(node) in FLOATS:
         return IN_FLOATING_POINT if any(map(_reads_decimals, operands)) else ""
-    if _id_of(node) != "DECIMAL":
-        return ""
     name = node.get("qname", {}).get("path", [""])[-1]
-    if name in INTERPOLATING:
+    if name in INTERPOLATING and _places(node):
         return (
             f"{name} cuts off places of a DECIMAL. For one of the values, use quantile_disc. To "
             "accept floating point, cast the argument with ::double."
         )
-    if _is_cast(node) and (needed := _places(node["children"][0])) > _places(node):
-        return (
-            f"The statement would round a DECIMAL from {needed} places to {_places(node)}, to "
-            f"combine it with another. Cast that other one with ::decimal(38,{needed})."
-        )
+    return _rounding_by_cast(node) if _is_cast(node) else ""
+
+
+def _rounding_by_cast(cast: Node) -> str:
+    """It may also convert the DECIMALs inside a list, a map or a struct."""
+    source = cast["children"][0]
+    before, after = _places(source), _places(cast)
+    if len(after) < len(before) and _has_floats(cast):
+        is_read = any(each.get("expression_class") in READING for each in nodes_of(source))
+        return IN_FLOATING_POINT if is_read else ""
+    for needed, kept in zip(before, after, strict=False):
+        if needed > kept:
+            return (
+                f"The statement would round a DECIMAL from {needed} places to {kept}, to combine it "
+                f"with another. Cast that other one with ::decimal(38,{needed})."
+            )
     return ""
 
 
@@ -88,7 +98,9 @@ def _is_written_cast(node: Node, statement: bytes) -> bool:
         return False
     text = statement[start : start + node.get("query_location_length", 0)]
     cast = WRITTEN_CAST.match(text.decode(errors="replace"))
-    return cast is not None and bool(cast["float"]) == (_id_of(node) in FLOATS)
+    if cast is None:
+        return False
+    return bool(cast["nested"]) or bool(cast["float"]) == _has_floats(node)
 
 
 def _reads_decimals(expression: Node) -> bool:
@@ -122,9 +134,14 @@ def _id_of(expression: Node) -> str:
     return _type_of(expression).get("id", "")
 
 
-def _places(expression: Node) -> int:
-    """Of a DECIMAL, or of a number in quotes; 0 for anything else."""
+def _has_floats(expression: Node) -> bool:
+    return any(part.get("id") in FLOATS for part in nodes_of(_type_of(expression)))
+
+
+def _places(expression: Node) -> list[int]:
+    """Of each DECIMAL in its type, the most first; or of a number in quotes."""
     if expression.get("type") == "VALUE_CONSTANT" and _id_of(expression) == "VARCHAR":
-        return len(str(expression["value"].get("value")).partition(".")[2].rstrip("0"))
-    details: Node = _type_of(expression).get("type_info") or {}
-    return details.get("scale", 0)
+        return [len(str(expression["value"].get("value")).partition(".")[2].rstrip("0"))]
+    decimals = (part for part in nodes_of(_type_of(expression)) if part.get("id") == "DECIMAL")
+    details: list[Node] = [each.get("type_info") or {} for each in decimals]
+    return sorted((each.get("scale", 0) for each in details), reverse=True)

@@ -53,6 +53,10 @@ def rounding():
         ("text::decimal(9,2) / 3", "decimal_division"),
         ("fee.amount / 3", "decimal_division"),
         ("median(debt)", "quantile_disc"),
+        ("quantile_cont(debt, [0.5])", "quantile_disc"),
+        ("list_concat([debt], [rate])", "::decimal(38,3)"),
+        ("coalesce({'a': debt}, {'a': rate})", "::decimal(38,3)"),
+        ("list_concat([debt], [days::double])", "a::double"),
         ("case when days > 1 then rate else debt end", "::decimal(38,3)"),
         ("debt from Loan union all select rate", "::decimal(38,3)"),
         ("debt = '1.504'", "::decimal(38,3)"),
@@ -70,6 +74,8 @@ def test_rounding_that_nobody_asked_for_is_found(rounding, expression, remedy):
         "'é', debt::double / 3, CAST(debt * 2 AS DOUBLE) / 3, rate::decimal(9,1)",
         "sum(debt)::double / 3, 100.0 * count(*) / 7",
         "coalesce(debt::decimal(38,3), rate)",
+        "[rate]::decimal(9,1)[], [debt]::double[], fee::struct(amount double), [debt]::varchar",
+        "list_concat([0.5], [days::double]), quantile_cont(days, [0.5]), quantile_disc(debt, [0.5])",
     ],
 )
 def test_exact_arithmetic_and_written_casts_pass(rounding, expression):
