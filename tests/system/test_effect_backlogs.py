@@ -32,7 +32,7 @@ def test_a_class_is_given_up_retried_and_discarded(tmp_path):
     def effects(*options, code=0):
         result = leftfold("effects", "--dir", directory, *options)
         assert result.returncode == code, result.stdout + result.stderr
-        return result.stderr if code else result.stdout
+        return result.stdout + result.stderr if code else result.stdout
 
     def give_up_all():
         changed = json.loads(effects("--give-up", "all", "--class", "Mail", "--json"))["given_up"]
@@ -62,7 +62,7 @@ def test_a_class_is_given_up_retried_and_discarded(tmp_path):
         )
         assert "its actor was deleted" in effects("--retry", first, code=1)
         assert "may already have run" in effects("--retry", listed["given_up"][1]["key"])
-        retried = effects("--retry", "all", "--class", "Mail", "--given-up")
+        retried = effects("--retry", "all", "--class", "Mail", "--given-up", code=1)
         assert "1,199 Mail effects will be retried" in retried and "1 cannot be" in retried
         wait_until(lambda: metric(directory, "leftfold_effects_kept") == 1, "the next report")
 

@@ -21,7 +21,7 @@ from ...actors.system_messages.effect_requests import EFFECT_KEYS_MAX, EffectCou
 from ...actors.system_messages.system_requests import NO_KEY, Affected, EffectRow
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
-from ..exit_codes import require_whole_list
+from ..exit_codes import EXIT_OPERATOR, require_whole_list
 from ..replicas.effect_lists import all_keys, first_rows
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import system_client
@@ -114,7 +114,7 @@ def effects(
         else:
             fields, text = _change_one(client, action, key)
     print(json_module.dumps(fields) if json else text)
-    return 0
+    return EXIT_OPERATOR if fields.get("left") else 0
 
 
 def _change_one(client: BlockingClient, action: str, key: str) -> tuple[dict[str, object], str]:

@@ -26,11 +26,14 @@ from ...actors.system_messages.system_requests import (
 )
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
+from ..exit_codes import require_whole_list
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import system_client
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import between
 from ..terminal.spellings import Directory
+
+LISTED_MAX = 100
 
 
 def parked(
@@ -41,7 +44,7 @@ def parked(
     discard: str = "",
     dropped: bool = False,
     dropped_timers: bool = False,
-    limit: Annotated[int, between(1, 1_000_000)] = 100,
+    limit: Annotated[int, between(1, 1_000_000)] | None = None,
     json: bool = False,
 ) -> int:
     """List the timers, effect results and returned posts whose handler failed, oldest first.
@@ -66,7 +69,7 @@ def parked(
     dropped_timers
         Like --dropped, but for dropped timers.
     limit
-        The maximum number of items to list.
+        The maximum number of items to list. Default: 100, and the exit code is 1 if there are more.
     json
         Print one JSON object.
     """
@@ -77,7 +80,7 @@ def parked(
     id = _parse_id(retry or discard or "all")
     connect = find_cluster(directory, connect).address_list(changes=bool(retry or discard))
     with system_client(connect) as client:
-        most = 1 if retry or discard else limit
+        most = 1 if retry or discard else limit or LISTED_MAX
         rows, total = _list(client, lambda skip: ListParked(skip, most - skip), most)
         dropped_rows, dropped_total = _list(client, ListDropped, most)
         timer_rows, timers_total = _list(client, ListDroppedTimers, most)
@@ -96,8 +99,8 @@ def parked(
             verb = "retried" if retry else "discarded"
             print(json_module.dumps({verb: count}) if json else f"{verb.capitalize()} {count}.")
             left = (dropped_total if dropped else timers_total if dropped_timers else 0) - count
-            if retry and id is None and left > 0 and not json:
-                print(f"{left} cannot be delivered: retry one by its id to see why.")
+            if retry and id is None and left > 0:
+                raise OperatorError(f"{left} cannot be delivered: retry one by its id to see why.")
             return 0
     if json:
         listed = {"total": total, "parked": [*map(attrs.asdict, rows)]}
@@ -112,16 +115,17 @@ def parked(
                 "dropped_timers": [*map(attrs.asdict, timer_rows)],
             }
         print(json_module.dumps(listed, indent=2))
-        return 0
-    if not rows:
-        print("Nothing is parked.")
-    _show(rows, total, "parked")
-    if dropped_rows:
-        print("Dropped, because their handlers raised Rejected:")
-        _show(dropped_rows, dropped_total, "dropped")
-    if timer_rows:
-        print("Timers that were dropped, because their handlers raised Rejected:")
-        _show(timer_rows, timers_total, "dropped")
+    else:
+        if not rows:
+            print("Nothing is parked.")
+        _show(rows, total, "parked")
+        if dropped_rows:
+            print("Dropped, because their handlers raised Rejected:")
+            _show(dropped_rows, dropped_total, "dropped")
+        if timer_rows:
+            print("Timers that were dropped, because their handlers raised Rejected:")
+            _show(timer_rows, timers_total, "dropped")
+    require_whole_list(is_cut_short=max(total, dropped_total, timers_total) > most, limit=limit)
     return 0
 
 

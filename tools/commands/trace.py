@@ -281,9 +281,7 @@ def _table(report: dict[str, Any]) -> Table:
             "times",
             "not known: this is not one of the last entries that this replica sequenced as leader",
         )
-    table.add_row(
-        "reply", output_text(report["reply"]) if report["reply"] else "unknown"
-    )
+    table.add_row("reply", output_text(report["reply"]) if report["reply"] else "unknown")
     if report["sent_again"]:
         table.add_row("sent again as", ", ".join(report["sent_again"]))
     return table

@@ -12,8 +12,9 @@ from samples.written_log import LAST, WrittenLog, written_deposits
 from leftfold import Job
 from leftfold.actors import ledger
 from leftfold.actors.system_messages.job_requests import JobRow, JobRows
+from leftfold.actors.system_messages.system_requests import Affected, ParkedRow, ParkedRows
 from leftfold.tools.cli import call
-from leftfold.tools.commands import jobs
+from leftfold.tools.commands import jobs, parked
 from leftfold.tools.history.log_reader import open_history
 
 LOG_COMMANDS = pytest.mark.parametrize("command", [["log"], ["log", "stat"]], ids=" ".join)
@@ -80,3 +81,18 @@ def test_a_list_of_jobs_that_ends_at_the_default_limit(monkeypatch, capsys):
     assert call([*command, "--limit", "5"]) == 0
     rows.pop()
     assert call(command) == 0
+
+
+def test_parked_items_that_are_not_all_listed_or_retried(monkeypatch, capsys):
+    rows = [ParkedRow(1, "timer", "Bet.close", "Bet 'a'", 0, "no")] * (parked.LISTED_MAX + 1)
+    client = SimpleNamespace(
+        query=lambda *_: ParkedRows(rows, len(rows)), ask=lambda *_: Affected(2)
+    )
+    monkeypatch.setattr(parked, "system_client", lambda _: nullcontext(client))
+    command = ["parked", "--connect", "127.0.0.1:1"]
+    retry = [*command, "--retry", "all", "--dropped"]
+
+    assert (call(command), call([*command, "--limit", "5"]), call(retry)) == (1, 0, 1)
+    assert "99 cannot be delivered" in capsys.readouterr().err
+    del rows[2:]
+    assert call(command) == call(retry) == 0
