@@ -69,7 +69,7 @@ def run(events: int = 100_000, runs: int = 3, rows: int = 200_000) -> dict[str, 
             finally:
                 server.kill()
                 child.kill()
-        return rates | {"files": measure_loads(Path(scratch), rows, runs)}
+    return rates | {"files": measure_loads(rows, runs)}
 
 
 async def _measure(

@@ -16,6 +16,7 @@ fx_app.py, world_app.py, math_app.py  its apps that also run on bare objects
 app_loads.py     the calls to those three
 tpcc_load.py     the rows and the transactions of TPC-C
 file_loads.py    rows of files, through `import`, `set --from` and `ask_many`
+statement_app.py  its app    statement_script.py  its caller of `ask_many`
 notes_app.py     the app of the benchmark of distant replicas
 holder_app.py    an actor with any number of records
 ping_app.py      the app of the benchmark of effects

@@ -1,49 +1,44 @@
 """`leftfold import` and `set --from`, compared with a script that passes the same rows to `ask_many`.
 
-Each way reads its file, and deposits into or corrects as many accounts of one replica. The commands run
-in this process, so no figure includes a program's start. CPU time is that of both sides.
+Each way is a program of its own, which credits or corrects every customer of one replica once. Its
+figures include its start. CPU time is that of the program and of the replica's logic process, since the
+other processes spin while they wait.
+
+    python -m leftfold.tools.benchmarks.load.file_loads [--rows N] [--runs N] [--json]
 """
 
-import contextlib
-import io
 import json
+import resource
+import subprocess
+import sys
+import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Iterable
 from pathlib import Path
 from statistics import median
 from typing import Any
 
-import msgspec
-
 from ....runtime.client import BlockingClient
-from ...commands.import_ import import_
-from ...commands.set import set as set_
+from ....runtime.errors import OperatorError
+from ....runtime.replica.cpu_time import cpu_time_ns
+from ....runtime.supervisor.supervisor import read_status
 from ...replicas.child_process import Child
-from ..measure.cpu_time import tree_cpu_ns
-from . import plain_bank_app
+from ..measure.report import program
+from . import statement_app, statement_script
 
-APP = f"{plain_bank_app.__name__}:app"
+APP = f"{statement_app.__name__}:app"
 FLOOR = "ask_many"
 Loads = dict[str, list[dict[str, float]]]
 """By way of loading: the rate and the CPU time for each row, in each run."""
 
 
-def measure_loads(directory: Path, rows: int, runs: int) -> Loads:
-    """Measure each way in turn, on a new replica in this directory."""
-    child = Child(APP, directory / "bank")
+def measure_loads(rows: int = 200_000, runs: int = 3) -> Loads:
+    """Measure each way in turn. Each run has a new replica."""
     loads: Loads = {}
-    try:
-        child.start()
-        for run in range(runs):
-            for name, load in _ways(directory / f"run-{run}", child.port, rows).items():
-                began_s, began_cpu_ns = time.perf_counter(), _cpu_ns(child)
-                with contextlib.redirect_stdout(io.TextIOWrapper(io.BytesIO())):
-                    load()
-                rate = rows / (time.perf_counter() - began_s)
-                cpu_us = (_cpu_ns(child) - began_cpu_ns) / rows / 1e3
-                loads.setdefault(name, []).append({"rate": rate, "cpu_us": cpu_us})
-    finally:
-        child.kill()
+    for _ in range(runs):
+        with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
+            for name, figures in _run(Path(scratch), rows).items():
+                loads.setdefault(name, []).append(figures)
     return loads
 
 
@@ -61,49 +56,69 @@ def show_loads(loads: Loads) -> None:
         )
 
 
-def _cpu_ns(child: Child) -> int:
-    return time.process_time_ns() + tree_cpu_ns(child.process.pid)
-
-
-def _ways(directory: Path, port: int, rows: int) -> dict[str, Callable[[], object]]:
-    """Write the files. Each way of depositing gets accounts of its own."""
-    directory.mkdir()
-    connect, letters = f"127.0.0.1:{port}", directory / "letters"
-
-    def write(name: str, header: str, line: Callable[[str], str], accounts: str) -> Path:
-        keys = (f"{directory.name}-{accounts}-{number}" for number in range(rows))
-        (directory / name).write_text(header + "".join(f"{line(key)}\n" for key in keys))
-        return directory / name
-
-    def message(key: str) -> str:
-        return json.dumps({"key": key, "message": "Account.deposit", "fields": {"cents": 5}})
-
-    script = write("script.jsonl", "", message, "a")
-    lines = write("deposits.jsonl", "", message, "b")
-    table = write("deposits.csv", "key,cents\n", lambda key: f"{key},5", "c")
-    fixes = write("fixes.csv", "key,cents,if cents\n", lambda key: f"{key},7,5", "a")
-
-    def ask_many() -> None:
-        deposit: Any = plain_bank_app.Account.deposit
-        with BlockingClient("127.0.0.1", port) as client, script.open("rb") as file:
-            parsed = map(msgspec.json.decode, file)
-            client.ask_many((each["key"], deposit(**each["fields"])) for each in parsed)
-
-    def load(path: Path, command: str = "") -> None:
-        import_(
-            APP,
-            address=str(path),
-            connect=connect,
-            command=command,
-            dead_letters=letters,
-            once=True,
+def _run(directory: Path, rows: int) -> dict[str, dict[str, float]]:
+    keys = [f"c{number}" for number in range(rows)]
+    _write_files(directory, keys)
+    child = Child(APP, directory / "replica")
+    try:
+        child.start()
+        address, logic_pid = (
+            f"127.0.0.1:{child.port}",
+            read_status(child.directory)["pids"]["logic"],
         )
+        _enroll(address, keys)
+        ways = _ways(address).items()
+        return {name: _measure(arguments, directory, logic_pid, rows) for name, arguments in ways}
+    finally:
+        child.kill()
 
+
+def _write_files(directory: Path, keys: list[str]) -> None:
+    def write(name: str, lines: Iterable[str]) -> None:
+        (directory / name).write_text("".join(f"{line}\n" for line in lines))
+
+    def message(key: str, amount: str) -> str:
+        return json.dumps({"key": key, "message": "Customer.credit", "fields": {"amount": amount}})
+
+    amounts = [f"{1 + number % 500}.25" for number in range(len(keys))]
+    write("credits.jsonl", map(message, keys, amounts))
+    write("credits.csv", ["key,amount", *map("{},{}".format, keys, amounts)])
+    write("remarks.csv", ["key,remark", *(f"{key},about {key}" for key in keys)])
+
+
+def _enroll(address: str, keys: list[str]) -> None:
+    enroll: Any = statement_app.Customer.enroll
+    with BlockingClient.connect(address) as client:
+        client.ask_many(((key, enroll(key[:-1])) for key in keys), deadline_s=600)
+
+
+def _ways(address: str) -> dict[str, list[str]]:
+    """The module and the arguments of each program. Each fails unless it applies every row."""
+    import_ = ["leftfold.tools", "import", APP, "--connect", address, "--from"]
+    set_ = ["leftfold.tools", "set", "Customer", "--connect", address, "--from"]
     return {
-        FLOOR: ask_many,
-        "import, JSON Lines": lambda: load(lines),
-        "import, CSV": lambda: load(table, "Account.deposit"),
-        "set --from": lambda: set_(
-            "Account", reason="a trial", from_=fixes, yes=True, connect=connect
-        ),
+        FLOOR: [statement_script.__name__, address, "credits.jsonl"],
+        "import, JSON Lines": [*import_, "credits.jsonl", "--once"],
+        "import, CSV": [*import_, "credits.csv", "--command", "Customer.credit"],
+        "set --from": [*set_, "remarks.csv", "--reason", "a trial", "--yes"],
     }
+
+
+def _measure(arguments: list[str], directory: Path, logic_pid: int, rows: int) -> dict[str, float]:
+    def cpu_s() -> float:
+        programs = resource.getrusage(resource.RUSAGE_CHILDREN)
+        return programs.ru_utime + programs.ru_stime + cpu_time_ns(logic_pid) / 1e9
+
+    began_s, began_cpu_s = time.perf_counter(), cpu_s()
+    command = [sys.executable, "-m", *arguments]
+    done = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise OperatorError(f"{' '.join(arguments)} has failed: {done.stderr}")
+    rate = rows / (time.perf_counter() - began_s)
+    return {"rate": rate, "cpu_us": (cpu_s() - began_cpu_s) / rows * 1e6}
+
+
+main = program(measure_loads, show_loads)
+
+if __name__ == "__main__":
+    main()
