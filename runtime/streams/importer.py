@@ -33,6 +33,8 @@ from .stream import BATCH_MAX, Message, Notifies, Source, keep_open, numbers_of
 
 SEND_S = 0.0005
 """Time for a batch to leave, before reading the next one keeps the event loop busy."""
+MESSAGES_PER_TURN = 500
+"""After converting these, the importer lets the batch before go on, so the cluster stays busy."""
 WAIT_S = 1.0
 """How often an idle source is read anyway, which shows whether it has lost messages."""
 
@@ -147,6 +149,15 @@ class Importer:
 
     async def _read(self, previous: str) -> tuple[list[Message], list[ImportMessage]]:
         messages = await self.source.read(to_end=self.once)
+        requests: list[ImportMessage] = []
+        for start in range(0, len(messages), MESSAGES_PER_TURN):
+            if requests:
+                previous = requests[-1].position
+                await asyncio.sleep(0)
+            requests += self._requests(messages[start : start + MESSAGES_PER_TURN], previous)
+        return messages, requests
+
+    def _requests(self, messages: list[Message], previous: str) -> list[ImportMessage]:
         name, read, is_tracked = self.name, self.read, self.dead_letter_file is not None
         bytes_max = self.cluster.message_bytes_max
         requests: list[ImportMessage] = []
@@ -170,7 +181,7 @@ class Importer:
                 )
             )
             previous = position
-        return messages, requests
+        return requests
 
     async def _resume(self) -> str:
         """Store the dead letters that a crash has left, and go to the cluster's position."""

@@ -16,7 +16,7 @@ from .compressed_files import decompressed
 from .rotated_files import LINE_BYTES_MAX, LINE_START
 from .stream import Message, OtherContent, Rotated, number_of
 
-BLOCK_BYTES = 256 << 10
+BLOCK_BYTES = 512 << 10
 TAIL_BYTES = 256
 UTF_16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 

@@ -1,6 +1,5 @@
 """`leftfold import`: apply each row of a table, or each message of a stream, as a command."""
 
-import gc
 import json as json_module
 from pathlib import Path
 from typing import Annotated
@@ -18,15 +17,13 @@ from ...runtime.streams.records import MessageReader
 from ...runtime.streams.stream import short_name, stream_at
 from ..replicas.find_cluster import find_cluster
 from ..tables.columns import LastRow, TableOptions
+from ..tables.garbage import collect_rarely
 from ..tables.notation import DateOrder, DecimalSign
 from ..tables.table_messages import TableMessages, TableSource
 from ..terminal.plurals import counted
 from ..terminal.progress_bar import progress
 from ..terminal.service import Service
 from ..terminal.spellings import Directory
-
-ALLOCATIONS_PER_COLLECTION = 100_000
-"""Messages hold no cycles, and each garbage collection would visit a whole batch of them."""
 
 
 def import_(
@@ -124,7 +121,7 @@ def import_(
     if not (command or format) and {".csv", ".tsv"} & {*Path(address.lower()).suffixes}:
         raise OperatorError(f"Name the command for the rows of {address}, with --command.")
     reader = MessageReader(load_app(app), load_function(format, "--format") if format else None)
-    gc.set_threshold(ALLOCATIONS_PER_COLLECTION)
+    collect_rarely()
     if not command:
         refuse_password(address)
         source, rows = stream_at(address, stream, readable=True), 0

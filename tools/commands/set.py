@@ -28,6 +28,7 @@ from ..corrections.row_files import RowFile
 from ..replicas.find_cluster import find_cluster
 from ..replicas.operator_client import OperatorClient, attribution, operator_client
 from ..tables.columns import LastRow, TableOptions
+from ..tables.garbage import collect_rarely
 from ..tables.notation import DateOrder, DecimalSign
 from ..terminal.plurals import counted
 from ..terminal.spellings import Directory
@@ -127,6 +128,7 @@ def set(
             )
         why = attribution(f"set {actor}", reason)
         connect = find_cluster(directory, connect).address_list(changes=True)
+        collect_rarely()
         with (
             operator_client(connect) as client,
             closing(BulkCorrection(client, actor, RowFile(from_, options))) as bulk,

@@ -24,7 +24,6 @@ from ...actors.protocol.plain_text import one_line
 from ...actors.system_messages.operator_requests import (
     OUT_OF_TURN,
     Attribution,
-    Cell,
     CellOutcome,
     Columns,
     Correct,
@@ -42,7 +41,7 @@ from ..replicas.operator_client import OperatorClient
 from ..terminal.progress_bar import progress
 from .known_files import KnownFile
 from .pacing import paced
-from .row_files import Row, RowFile
+from .row_files import Cell, RowFile
 from .skipped_rows import SkippedRows
 from .spools import Places, Spool
 
@@ -53,11 +52,14 @@ PROBLEMS_MAX = 10
 ROW_BYTES_MAX = 56 * 1024
 """With its attribution, it fits in one request."""
 ADVANCE_EVERY = 1_000
-SKIPPED = frozenset((CellOutcome.LEFT_ALONE, CellOutcome.NO_ACTOR))
+SET, NO_ACTOR = CellOutcome.SET, CellOutcome.NO_ACTOR
+"""Each row needs them, and Python 3.11 is slow to look up an enum's member."""
+SKIPPED = frozenset((CellOutcome.LEFT_ALONE, NO_ACTOR))
+NO_CHANGES = msgspec.Raw(msgspec.msgpack.encode([]))
 
 
 class _ReadRow(msgspec.Struct, array_like=True, gc=False):
-    """A `Row`, with the checksum of its key and its cells."""
+    """A row of the file, with the checksum of its key and its cells."""
 
     number: int
     checksum: int
@@ -65,14 +67,15 @@ class _ReadRow(msgspec.Struct, array_like=True, gc=False):
     """The key and the cells, as `PrepareRows` has them."""
     written: msgspec.Raw
 
-    def as_row(self) -> Row:
-        key, cells = _decode_values(self.values)
-        return Row(self.number, key, cells, msgspec.msgpack.decode(self.written))
-
 
 class _PlannedRow(msgspec.Struct, array_like=True, gc=False):
+    """A row with its `PreparedRow`."""
+
     row: _ReadRow
-    prepared: PreparedRow
+    key: bytes
+    changes: msgspec.Raw
+    """They go back to the cluster as they are."""
+    outcomes: list[CellOutcome]
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -116,7 +119,7 @@ class BulkCorrection:
     @property
     def may_lack_zeros(self) -> bool:
         """Whether keys that name no actor look as if a spreadsheet had made numbers of them."""
-        keys = (example["key"] for example in self.examples[CellOutcome.NO_ACTOR])
+        keys = (example["key"] for example in self.examples[NO_ACTOR])
         return not self.file.is_json and any(re.fullmatch(r"[1-9]\d*", key) for key in keys)
 
     # Planning
@@ -172,8 +175,8 @@ class BulkCorrection:
                         mistakes.setdefault(prepared.error, []).append(row.number)
                         continue
                     outcomes += prepared.outcomes
-                    for cell in cells:
-                        given.append((prepared.key, cell.place, row.number))
+                    for place, _, _ in cells:
+                        given.append((prepared.key, place, row.number))
                     self._add(row, key, prepared)
                 self.planned.update(outcomes)
                 places.add(given)
@@ -183,7 +186,7 @@ class BulkCorrection:
         for mistake, (first, *later) in mistakes.items():
             self._note_problem(first, mistake, is_repeated=bool(later))
 
-    def _prepare(self, rows: list[tuple[str, list[Cell]]], overwrites: bool) -> list[PreparedRow]:
+    def _prepare(self, rows: list[Any], overwrites: bool) -> list[PreparedRow]:
         answer = self.client.prepare(PrepareRows(self.actor, rows, self.file.is_json, overwrites))
         self._type_id = answer.type_id
         for position, outcome, change in answer.examples:
@@ -192,12 +195,13 @@ class BulkCorrection:
         return answer.rows
 
     def _add(self, row: _ReadRow, key: str, prepared: PreparedRow) -> None:
-        encoded = _encode((row, prepared))
-        if len(encoded) > ROW_BYTES_MAX and len(_encode(prepared)) > ROW_BYTES_MAX:
+        changes = _encode(prepared.changes)
+        if len(prepared.key) + len(changes) > ROW_BYTES_MAX:
             raise self._too_large(row.number)
-        self._planned_rows.add(encoded)
-        if CellOutcome.NO_ACTOR in prepared.outcomes:
-            examples = self.examples[CellOutcome.NO_ACTOR]
+        planned = _PlannedRow(row, prepared.key, msgspec.Raw(changes), prepared.outcomes)
+        self._planned_rows.add(_encode(planned))
+        if NO_ACTOR in prepared.outcomes:
+            examples = self.examples[NO_ACTOR]
             if len(examples) < EXAMPLES_MAX:
                 examples.append({"key": key})
 
@@ -214,7 +218,7 @@ class BulkCorrection:
         the cluster cannot take them."""
         if self._known is None:
             return
-        if not self.planned[CellOutcome.SET] and any(self.planned[each] for each in SKIPPED):
+        if not self.planned[SET] and any(self.planned[each] for each in SKIPPED):
             # The cluster is not told, so the same file can be tried again with other options.
             for planned in map(_decode_planned, self._planned_rows):
                 self._skip(planned, SKIPPED)
@@ -225,7 +229,7 @@ class BulkCorrection:
         self._progress = RowProgress(
             self._known.claim(self.client), position, position, 0, digest, 0, 0
         )
-        with progress("setting", self.planned[CellOutcome.SET], "values") as advance:
+        with progress("setting", self.planned[SET], "values") as advance:
             for encoded in paced(self._planned_rows, len):
                 self._send([*map(_decode_planned, encoded)], why)
                 advance(self.values_set + self.values_failed)
@@ -237,18 +241,20 @@ class BulkCorrection:
         corrected: list[_PlannedRow] = []
         rows = skipped = 0
         for planned in batch:
-            row, prepared = planned.row, planned.prepared
+            row = planned.row
             digest = next_digest(digest, row.checksum)
             rows += 1
-            if not SKIPPED.isdisjoint(prepared.outcomes):
+            if not SKIPPED.isdisjoint(planned.outcomes):
                 self._skip(planned, SKIPPED)
                 skipped += 1
-            if not prepared.changes and planned is not batch[-1]:
+            has_changes = planned.changes != NO_CHANGES
+            if not has_changes and planned is not batch[-1]:
                 continue
             position = str(row.number)
             passed = RowProgress(source, previous, position, row.checksum, digest, rows, skipped)
-            if prepared.changes:
-                request = Correct(why, prepared.changes, prepared.key, self._type_id, passed)
+            if has_changes:
+                changes: Any = planned.changes
+                request = Correct(why, changes, planned.key, self._type_id, passed)
             else:
                 request = PassRows(passed)
             commands.append((NO_KEY, request))
@@ -260,7 +266,7 @@ class BulkCorrection:
         """Note the replies, and raise the first error that is not about its own row."""
         errors: list[Exception] = []
         for planned, reply in zip(sent, replies, strict=True):
-            values = planned.prepared.outcomes.count(CellOutcome.SET)
+            values = planned.outcomes.count(SET)
             if not isinstance(reply, Exception):
                 self.values_set += values
             elif isinstance(reply, Rejected) and reply.reason == OUT_OF_TURN:
@@ -268,7 +274,7 @@ class BulkCorrection:
             elif isinstance(reply, Rejected | ActorFailed | NoSuchActor | Quarantined):
                 self.values_failed += values
                 self._note_problem(planned.row.number, str(reply))
-                self._skip(planned, {CellOutcome.SET})
+                self._skip(planned, {SET})
             else:
                 errors.append(reply)
         if errors:
@@ -276,10 +282,10 @@ class BulkCorrection:
 
     def _skip(self, planned: _PlannedRow, undone: AbstractSet[CellOutcome]) -> None:
         """Save the row's cells that have one of these outcomes, if there are any."""
-        outcomes = planned.prepared.outcomes
+        row, outcomes = planned.row, planned.outcomes
         done = [at for at, outcome in enumerate(outcomes) if outcome not in undone]
         if len(done) < len(outcomes):
-            self.skipped.add(planned.row.as_row(), done)
+            self.skipped.add(row.number, msgspec.msgpack.decode(row.written), done)
 
     def _note_problem(self, number: int, problem: str, *, is_repeated: bool = False) -> None:
         where = self.file.where(number) + (" and others" if is_repeated else "")

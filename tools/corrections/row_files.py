@@ -13,12 +13,11 @@ import re
 from collections.abc import Callable, Collection, Iterator, Sequence
 from itertools import chain, repeat
 from pathlib import Path
-from typing import NamedTuple
 
 import msgspec
 from attrs import define, field, frozen
 
-from ...actors.system_messages.operator_requests import Cell, CellKind, Columns
+from ...actors.system_messages.operator_requests import CellKind, Columns
 from ..tables.columns import ColumnReader, TableOptions
 from ..tables.csv_table import Cells, Table, csv_line, find_table, plain_name
 from ..tables.json_rows import JsonRows
@@ -33,17 +32,12 @@ HEADERS_MAX = 1_000
 
 Describe = Callable[[list[str]], Columns]
 """Asks the cluster about these places."""
-
-
-class Row(NamedTuple):
-    """The values for one actor."""
-
-    number: int
-    """Its line in a CSV file, or its position in a JSON file, from 1."""
-    key: str
-    cells: list[Cell]
-    written: Cells | dict[str, str]
-    """As the file has it."""
+Cell = tuple[str, str | None, tuple[str | None] | None]
+"""The `Cell` of a request. A plain tuple is encoded alike, and made in a tenth of the time."""
+Written = Cells | dict[str, str]
+"""A row as the file has it."""
+Row = tuple[int, str, list[Cell], Written]
+"""Its line in a CSV file or its position in a JSON file, from 1; an actor's key; and its values."""
 
 
 class _Mistake(ValueError):
@@ -83,17 +77,17 @@ class RowFile:
             return ""
         return csv_line([*self._table.names, *self._added_skips()], self._table.separator)
 
-    def excerpt(self, row: Row, done: Collection[int]) -> str:
+    def excerpt(self, written: Written, done: Collection[int]) -> str:
         """The row in the format of its file, which now skips the cells at the positions `done`."""
-        if isinstance(row.written, dict):
-            header = _header(tuple(row.written))
-            places = [place for place, _, _ in header.places_in([*row.written.values()])]
-            members = row.written | {SKIP + places[at]: "true" for at in done}
+        if isinstance(written, dict):
+            header = _header(tuple(written))
+            places = [place for place, _, _ in header.places_in([*written.values()])]
+            members = written | {SKIP + places[at]: "true" for at in done}
             pairs = (f"{json.dumps(name)}: {value}" for name, value in members.items())
             return f"{{{', '.join(pairs)}}}\n"
         header, added = self._table_header, self._added_skips()
-        names, cells = [*header.names, *added], [*row.written, *[None] * len(added)]
-        places = [place for place, _, _ in header.places_in(row.written)]
+        names, cells = [*header.names, *added], [*written, *[None] * len(added)]
+        places = [place for place, _, _ in header.places_in(written)]
         for at in done:
             cells[names.index(SKIP + places[at])] = "true"
         return csv_line(cells, self._table.separator)
@@ -119,7 +113,7 @@ class RowFile:
             if header.names != names:
                 pairs = zip(header.names, members.values(), strict=True)
                 members = {name: value for name, value in pairs if name}
-            yield Row(number, key, cells, members)
+            yield number, key, cells, members
 
     def _csv_rows(self, lines: Iterator[str], describe: Describe) -> Iterator[Row]:
         table = find_table(lines, str(self.path), _count_wanted, 2)
@@ -137,9 +131,10 @@ class RowFile:
             rows = zip(batch.lines, zip(*columns, strict=True), batch.rows, strict=True)
             for line, values, written in rows:
                 try:
-                    yield Row(line, *header.row(values, _csv_key), written)
+                    key, cells = header.row(values, _csv_key)
                 except _Mistake as error:
                     raise table.error(line, str(error)) from None
+                yield line, key, cells, written
 
     def _spelled(self, names: Sequence[str], fields: list[str]) -> tuple[str, ...]:
         """The names of the columns as the class spells them. One that is ignored becomes empty."""
@@ -228,9 +223,7 @@ class _Header:
             if self.item_key is not None:
                 item = item_key if _is_array(item_key) else json.dumps(item_key)
                 place = place.replace(f"[{ITEM_KEY}]", f"[{item}]")
-            cells.append(
-                Cell(place, values[column], None if expected is None else (values[expected],))
-            )
+            cells.append((place, values[column], None if expected is None else (values[expected],)))
         return key, cells
 
 

@@ -16,7 +16,7 @@ from typing import TextIO
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
-from .row_files import Row, RowFile
+from .row_files import RowFile, Written
 
 OWN_SUFFIX = re.compile(r"\.skipped(-\d+)?$")
 
@@ -30,17 +30,17 @@ class SkippedRows:
     path: Path | None = field(default=None, init=False)
     _file: TextIO | None = field(default=None, init=False)
 
-    def add(self, row: Row, done: Collection[int]) -> None:
+    def add(self, number: int, written: Written, done: Collection[int]) -> None:
         """Write a row, whose cells at the positions `done` need no correction any more."""
         try:
             if self._file is None:
                 self._file = self._create()
                 self._file.write(self.source.excerpt_start())
-            self._file.write(self.source.excerpt(row, done))
+            self._file.write(self.source.excerpt(written, done))
             self._file.flush()
         except OSError as error:
             raise OperatorError(
-                f"Cannot save {self.source.where(row.number)}, which is skipped: {error.strerror}. "
+                f"Cannot save {self.source.where(number)}, which is skipped: {error.strerror}. "
                 "Fix that, and run the command again."
             ) from None
         self.count += 1

@@ -10,7 +10,6 @@ from typing import Any, cast
 from attrs import define
 
 from ...app import App
-from ...codec.records import is_record
 from ...errors import Rejected
 from ...machine_state.state import State
 from ...machine_state.streams import Source
@@ -20,7 +19,7 @@ from ...protocol import wordings
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.rejection import reason_in
 from ...protocol.slot_layout import Status
-from ...schema.extreme_numbers import REMEDY, is_extreme_for
+from ...schema.extreme_numbers import REMEDY
 from ...schema.routes import Route, encode_body
 from ...system_messages import operator_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
@@ -164,8 +163,6 @@ def _checked(instance: object, change: requests.Change) -> tuple[list[Place], An
         raise Rejected("the value has changed in the meantime, so nothing was set") from None
     except Exception:  # noqa: BLE001 (a validator may raise anything)
         raise Rejected(wordings.WRONG_CORRECTION.text(RUNNING_ENTRY.rules)) from None
-    steps = ((each.holder.__class__, each.label) for each in path)
-    fields = [(cls, name) for cls, name in steps if is_record(cls)]
-    if RUNNING_ENTRY.rules.values_unchanged and is_extreme_for(value, fields):
-        raise Rejected(f"{fields[-1][1]} takes no NaN, infinity or extreme Decimal: {REMEDY}")
+    if RUNNING_ENTRY.rules.values_unchanged and (field := places.field_refusing(value, path)):
+        raise Rejected(f"{field} takes no NaN, infinity or extreme Decimal: {REMEDY}")
     return path, value

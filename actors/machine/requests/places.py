@@ -21,6 +21,7 @@ from ...codec.json_values import STATE, to_plain
 from ...codec.records import is_frozen, is_record
 from ...codec.unions import DATES
 from ...fields.hooks import DataOrigin, decoding_from
+from ...schema.extreme_numbers import PLAIN, is_extreme_for
 from ...schema.schema import LIMITS
 from ...system_messages.operator_requests import Step
 from ...table import Table, table_hint
@@ -30,6 +31,8 @@ MISSING: Any = object()
 HINTS_MAX = 256
 _list_hints: dict[int, tuple[inspect.Type, Any]] = {}
 """By the id of a type, which is not hashable. Holding the type keeps its id from being reused."""
+_is_record = lru_cache(HINTS_MAX)(is_record)
+"""Asking the class takes longer than reading or writing its field."""
 
 
 class NoSuchPlace(LookupError):
@@ -68,7 +71,7 @@ class ScalarField(NamedTuple):
     type: inspect.Type
     is_text: bool
     """Whether a CSV file has its values without the quotes of JSON."""
-    read_json: Callable[[str], Any]
+    read_json: Callable[[str | bytes], Any]
     decode: Callable[[bytes], list[Any]]
 
 
@@ -86,7 +89,7 @@ def scalar_fields(cls: type) -> dict[str, ScalarField]:
 
 def read(holder: Any, label: Any) -> Any:
     """A field or an item, or MISSING. A defaultdict stays as it is."""
-    if is_record(holder.__class__):
+    if _is_record(holder.__class__):
         return getattr(holder, label)
     return (
         holder.get(label, MISSING) if issubclass(holder.__class__, dict | Table) else holder[label]
@@ -95,7 +98,7 @@ def read(holder: Any, label: Any) -> Any:
 
 def write(holder: Any, label: Any, value: Any) -> None:
     """Set a field or an item; MISSING removes the item."""
-    if is_record(holder.__class__):
+    if _is_record(holder.__class__):
         setattr(holder, label, value)
     elif value is MISSING:
         del holder[label]
@@ -106,6 +109,14 @@ def write(holder: Any, label: Any, value: Any) -> None:
 def digest_of(value: object) -> bytes:
     """Equal on all replicas, as the snapshot of the value is."""
     return b"" if value is MISSING else blake2b(encode([value]), digest_size=16).digest()
+
+
+def field_refusing(value: object, path: Sequence[Place]) -> str:
+    """The innermost field along a path, if the value has a number that is too extreme for it."""
+    if type(value) in PLAIN:
+        return ""
+    fields = [(cls, place.label) for place in path if _is_record(cls := place.holder.__class__)]
+    return fields[-1][1] if is_extreme_for(value, fields) else ""
 
 
 def follow(actor: object, path: Sequence[Step]) -> list[Place]:

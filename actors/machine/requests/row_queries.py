@@ -40,14 +40,16 @@ from ..execution import Executor
 from ..upgrade.converting.lost_fields import NO_DEFAULT, default_of
 from .cell_values import cell_readings, kind_of
 from .operator_commands import FORBIDDEN_BY_THE_APP
-from .places import HINTS_MAX, MISSING, Place, ScalarField, digest_of, scalar_fields
+from .places import HINTS_MAX, MISSING, Place, ScalarField, digest_of, field_refusing, scalar_fields
 from .terminal_queries import Edits, TerminalQueries, change_row, first_fitting, key_of, split_place
 
 EXAMPLES_MAX = 3
 """For each outcome."""
 SEQUENCES = (list, tuple, deque)
+SET = CellOutcome.SET
 
 _default_of = lru_cache(HINTS_MAX)(default_of)
+_encode_json = msgspec.json.Encoder().encode
 
 
 @define(eq=False)
@@ -73,10 +75,23 @@ class RowQueries:
     def prepare(self, request: PrepareRows) -> PreparedRows:
         """A mistake in one row does not hide those in the others."""
         actor = self._actor(request.actor)
+        instances = self.state.actors[actor.id]
+        is_literal = actor.key is str and not actor.has_text_keys
         rows: list[PreparedRow] = []
-        for position in range(len(request.rows)):
+        for position, (key_text, cells) in enumerate(request.rows):
             try:
-                rows.append(self._row(actor, request, position))
+                key = key_text.encode() if is_literal else key_of(actor, key_text)
+                instance = instances.get(key)
+                if instance is None:
+                    rows.append(PreparedRow(key, [], [CellOutcome.NO_ACTOR] * len(cells)))
+                elif self._outcomes[SET] >= EXAMPLES_MAX and (
+                    changes := _scalar_changes(instance, cells, request)
+                ):
+                    rows.append(PreparedRow(key, changes, [SET] * len(cells)))
+                else:
+                    edits = Edits(instance, actor.name, {}, [], [])
+                    outcomes = self._edit(edits, request, position)
+                    rows.append(PreparedRow(key, edits.in_order(), outcomes))
             except Rejected as mistake:
                 rows.append(PreparedRow(b"", [], [], shortened(mistake.reason)))
         return PreparedRows(actor.id, rows, self._examples)
@@ -86,17 +101,9 @@ class RowQueries:
             raise Rejected(FORBIDDEN_BY_THE_APP)
         return TerminalQueries(self.app, self.state, self.executor).actor_named(name, ())
 
-    def _row(self, actor: ActorType, request: PrepareRows, position: int) -> PreparedRow:
-        key_text, cells = request.rows[position]
-        is_literal = actor.key is str and not actor.has_text_keys
-        key = key_text.encode() if is_literal else key_of(actor, key_text)
-        instance = self.state.actors[actor.id].get(key)
-        if instance is None:
-            return PreparedRow(key, [], [CellOutcome.NO_ACTOR] * len(cells))
-        has_examples = self._outcomes[CellOutcome.SET] >= EXAMPLES_MAX
-        if has_examples and (changes := _scalar_changes(instance, cells, request)):
-            return PreparedRow(key, changes, [CellOutcome.SET] * len(cells))
-        edits = Edits(instance, actor.name, {}, [], [])
+    def _edit(self, edits: Edits, request: PrepareRows, position: int) -> list[CellOutcome]:
+        """Add the changes of any row, and note its cells as examples."""
+        _, cells = request.rows[position]
         outcomes: list[CellOutcome] = []
         for cell in cells:
             labels, rest = split_place(cell.place)
@@ -106,7 +113,7 @@ class RowQueries:
             place = found[-1]
             value = _read(cell.value, place, cell.place, request)
             outcome = _outcome(cell, place, value, request)
-            if outcome is CellOutcome.SET:
+            if outcome is SET:
                 _check_usual(value, found, cell.place)
                 _check_keeps_dicts(place.value, value, cell.place)
                 edits.put(path, found, value)
@@ -114,13 +121,14 @@ class RowQueries:
             self._outcomes[outcome] += 1
             if self._outcomes[outcome] <= EXAMPLES_MAX:
                 self._examples.append((position, outcome, change_row(path, place, value)))
-        return PreparedRow(key, edits.in_order(), outcomes)
+        return outcomes
 
 
 def _scalar_changes(instance: object, cells: list[Cell], request: PrepareRows) -> list[Change]:
     """The changes of the usual row, whose cells all set scalar fields. Empty for any other row."""
-    cls, changes = type(instance), dict[str, Change]()
+    cls = type(instance)
     fields = scalar_fields(cls)
+    changes: dict[str, Change] = {}
     for name, text, expected in cells:
         field = fields.get(name)
         if field is None or name in changes:
@@ -144,10 +152,10 @@ def _read_scalar(text: str | None, field: ScalarField, request: PrepareRows) -> 
         return None
     try:
         is_bare = field.is_text and not request.is_json
-        value = field.read_json(msgspec.json.encode(text).decode() if is_bare else text)
+        value = field.read_json(_encode_json(text) if is_bare else text)
     except ValueError:
         return None
-    is_unusual = isinstance(value, Decimal) and not (value.is_finite() and value)
+    is_unusual = type(value) is Decimal and not (value.is_finite() and value)
     return None if is_unusual else value
 
 
@@ -166,13 +174,12 @@ def _outcome(cell: Cell, place: Place, value: object, request: PrepareRows) -> C
     else:
         default = default_of(place.holder.__class__, place.label)
         is_expected = default is not NO_DEFAULT and _is_same(current, default)
-    return CellOutcome.SET if is_expected else CellOutcome.LEFT_ALONE
+    return SET if is_expected else CellOutcome.LEFT_ALONE
 
 
 def _check_usual(value: object, path: list[Place], name: str) -> None:
     """The correction would be refused, but only after the rows before it were applied."""
-    steps = ((place.holder.__class__, place.label) for place in path)
-    if is_extreme_for(value, [(cls, label) for cls, label in steps if is_record(cls)]):
+    if field_refusing(value, path):
         raise Rejected(f"{name} takes no NaN, infinity or extreme Decimal: {REMEDY}")
 
 

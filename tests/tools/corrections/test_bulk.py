@@ -125,7 +125,7 @@ def test_the_key_of_an_item_is_read_as_sql_writes_it(tmp_path, hint, written, ke
 @pytest.mark.parametrize(("key", "field"), [("key", "_key"), ("_key", "key")])
 def test_a_field_may_have_the_name_of_the_key(tmp_path, key, field):
     (row,) = row_file(tmp_path / "rows", f"{key},{field}\na,b\n").rows(described(field))
-    assert (row.key, row.cells) == ("a", [(field, "b", None)])
+    assert row[1:3] == ("a", [(field, "b", None)])
 
 
 def test_an_app_can_forbid_it(tmp_path):
@@ -213,10 +213,10 @@ def test_what_sql_writes_is_read_back(sample, tmp_path):
             for name, write in (("json", formats.write_json), ("csv", formats.write_csv)):
                 write(table, columns, output := io.BytesIO())
                 file = row_file(tmp_path / "rows", output.getvalue())
-                ((_, _, (cell,), _),) = file.rows(described("held", kind_of(info)))
-                if name == "csv" and re.match(r"[\[{].*?[-\d]{4301}", cell.value or ""):
+                ((_, _, ((_, text, _),), _),) = file.rows(described("held", kind_of(info)))
+                if name == "csv" and re.match(r"[\[{].*?[-\d]{4301}", text or ""):
                     continue  # No parser takes a number of this length in JSON.
-                readings = cell_readings(cell.value, info, is_json=file.is_json)
+                readings = cell_readings(text, info, is_json=file.is_json)
                 assert _is_same(first_fitting(readings, info, "held"), value), (name, hint)
 
 
