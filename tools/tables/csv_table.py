@@ -14,7 +14,7 @@ from itertools import chain
 
 from attrs import define, field
 
-from .text_file import LINE_MAX, TableError
+from .text_file import BYTE_ORDER_MARK, LINE_MAX, TableError
 
 SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs", "|": "bars"}
 TITLE_LINES_MAX = 100
@@ -136,6 +136,7 @@ def csv_line(cells: Sequence[str | None], separator: str) -> str:
         if cell is None:
             return ""
         is_bare = cell and cell == cell.strip(SPACES) and {*cell}.isdisjoint(f'{separator}"\r\n')
+        is_bare = is_bare and not cell.startswith(BYTE_ORDER_MARK)
         return cell if is_bare else '"{}"'.format(cell.replace('"', '""'))
 
     return separator.join(map(written, cells)) + "\r\n"

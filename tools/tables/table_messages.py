@@ -5,20 +5,21 @@ an unreadable row is refused before any is applied, and the file may be a pipe. 
 import like any other, and a dead letter holds its row as a message that can be corrected and retried.
 """
 
+import math
 import os
 import tempfile
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any, BinaryIO
+from typing import IO, Any, BinaryIO, cast
 
 import msgspec
 from attrs import define, field
 from msgspec import UNSET, inspect
 
 from ...actors.codec.json_input import alternatives
-from ...actors.codec.json_values import encode_json
+from ...actors.codec.json_values import to_plain
 from ...actors.errors import Rejected
 from ...actors.fields.arguments import built_from_plain
 from ...actors.fields.constructors import needs_constructors
@@ -244,7 +245,7 @@ class TableMessages:
             return values
         self._has_unusual_cells = True
         members = alternatives(argument.type)
-        takes_text = any(isinstance(each, inspect.StrType) for each in members)
+        takes_text = any(isinstance(each, inspect.StrType | inspect.BytesType) for each in members)
         takes_nothing = takes_text or any(isinstance(each, inspect.NoneType) for each in members)
 
         def value(cell: str | None) -> object:
@@ -257,7 +258,7 @@ class TableMessages:
             typed = first_fitting(readings, argument.type, name, built_from_plain)
             if is_extreme_for(typed, [(self.route.message, name)]):
                 raise Rejected(f"{name} takes no NaN, infinity or extreme Decimal: {REMEDY}")
-            return msgspec.Raw(encode_json(typed))
+            return _with_floats_spelled(to_plain(typed))
 
         return [*self._each(batch, at, value)]
 
@@ -273,6 +274,18 @@ class TableMessages:
                 raise self._table.error(line, mistake.reason + found, name) from None
 
 
+def _with_floats_spelled(plain: object) -> object:
+    """NaN and the infinities become the strings that messages have. msgspec would write null."""
+    if isinstance(plain, float):
+        return plain if math.isfinite(plain) else str(plain)
+    if isinstance(plain, list | tuple):
+        return [*map(_with_floats_spelled, cast(Sequence[object], plain))]
+    if isinstance(plain, dict):
+        items = cast(dict[object, object], plain).items()
+        return {key: _with_floats_spelled(item) for key, item in items}
+    return plain
+
+
 def _converted(cells: Column, info: inspect.Type) -> list[object] | None:
     """A column of ordinary scalars, in one call. None if its cells must be read one by one."""
     members = [each for each in alternatives(info) if not isinstance(each, inspect.NoneType)]
@@ -282,6 +295,8 @@ def _converted(cells: Column, info: inspect.Type) -> list[object] | None:
         numbers = [*filter(None, cells)]
         is_short = max(map(len, numbers), default=0) <= DIGITS_MAX
         if not is_short or not NUMBER_CHARACTERS.issuperset("".join(numbers)):
+            return None
+        if "-0" in numbers:  # msgspec would drop its sign.
             return None
     try:
         return msgspec.convert(cells, list_hint_of(info), strict=False)

@@ -6,10 +6,11 @@ import re
 from datetime import date
 from decimal import Decimal
 from io import BytesIO
+from typing import Annotated
 
 import pytest
 
-from leftfold import Actor, App, command
+from leftfold import Actor, App, Unbounded, command
 from leftfold.runtime.streams.records import MessageReader
 from leftfold.tools.tables.columns import TableOptions
 from leftfold.tools.tables.json_rows import JsonRows
@@ -21,6 +22,11 @@ class Payee(Actor[str]):
     @command
     def pay(self, cents: int, rate: Decimal, due_on: date, note: str | None = None) -> None: ...
 
+    @command
+    def cap(
+        self, rate: Decimal, limit: Annotated[float | None, Unbounded], tag: bytes = b"a"
+    ) -> None: ...
+
 
 READER = MessageReader(App(actors=[Payee]))
 CLEAN = "key,cents,rate,due_on\nann,3000,1234.5,2026-01-31\nbob,12,0.25,2026-03-02\n"
@@ -30,10 +36,10 @@ HEADER = "key;cents;rate;due_on\n"
 
 @pytest.fixture
 def read(tmp_path):
-    def read(content, **options):
+    def read(content, name="Payee.pay", **options):
         path, output, options = tmp_path / "rows", BytesIO(), TableOptions(**options)
         path.write_bytes(content if isinstance(content, bytes) else content.encode())
-        route = READER.route_named("Payee.pay")
+        route = READER.route_named(name)
         TableMessages(options.open(path), options, READER, route, "key").write(output, int)
         messages = map(json.loads, filter(None, output.getvalue().splitlines()))
         return [(each["key"], *each["fields"].values()) for each in messages]
@@ -76,6 +82,10 @@ def test_quotes_keep_spaces_line_breaks_and_empty_strings(read):
     assert [row[-1] for row in read(f"key,cents,rate,due_on,note\n{rows}")] == [
         *(" a ", 'two\n"lines"', "", None)
     ]
+
+
+def test_a_negative_zero_an_infinity_and_empty_bytes_arrive_as_they_are(read):
+    assert read('key,rate,limit,tag\na,-0,inf,""\n', "Payee.cap") == [("a", "-0", "inf", "")]
 
 
 @pytest.mark.parametrize(
