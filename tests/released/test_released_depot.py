@@ -6,9 +6,9 @@ from pathlib import Path
 
 import depot
 import pytest
-from depot_store import PARCELS, command, import_and_export, serving, stock
+from depot_store import ORDER, PARCELS, command, import_and_export, serving, stock
 from processes.replica import DEADLINE_S, wait_until
-from stored_cases import releases_and_ends
+from stored_cases import LATEST, releases_and_ends
 from stores import HERE, expected_answers, unpack
 
 from leftfold import BlockingClient, NoSuchActor, Quarantined
@@ -46,3 +46,15 @@ def test_a_stored_depot_keeps_working(release: str, end: str, tmp_path: Path, ca
             finally:
                 worker.terminate()
                 worker.wait(DEADLINE_S)
+
+
+@pytest.mark.campaign
+def test_an_import_that_the_latest_release_left_halfway_goes_on(tmp_path: Path) -> None:
+    shipped = len(expected_answers(LATEST, "depot", "killed")["unlabeled"])
+    directory = tmp_path / "replica"
+    unpack(HERE / LATEST, "depot", "killed", directory)
+    (directory / "orders.jsonl").write_text(ORDER + ORDER.replace("1", "2"))
+
+    with serving(directory, 2) as running, BlockingClient("127.0.0.1", running.port) as client:
+        import_and_export(directory, running.port)
+        assert len(stock(client)["unlabeled"]) == shipped + 1

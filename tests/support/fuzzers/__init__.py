@@ -34,4 +34,5 @@ TARGETS = {
     "fix_fields": Target(),
     "client": Target(("runtime.client", "runtime.protocol", "actors.rejections")),
     "http_requests": Target(("runtime.web.http.request_reader", "runtime.web.wire.http_messages")),
+    "tables": Target(("tools.tables", "tools.corrections", "actors.machine.requests.cell_values")),
 }

@@ -7,6 +7,7 @@ import json
 import re
 import time
 from collections.abc import Callable
+from pathlib import Path
 
 import operating
 from attrs import frozen
@@ -16,13 +17,16 @@ from leftfold import BlockingClient
 from leftfold.actors.system_messages.operator_requests import PrepareCall
 from leftfold.runtime.fix.wire import frame
 from leftfold.testing import FixMember
+from leftfold.tools.tables.csv_table import SEPARATORS, csv_line
+from leftfold.tools.tables.formulas import escape_formula
 
 from .cases import CONFIDANT
-from .findings import expect
+from .field_types import without_none
+from .findings import Wrong, expect
 from .fix_orders import FIX, call_number, fix_can_carry, fix_field
 from .formats import STATE, parse_json
 from .programs import Program, leftfold
-from .readers.corrections import argument, typed_key
+from .readers.corrections import argument, as_state, typed_key
 from .replicas import READY
 from .routes import ROUTES, command_type
 from .values import source as source_of
@@ -30,6 +34,7 @@ from .web_clients import USER, actor_expression, key_text
 from .worlds import Answer, answer_of, attempt
 
 IMPORTED = "imported.jsonl"
+KEY_COLUMN = "which actor"
 LEAVER = "cy"
 ON_LEAVE_BYTES_MAX = 256
 
@@ -189,6 +194,38 @@ def _import(world, call):
         print(json.dumps(line), file=file)
     # The exit code is 1 once a message has become a dead letter.
     world.ask_cluster("import", world.app_name, "--from", IMPORTED, "--once", codes=(0, 1))
+
+
+def _cell(world, type_, value):
+    """As `leftfold state` prints it, but a string has no quotes, and None is an empty cell."""
+    plain = as_state(world, type_, value)
+    if plain is None:
+        return None
+    is_bare = isinstance(plain, str) and without_none(type_).kind != "union"
+    return plain if is_bare else json.dumps(plain)
+
+
+def _fits_a_table(call, field):
+    """A key's cell cannot be empty."""
+    return _fits_json(call, field) and key_text(call.key) != ""
+
+
+@source("import --command", "import", can_carry=_fits_a_table)
+def _import_table(world, call):
+    type_, message = world.model.message(call)
+    pairs = zip(dict(type_.fields), type_.children(message), strict=True)
+    cells = {name: _cell(world, *child) for name, child in pairs}
+    options = ["--allow-exponents", "--decimal-sign", ".", "--last-row", "data", "--as-new"]
+    if not ROUTES[call.route].is_function:
+        cells[KEY_COLUMN] = key_text(call.key)
+        options += ["--key", KEY_COLUMN]
+    separator, path = world.rng.choice([*SEPARATORS]), Path(f"{len(world.model.history)}.csv")
+    rows = [*cells], [cell and escape_formula(cell) for cell in cells.values()]
+    path.write_text("".join(csv_line(row, separator) for row in rows), newline="")
+    arguments = world.app_name, "--from", path, "--command", type_.name, *options
+    done = world.ask_cluster("import", *arguments, codes=(0, 1))
+    if "1 imported" not in done.stdout:
+        raise Wrong("a table is refused", done.stderr)
 
 
 @source(

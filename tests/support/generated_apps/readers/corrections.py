@@ -26,11 +26,16 @@ def _declared(world, type_):
     return type_info(holder).fields[0].type
 
 
+def as_state(world, type_, value):
+    """The plain value that `leftfold state` prints."""
+    return to_state(world.evaluate(source(value)), _declared(world, type_))
+
+
 def argument(world, type_, value):
     """As `leftfold state` prints it, with any spacing. A `str` may lack its quotes."""
     if type_.kind == "str" and not value.startswith('"') and world.rng.random() < 0.5:
         return value
-    plain = to_state(world.evaluate(source(value)), _declared(world, type_))
+    plain = as_state(world, type_, value)
     return json.dumps(plain, indent=world.rng.choice([None, 2]))
 
 
@@ -58,7 +63,7 @@ def _places(world, place, type_, value):
 
 def _check_row(world, actor, key, field, value):
     """`set --from` finds the actor, and reads the cell as the value that the field holds."""
-    plain = to_state(world.evaluate(source(value)), _declared(world, field.type))
+    plain = as_state(world, field.type, value)
     key_column = "_key" if field.name == "key" else "key"
     text = json.dumps([{key_column: key_text(key), field.name: plain}])
     with tempfile.TemporaryDirectory() as directory:

@@ -59,7 +59,7 @@ def past_values(world):
     """By their bytes, the values that commands have carried, and that the manual does not count as
     live: those are in the state, a timer, an effect, a failed job, a dead letter or the source."""
     model, case = world.model, world.case
-    dead_letters = (call for call in case.calls if call.source == "import")
+    dead_letters = (call for call in case.calls if call.source.startswith("import"))
     jobs = (call for call, *_ in _failed_jobs(model))
     kept = [call.value for call in (*model.parked, *model.pending, *dead_letters, *jobs)]
     live = source([model.state, kept, [call.key for call in case.calls]])
