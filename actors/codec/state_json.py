@@ -15,27 +15,37 @@ from msgspec import inspect
 from ..table import Table
 from .containers import TypedDictType
 from .json_input import alternatives, is_read_back, item_types, may_be_pairs
-from .json_values import DEPTH_MAX, STATE, to_plain
+from .json_values import DEPTH_MAX, MESSAGES, STATE, to_plain
 
 
 def to_state(value: object, info: inspect.Type) -> Any:
     """A value of this declared type, in the format STATE."""
-    misread = frozenset(_misread_dicts(value, info, 0))
+    misread = frozenset(
+        id(items)
+        for items, mapping in _possible_pairs(value, info, 0)
+        if not all(is_read_back(to_plain(key, STATE), mapping.key_type) for key in items)
+    )
     return to_plain(value, evolve(STATE, as_pairs=misread))
 
 
-def _misread_dicts(value: Any, info: inspect.Type, depth: int) -> Iterator[int]:
-    """The ids of the dicts that must be pairs. A quarantined actor may not fit its types."""
+def to_argument(value: object, info: inspect.Type) -> Any:
+    """The same in the format MESSAGES, where each dict that may be pairs is."""
+    as_pairs = frozenset(id(items) for items, _ in _possible_pairs(value, info, 0))
+    return to_plain(value, evolve(MESSAGES, as_pairs=as_pairs))
+
+
+def _possible_pairs(
+    value: Any, info: inspect.Type, depth: int
+) -> Iterator[tuple[Any, inspect.DictType]]:
+    """The dicts that may be pairs, with their types. A quarantined actor may not fit its types."""
     if depth == DEPTH_MAX:
         return
     mapping = _dict_type(value, info)
     if mapping is not None and may_be_pairs(mapping):
-        keys = (to_plain(key, STATE) for key in value)
-        if not all(is_read_back(key, mapping.key_type) for key in keys):
-            yield id(value)
+        yield value, mapping
     for part, part_info in _parts(value, info):
         if not isinstance(part, str | int | float):
-            yield from _misread_dicts(part, part_info, depth + 1)
+            yield from _possible_pairs(part, part_info, depth + 1)
 
 
 def _dict_type(value: object, info: inspect.Type) -> inspect.DictType | None:

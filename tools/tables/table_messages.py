@@ -19,7 +19,7 @@ from attrs import define, field
 from msgspec import UNSET, inspect
 
 from ...actors.codec.json_input import alternatives
-from ...actors.codec.json_values import to_plain
+from ...actors.codec.state_json import to_argument
 from ...actors.errors import Rejected
 from ...actors.fields.arguments import built_from_plain
 from ...actors.fields.constructors import needs_constructors
@@ -245,7 +245,7 @@ class TableMessages:
             return values
         self._has_unusual_cells = True
         members = alternatives(argument.type)
-        takes_text = any(isinstance(each, inspect.StrType | inspect.BytesType) for each in members)
+        takes_text = any(map(_may_be_empty_text, members))
         takes_nothing = takes_text or any(isinstance(each, inspect.NoneType) for each in members)
 
         def value(cell: str | None) -> object:
@@ -258,7 +258,7 @@ class TableMessages:
             typed = first_fitting(readings, argument.type, name, built_from_plain)
             if is_extreme_for(typed, [(self.route.message, name)]):
                 raise Rejected(f"{name} takes no NaN, infinity or extreme Decimal: {REMEDY}")
-            return _with_floats_spelled(to_plain(typed))
+            return _with_floats_spelled(to_argument(typed, argument.type))
 
         return [*self._each(batch, at, value)]
 
@@ -272,6 +272,15 @@ class TableMessages:
                 found = f" (it has {quoted(cell)})" if cell else ""
                 name = label(self._table.names[at])
                 raise self._table.error(line, mistake.reason + found, name) from None
+
+
+def _may_be_empty_text(info: inspect.Type) -> bool:
+    """Whether the empty string spells a value of this type, which is no union."""
+    if isinstance(info, inspect.LiteralType):
+        return "" in info.values
+    if isinstance(info, inspect.EnumType):
+        return any(member.value == "" for member in info.cls)
+    return isinstance(info, inspect.StrType | inspect.BytesType)
 
 
 def _with_floats_spelled(plain: object) -> object:

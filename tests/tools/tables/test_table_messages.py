@@ -27,6 +27,9 @@ class Payee(Actor[str]):
         self, rate: Decimal, limit: Annotated[float | None, Unbounded], tag: bytes = b"a"
     ) -> None: ...
 
+    @command
+    def split(self, shares: dict[int | str, int]) -> None: ...
+
 
 READER = MessageReader(App(actors=[Payee]))
 CLEAN = "key,cents,rate,due_on\nann,3000,1234.5,2026-01-31\nbob,12,0.25,2026-03-02\n"
@@ -86,6 +89,10 @@ def test_quotes_keep_spaces_line_breaks_and_empty_strings(read):
 
 def test_a_negative_zero_an_infinity_and_empty_bytes_arrive_as_they_are(read):
     assert read('key,rate,limit,tag\na,-0,inf,""\n', "Payee.cap") == [("a", "-0", "inf", "")]
+
+
+def test_the_key_of_a_dict_keeps_its_type(read):
+    assert read("key;shares\na;[[1, 5]]\n", "Payee.split") == [("a", [[1, 5]])]
 
 
 @pytest.mark.parametrize(
