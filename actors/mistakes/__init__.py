@@ -12,13 +12,15 @@ import_values.py      values that are taken from the clock or from randomness at
 caches.py             cached functions that read the state
 shared_state.py       handlers that keep state in a class or a global
 shared_objects.py     the same for a global object, a closure or a generator of random numbers
+lookup_options.py     an option of `find` that reads as a condition on a field
 utc_dates.py          schedules in a time zone that take their date from UTC
 stored_values.py      defaults that storing would change, and `is` with a stored constant
 open_access.py        what pages would get although no guard has offered it
 keyword_guards.py     guard functions that return a keyword, such as "owner"
-references.py         what the names in a function refer to, for shared_state.py
 context_uses.py       assignments of the context's times, and hooks that would send something twice
-references.py         what the names in a function refer to and change
+references.py         what the names in a function refer to
+writes.py             what a function changes in place
+readers.py            whether the app reads a global or a class attribute
 """
 
 from typing import TYPE_CHECKING
@@ -31,6 +33,7 @@ from .declarations import refuse_idle_declarations
 from .import_values import refuse_import_values
 from .inheritance import refuse_misleading_inheritance
 from .keyword_guards import refuse_keyword_guards
+from .lookup_options import refuse_ambiguous_options
 from .open_access import refuse_open_access
 from .shared_state import refuse_shared_state
 from .stored_values import refuse_changing_values
@@ -50,6 +53,7 @@ def refuse_mistakes(app: "App") -> None:
     refuse_cached_state(app, code)
     refuse_shared_state(app, code)
     refuse_changing_values(app, code)
+    refuse_ambiguous_options(code)
     refuse_utc_dates(code)
     refuse_open_access(app, code)
     refuse_keyword_guards(app)

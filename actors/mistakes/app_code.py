@@ -3,6 +3,7 @@
 import ast
 import inspect
 import linecache
+import re
 import sys
 import warnings
 from collections.abc import Iterator
@@ -14,7 +15,7 @@ from typing import TYPE_CHECKING
 from ..access.function_source import Definition, definition_of
 from ..app_modules.class_scope import own_annotations
 from ..app_modules.lazy_imports import names_in
-from ..codec.records import field_names, is_record
+from ..codec.records import HOOKS, field_names, is_record
 from ..fields.constructors import is_handwritten
 from ..notices.app_warnings import Place, place_of
 from ..plain.mentions import is_library, packages_of, reached_from, values_named_by
@@ -22,6 +23,11 @@ from ..plain.methods import function_of
 
 if TYPE_CHECKING:
     from ..app import App
+
+CLASS_HOOKS = ("__init_subclass__", "__set_name__")
+CONSTRUCTORS = ("__new__", "__init__", *HOOKS)
+DOTTED = re.compile(r"(\w+)\.(\w+)")
+CALLED_NAME = re.compile(r"(\w+)\(")
 
 
 class AppCode:
@@ -33,6 +39,10 @@ class AppCode:
         self.handlers |= {route.method.function for route in app.results.values()}
         roots = [*app.shapes.classes, *(route.method.function for route in routes.values())]
         self._packages = {name for name in packages_of(roots) if not name.startswith("leftfold")}
+        messages = app.messages.values()
+        parts = (each for cls in messages for each in vars(cls).get("__record_types__", ()))
+        self.decoded = [*app.shapes.classes, *messages, *parts]
+        """The classes whose instances leftfold itself creates."""
         self._own_modules: dict[object, bool] = {}
         self.reached = reached_from(filter(self.is_own, roots))
         """Also what is neither a function nor a class, such as a cache around a function."""
@@ -60,8 +70,10 @@ class AppCode:
         """The class of each method, by its function."""
         owners: dict[object, type] = {}
         for cls in reversed(self.classes):
-            for member in vars(cls).values():
+            for name, member in vars(cls).items():
                 function = member.fget if isinstance(member, property) else function_of(member)
+                if name in HOOKS:
+                    function = getattr(function, "__func__", function)  # See `divert_hooks`.
                 if isinstance(function, FunctionType | classmethod):
                     owners[inspect.unwrap(function)] = cls  # pyright: ignore[reportArgumentType, reportUnknownArgumentType]
         return owners
@@ -72,35 +84,59 @@ class AppCode:
         which have their own checks, and a method such as `configure` that only the import calls."""
         special = (each for each in self.functions if each.__name__.startswith("__"))
         waiting = [each for each in self.functions if each in self.handlers]
-        waiting += (each for each in special if each.__name__ != "__init_subclass__")
+        waiting += (each for each in special if not self._needs_call(each))
         called = set(waiting)
+        constructors = {each for each in self.functions if each.__name__ in CONSTRUCTORS}
         while waiting:
             caller = waiting.pop()
             names, values = {*names_in(caller.__code__)}, {*map(id, values_named_by(caller))}
             for function in self.functions:
-                if function not in called and (
-                    function.__name__ in names or id(function) in values
-                ):
+                if function in called:
+                    continue
+                is_named = function.__name__ in names or id(function) in values
+                if is_named or (function in constructors and self._constructs(caller, function)):
                     called.add(function)
                     waiting.append(function)
         return called
+
+    def _needs_call(self, special: FunctionType) -> bool:
+        """Whether a special method runs only when the app's code makes a class or an instance."""
+        if special.__name__ not in CONSTRUCTORS:
+            return special.__name__ in CLASS_HOOKS
+        owner = self.owners.get(special)
+        return owner is not None and not any(owner in cls.__mro__ for cls in self.decoded)
+
+    def _constructs(self, caller: FunctionType, constructor: FunctionType) -> bool:
+        """Whether a function calls the class of a constructor, or one of its subclasses."""
+        owner = self.owners.get(constructor)
+        heirs = [cls for cls in self.classes if owner in cls.__mro__]
+        names = {cls.__name__ for cls in heirs}
+        if self.owners.get(caller) in heirs:
+            names.add("cls")
+        return not names.isdisjoint(CALLED_NAME.findall(source_of(caller)))
 
     @cached_property
     def field_names(self) -> set[str]:
         """Those of all its records."""
         return {name for cls in filter(is_record, self.classes) for name in field_names(cls)}
 
-    def definitions_naming(self, name: str) -> Iterator[Definition]:
+    def functions_naming(self, name: str) -> Iterator[tuple[FunctionType, Definition]]:
         """The functions that use a global or an attribute of this name."""
-        functions = (each for each in self.functions if name in names_in(each.__code__))
-        return filter(None, map(syntax_of, functions))
+        for function in self.functions:
+            if name in names_in(function.__code__) and (definition := syntax_of(function)):
+                yield function, definition
 
     def assigns(self, attribute: str) -> bool:
         """Whether any function assigns to an attribute of this name."""
-        definitions = self.definitions_naming(attribute)
-        nodes = (node for definition in definitions for node in ast.walk(definition))
+        functions = self.functions_naming(attribute)
+        nodes = (node for _, definition in functions for node in ast.walk(definition))
         targets = (node for node in nodes if isinstance(node, ast.Attribute))
         return any(each.attr == attribute and isinstance(each.ctx, ast.Store) for each in targets)
+
+
+def is_cache(thing: object) -> bool:
+    """Whether it is a function that `functools.cache` or the like has wrapped."""
+    return not isinstance(thing, type) and hasattr(type(thing), "cache_info")
 
 
 def source_of(function: FunctionType) -> str:

@@ -12,7 +12,7 @@ from ..app_modules.lazy_imports import names_in
 from ..codec.records import is_frozen
 from ..fields.refusals import refuse_new_code
 from ..plain.mentions import reached_from
-from .app_code import AppCode
+from .app_code import DOTTED, AppCode, is_cache, source_of
 
 if TYPE_CHECKING:
     from ..app import App
@@ -22,7 +22,7 @@ LOOKUPS = frozenset({"at", "all", "count", "exists", "find"})
 
 def refuse_cached_state(app: "App", code: AppCode) -> None:
     """That is a method of something mutable, or a function that takes or looks up actors."""
-    for cached in filter(_is_cache, code.reached):
+    for cached in filter(is_cache, code.reached):
         function = getattr(cached, "__wrapped__", None)
         if not isinstance(function, FunctionType) or not code.is_own(function):
             continue
@@ -37,15 +37,11 @@ def refuse_cached_state(app: "App", code: AppCode) -> None:
 def looks_up(function: FunctionType) -> bool:
     """Whether this function, or one that it names, gets actors from the state."""
     for each in reached_from([function]):
-        if isinstance(each, FunctionType):
-            names = {*names_in(each.__code__)}
-            if names & LOOKUPS and any(_is_actor(each.__globals__.get(name)) for name in names):
-                return True
+        if isinstance(each, FunctionType) and not LOOKUPS.isdisjoint(names_in(each.__code__)):
+            for owner, name in DOTTED.findall(source_of(each)):
+                if name in LOOKUPS and _is_actor(each.__globals__.get(owner)):
+                    return True
     return False
-
-
-def _is_cache(thing: object) -> bool:
-    return not isinstance(thing, type) and hasattr(type(thing), "cache_info")
 
 
 def _is_actor(cls: object) -> bool:

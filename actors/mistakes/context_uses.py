@@ -2,15 +2,18 @@
 
 import ast
 from collections.abc import Iterator
+from itertools import takewhile
 from types import FunctionType
 from typing import TYPE_CHECKING, cast
 
+from ..access.function_source import body_of
 from ..app_modules.lazy_imports import names_in
 from ..fields.hooks import hook_of
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
 from .app_code import AppCode, syntax_of
-from .references import References, Write, writes_in
+from .references import References
+from .writes import Write, writes_in
 
 if TYPE_CHECKING:
     from ..app import App
@@ -34,9 +37,9 @@ def refuse_context_misuse(app: "App", code: AppCode) -> None:
 
 
 def _check_hook(hook: FunctionType) -> None:
-    """A call under a condition may be one that the hook makes only once."""
+    """A call under a condition, or after a `return`, may be one that the hook makes only once."""
     definition = syntax_of(hook)
-    statements = [*ast.iter_child_nodes(definition)] if definition else []
+    statements = takewhile(_never_returns, body_of(definition) if definition else ())
     lines = {each.lineno for each in statements if type(each) is ast.Expr}
     for method in SENDING_METHODS:
         for call, place in context_calls(hook, method):
@@ -46,6 +49,10 @@ def _check_hook(hook: FunctionType) -> None:
                     "Move that call to where the object is created",
                     at=place,
                 )
+
+
+def _never_returns(statement: ast.stmt) -> bool:
+    return not any(isinstance(node, ast.Return) for node in ast.walk(statement))
 
 
 def _check_write(write: Write, references: References, place: Place) -> None:

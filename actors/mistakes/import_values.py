@@ -35,15 +35,12 @@ Source = tuple[str, str]
 
 def refuse_import_values(app: "App", code: AppCode) -> None:
     """Check the defaults of all that is stored or sent, and the globals that their methods read."""
-    kept = [*app.shapes.classes, *app.messages.values()]
-    kept += (
-        each for cls in app.messages.values() for each in vars(cls).get("__record_types__", ())
-    )
+    kept = code.decoded.copy()
     kept += (base for actor in app.actor_types.values() for base in actor.cls.__mro__[1:])
     modules = {cls.__module__ for cls in kept if code.is_own(cls)}
     names = {part for cls in kept for part in cls.__qualname__.split(".")[-2:]}
     for module in sorted(modules):
-        for place, user, call, remedy in _values_made_at_import(module, names):
+        for place, user, call, remedy in _values_made_at_import(module, names, code):
             refuse_new_code(
                 f"{user} gets a value from {call} once, at import, so all objects would share it, "
                 "and each restart would change it",
@@ -53,7 +50,7 @@ def refuse_import_values(app: "App", code: AppCode) -> None:
 
 
 def _values_made_at_import(
-    module: str, classes: Container[str]
+    module: str, classes: Container[str], code: AppCode
 ) -> Iterator[tuple[Place, str, str, str]]:
     """For the classes and functions of these names: each place, its owner, the call and a remedy."""
     names: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
@@ -75,19 +72,19 @@ def _values_made_at_import(
     for owner in (*functions, *(n for n in ast.walk(tree) if isinstance(n, ast.ClassDef))):
         if owner.name in classes:
             for member in owner.body if isinstance(owner, ast.ClassDef) else [owner]:
-                for line, source in _member_sources(member, names, tainted):
+                for line, source in _member_sources(member, names, tainted, code):
                     yield Place(file, line), owner.name, *source
 
 
 def _member_sources(
-    member: ast.stmt, names: dict[str, Any], tainted: dict[str, Source]
+    member: ast.stmt, names: dict[str, Any], tainted: dict[str, Source], code: AppCode
 ) -> Iterator[tuple[int, Source]]:
     if isinstance(member, ast.Assign | ast.AnnAssign) and member.value:
         yield from _sources(member.value, names, tainted)
     elif isinstance(member, ast.FunctionDef):
         for default in filter(None, (*member.args.defaults, *member.args.kw_defaults)):
             yield from _sources(default, names, tainted)
-        if not tainted:
+        if not tainted or all(each.__name__ != member.name for each in code.called):
             return
         if any("query" in ast.unparse(decorator) for decorator in member.decorator_list):
             return  # A query may differ between replicas.

@@ -4,24 +4,24 @@ of a class, or a part of either. Whatever cannot be told from the source refers 
 
 import ast
 from collections import Counter, deque
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator, Mapping
+from contextlib import contextmanager
 from enum import Enum
 from inspect import getattr_static
 from random import Random
-from types import FunctionType, ModuleType
+from types import FunctionType, MemberDescriptorType, ModuleType
 from typing import Any, NamedTuple, cast
 
 from ..access.function_source import Definition, variables_of
 from ..codec.records import field_names, is_frozen, is_record
+from ..plain.methods import function_of
 from ..table import Table
-from .app_code import AppCode
+from .app_code import AppCode, is_cache, syntax_of
+from .writes import name_of
 
 CONTAINERS = (list, dict, set, deque, bytearray, Table)
-MUTATORS = {
-    *("append", "appendleft", "extend", "extendleft", "insert", "add", "setdefault", "subtract"),
-    *("clear", "discard", "pop", "popitem", "popleft", "remove", "reverse", "rotate", "sort"),
-    *("update", "difference_update", "intersection_update", "symmetric_difference_update"),
-}
+CONTAINER_SYNTAX = (ast.List, ast.Dict, ast.Set, ast.ListComp, ast.DictComp, ast.SetComp)
+CONTAINER_MAKERS = ("list", "dict", "set", "sorted", "deque", "defaultdict", "Counter")
 UNKNOWN: Any = object()
 
 
@@ -33,76 +33,13 @@ class Shared(NamedTuple):
     value: Any
 
 
-class Write(NamedTuple):
-    """A change in place."""
+class ResolvedCall(NamedTuple):
+    """A call of one of the app's functions."""
 
-    target: ast.expr
-    """The attribute or item that is assigned or deleted, or the object whose method is called."""
-    values: list[ast.expr]
-    """What is written."""
-    node: ast.stmt | ast.expr
-    is_statement: bool = True
-
-    @property
-    def is_call(self) -> bool:
-        """Whether a method changes the target, as `append` does."""
-        return isinstance(self.node, ast.Call)
-
-    @property
-    def uses_result(self) -> bool:
-        """Whether it also reads the target, as `last = items.pop()` does."""
-        method = getattr(getattr(self.node, "func", None), "attr", "")
-        return not self.is_statement and method.startswith(("pop", "setdefault"))
-
-
-def writes_in(definition: Definition) -> Iterator[Write]:
-    """All that may change an object, as opposed to a local variable."""
-    nodes = [*ast.walk(definition)]
-    statements = {node.value for node in nodes if isinstance(node, ast.Expr)}
-    for node in nodes:
-        match node:
-            case ast.Assign(targets=targets, value=value):
-                yield from (Write(each, [value], node) for each in _parts_among(targets))
-            case ast.AugAssign(target=target, value=value):
-                yield from (Write(each, [value], node) for each in _parts_among([target]))
-            case ast.Delete(targets=targets):
-                yield from (Write(each, [], node) for each in _parts_among(targets))
-            case ast.Call(func=ast.Attribute(value=target, attr=method)) if method in MUTATORS:
-                yield Write(target, node.args[-1:], node, is_statement=node in statements)
-            case _:
-                pass
-
-
-def _parts_among(targets: list[ast.expr]) -> Iterator[ast.expr]:
-    for target in targets:
-        if isinstance(target, ast.Tuple):
-            yield from _parts_among(target.elts)
-        elif isinstance(target, ast.Attribute | ast.Subscript):
-            yield target
-
-
-def mentions(node: ast.AST, name: str) -> list[ast.AST]:
-    """The variables and attributes of this name in a syntax tree."""
-    return [
-        each for each in ast.walk(node) if name == getattr(each, "id", getattr(each, "attr", ""))
-    ]
-
-
-def is_computed_without(variable: str, value: ast.expr) -> bool:
-    """Whether a value could be that of a memo with this name."""
-    return not isinstance(value, ast.Constant | ast.Name) and not mentions(value, variable)
-
-
-def reads(definition: Definition, variable: str) -> bool:
-    """Whether a function uses a variable other than to update it."""
-    updates = (write for write in writes_in(definition) if not write.uses_result)
-    updating = {
-        mention
-        for write in updates
-        if mentions(write.target, variable)
-        for mention in mentions(write.node, variable)
-    }
-    return not updating.issuperset(mentions(definition, variable))
+    function: Any
+    definition: Definition
+    arguments: dict[str, ast.expr]
+    """By parameter."""
 
 
 class References:
@@ -114,7 +51,9 @@ class References:
         definition: Definition,
         code: AppCode,
         owner: type | None = None,
+        arguments: Mapping[str, Shared] | None = None,
     ) -> None:
+        """`arguments`: what a caller has passed for some parameters."""
         self._code = code
         self._variables = variables_of(function)
         self._owner = owner or code.owners.get(function)
@@ -122,23 +61,28 @@ class References:
         member = self._owner and getattr_static(self._owner, function.__name__, None)
         self._is_class_method = isinstance(member, classmethod)
         nodes = [*ast.walk(definition)]
+        augmented = {node.target for node in nodes if isinstance(node, ast.AugAssign)}
+        self._augmented = {node.id for node in augmented if isinstance(node, ast.Name)}
         bindings = Counter(node.arg for node in nodes if isinstance(node, ast.arg))
-        names = (node for node in nodes if isinstance(node, ast.Name))
+        names = (node for node in nodes if isinstance(node, ast.Name) and node not in augmented)
         bindings.update(name.id for name in names if isinstance(name.ctx, ast.Store))
-        self._locals = bindings.keys()
-        self._aliases = {
-            target.id: node.value
-            for node in nodes
-            if isinstance(node, ast.Assign)
-            for target in node.targets
-            if isinstance(target, ast.Name) and bindings[target.id] == 1
-        }
-        loops = (_loop_variable(node) for node in nodes if isinstance(node, ast.For))
-        self._aliases |= {name: item for name, item in filter(None, loops) if bindings[name] == 1}
+        self._locals = bindings.keys() | self._augmented
+        assigned = (pair for node in nodes for pair in _assigned_by(node))
+        self._aliases = {name: value for name, value in assigned if bindings[name] == 1}
+        passed = (arguments or {}).items()
+        self.arguments = {name: shared for name, shared in passed if bindings[name] == 1}
 
     def origin(self, node: ast.expr) -> ast.expr:
         """For a local variable that is assigned once, that expression; else the node itself."""
-        return self._aliases.get(node.id, node) if isinstance(node, ast.Name) else node
+        is_fixed = isinstance(node, ast.Name) and node.id not in self._augmented
+        return self._aliases.get(name_of(node), node) if is_fixed else node
+
+    @contextmanager
+    def _following(self, alias: str) -> Generator[ast.expr]:
+        """Yield its value. It is unknown meanwhile, since in a loop it may be defined by itself."""
+        value = self._aliases.pop(alias)
+        yield value
+        self._aliases[alias] = value
 
     def is_self(self, node: ast.expr) -> bool:
         """Whether this is the object whose method the function is."""
@@ -156,6 +100,9 @@ class References:
                 return self._owner
             case ast.Name() if self._is_class_method and self._is_receiver(node):
                 return self._owner
+            case ast.Name(id=name) if name in self._aliases:
+                with self._following(name) as origin:
+                    return self.namespace(origin)
             case ast.Name(id=name) if name not in self._locals:
                 value = self._variables.get(name)
             case ast.Attribute(value=inner, attr=name) if outer := self.namespace(inner):
@@ -165,38 +112,104 @@ class References:
         is_namespace = issubclass(type(value), type | ModuleType)
         return value if is_namespace and self._code.is_own(value) else None
 
+    def _member_called_by(self, call: ast.Call) -> Any:
+        match call.func:
+            case ast.Name(id=name) if name not in self._locals:
+                return function_of(self._variables.get(name))
+            case ast.Attribute(value=inner, attr=name):
+                owner = self._owner if self.is_self(inner) else self.namespace(inner)
+                return function_of(owner and getattr_static(owner, name, None))
+            case _:
+                return None
+
+    def resolved(self, call: ast.Call) -> ResolvedCall | None:
+        """None unless it certainly calls a function of the app, with arguments that it spells out."""
+        member = self._member_called_by(call)
+        is_wrapped = type(member) in (classmethod, staticmethod)
+        callee = member.__func__ if is_wrapped else member
+        if not isinstance(callee, FunctionType) or callee not in self._code.functions:
+            return None
+        named = {keyword.arg or "": keyword.value for keyword in call.keywords}
+        is_unpacked = "" in named or any(isinstance(each, ast.Starred) for each in call.args)
+        if is_unpacked or (definition := syntax_of(callee)) is None:
+            return None
+        is_on_self = isinstance(call.func, ast.Attribute) and self.is_self(call.func.value)
+        is_bound = type(member) is classmethod or (is_on_self and not is_wrapped)
+        parameters = callee.__code__.co_varnames[is_bound : callee.__code__.co_argcount]
+        positional = dict(zip(parameters, call.args, strict=False))
+        return ResolvedCall(callee, definition, positional | named)
+
     def shared(self, node: ast.expr) -> Shared | None:
-        """What an expression refers to, if that is outside the state."""
+        """What an expression refers to, if that is mutable and outside the state."""
         match node:
             case ast.Name(id=name) if name in self._aliases:
-                value = self._aliases.pop(name)  # In a loop, it may be defined by itself.
-                shared = self.shared(value)
-                self._aliases[name] = value
-                return shared
-            case ast.Name(id=name) if name not in self._locals:
+                with self._following(name) as origin:
+                    shared = self.shared(origin)
+                is_container = shared and isinstance(shared.value, CONTAINERS)
+                return shared if is_container or name not in self._augmented else None
+            case ast.Name(id=name) if name in self._locals:
+                return self.arguments.get(name)
+            case ast.Name(id=name):
                 return self._if_mutable(name, self._variables.get(name))
             case ast.Attribute(value=inner, attr=name) if owner := self.namespace(inner):
                 return self._if_mutable(name, getattr_static(owner, name, None))
             case ast.Attribute(value=inner, attr=name) if self.is_self(inner):
                 return self._constant_of_self(name)
             case ast.Attribute(value=inner, attr=name) if whole := self.shared(inner):
-                return whole._replace(value=getattr_static(whole.value, name, UNKNOWN))
+                return self._attribute_of(whole, name)
             case ast.Attribute(attr=name):
                 return self._constant_of_record(name)
             case ast.Subscript(value=inner, slice=index) if not isinstance(index, ast.Slice):
                 return self._item_of(inner)
             case ast.Call(func=ast.Attribute(value=inner, attr="get")):
                 return self._item_of(inner) if self._has_mutable_items(inner) else None
+            case ast.Call():
+                return self._result_of(self._member_called_by(node))
+            case ast.BoolOp(op=ast.Or(), values=[*_, fallback]):
+                return self.shared(fallback)
             case _:
                 return None
 
+    def _attribute_of(self, whole: Shared, name: str) -> Shared | None:
+        value = getattr_static(whole.value, name, UNKNOWN)
+        if type(value) is MemberDescriptorType:
+            value = getattr(whole.value, name, UNKNOWN)
+        if value is UNKNOWN:
+            return whole._replace(value=UNKNOWN)
+        return self._if_mutable(whole.variable, value)
+
     def _item_of(self, node: ast.expr) -> Shared | None:
         """Where all items are objects of the app, one of them stands for the others."""
-        if (whole := self.shared(node)) is None:
-            return None
+        whole = self.shared(node)
+        if whole is None or self._code.is_own(type(cast(object, whole.value))):
+            return None  # Its `__getitem__` may return a copy.
         items: list[object] = _items_of(whole.value)
-        are_own = items and all(self._code.is_own(type(item)) for item in items)
-        return whole._replace(value=items[0] if are_own else UNKNOWN)
+        if items and all(self._code.is_own(type(item)) for item in items):
+            return self._if_mutable(whole.variable, items[0])
+        return whole._replace(value=UNKNOWN)
+
+    def _result_of(self, callee: Any) -> Shared | None:
+        """What a function with a single `return` gives to all its callers."""
+        function = getattr(callee, "__wrapped__", None) if is_cache(callee) else callee
+        if not isinstance(function, FunctionType) or not self._code.is_own(function):
+            return None
+        definition = syntax_of(function)
+        if definition is None or (result := sole_result(definition)) is None:
+            return None
+        references = References(function, definition, self._code)
+        result = references.origin(result)
+        if function is not callee:
+            is_new_and_mutable = references._makes_mutable(result)
+            return Shared(function.__name__, []) if is_new_and_mutable else None
+        if isinstance(result, ast.Name) and result.id not in references._locals:
+            return references.shared(result)
+        return None
+
+    def _makes_mutable(self, node: ast.expr) -> bool:
+        if not isinstance(node, ast.Call):
+            return isinstance(node, CONTAINER_SYNTAX)
+        cls = self.namespace(node.func)
+        return name_of(node.func) in CONTAINER_MAKERS or (is_record(cls) and not is_frozen(cls))
 
     def _constant_of_self(self, name: str) -> Shared | None:
         """An instance of any other class may have its own attribute of that name."""
@@ -245,11 +258,9 @@ class References:
             case ast.Attribute(value=inner) | ast.Subscript(value=inner):
                 path = self.path_from_self(inner)
                 return path and (path[0], path[1] + 1)
-            case ast.Name(id=name) if name in self._aliases:
-                value = self._aliases.pop(name)  # In a loop, it may be defined by itself.
-                path = self.path_from_self(value)
-                self._aliases[name] = value
-                return path
+            case ast.Name(id=name) if name in self._aliases and name not in self._augmented:
+                with self._following(name) as origin:
+                    return self.path_from_self(origin)
             case _:
                 return None
 
@@ -262,6 +273,25 @@ def _items_of(value: Any) -> list[Any]:
     if cls is dict:
         return [*value.values()]
     return [*value] if cls in (list, tuple) else []
+
+
+def sole_result(definition: Definition) -> ast.expr | None:
+    """What a function returns, if it has a single `return`."""
+    results = [node.value for node in ast.walk(definition) if isinstance(node, ast.Return)]
+    return results[0] if len(results) == 1 else None
+
+
+def _assigned_by(node: ast.AST) -> list[tuple[str, ast.expr]]:
+    """The variables that a node binds, each with its value."""
+    match node:
+        case ast.Assign(targets, value):
+            return [(each.id, value) for each in targets if isinstance(each, ast.Name)]
+        case ast.AnnAssign(ast.Name(name), value=value) | ast.NamedExpr(ast.Name(name), value):
+            return [(name, value)] if value else []
+        case ast.For() if variable := _loop_variable(node):
+            return [variable]
+        case _:
+            return []
 
 
 def _loop_variable(loop: ast.For) -> tuple[str, ast.expr] | None:

@@ -10,9 +10,10 @@ from random import Random
 from types import FunctionType
 from typing import cast
 
-from ..access.function_source import Definition
+from ..access.function_source import Definition, body_of
 from .app_code import AppCode, syntax_of
-from .references import References, is_computed_without, reads, writes_in
+from .references import References
+from .writes import fills_memo, mentions, reads, writes_in
 
 KEEP_IN_FIELD = "Keep it in a field of an actor"
 Finding = tuple[ast.stmt | ast.expr, str, str]
@@ -50,13 +51,22 @@ def _attribute_kept_by(cls: type, name: str, code: AppCode) -> str | None:
     if name not in methods or (definition := syntax_of(methods[name])) is None:
         return None
     references = References(methods[name], definition, code, owner=cls)
-    used = [syntax_of(each) for key, each in methods.items() if any(code.definitions_naming(key))]
+    used = [syntax_of(each) for key, each in methods.items() if any(code.functions_naming(key))]
     for write in writes_in(definition):
         if (path := references.path_from_self(write.target)) is None:
             continue
-        values = map(references.origin, write.values)
-        is_computed = any(is_computed_without(path[0], value) for value in values)
-        is_memo = type(write.node) is ast.Assign and is_computed and reads(definition, path[0])
-        if not is_memo and any(reads(each, path[0]) for each in used if each):
+        if fills_memo(write, definition) or _starts_afresh(path[0], definition):
+            continue
+        if any(reads(each, path[0]) for each in used if each):
             return path[0]
     return None
+
+
+def _starts_afresh(attribute: str, definition: Definition) -> bool:
+    """Whether a method resets an attribute before it works with it, as a parser does its position."""
+    statements = (each for each in body_of(definition) if mentions(each, attribute))
+    match [*statements]:
+        case [ast.Assign([ast.Attribute(attr=name)], value), _, *_]:
+            return name == attribute and not mentions(value, attribute)
+        case _:
+            return False

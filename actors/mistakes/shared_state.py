@@ -7,7 +7,6 @@ not show is watched at run time (machine/warnings/hidden_state.py).
 
 import ast
 import dataclasses
-import re
 from collections.abc import Iterator
 from enum import Enum
 from functools import partial
@@ -24,25 +23,16 @@ from ..codec.records import field_names, is_record
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
 from ..plain.mentions import values_named_by
-from .app_code import AppCode, place_of_field, source_of, syntax_of
+from .app_code import DOTTED, AppCode, is_cache, place_of_field, source_of, syntax_of
 from .caches import looks_up
-from .references import (
-    CONTAINERS,
-    UNKNOWN,
-    References,
-    Write,
-    is_computed_without,
-    is_mutable,
-    mentions,
-    reads,
-    writes_in,
-)
+from .readers import is_read, reads_parameter
+from .references import CONTAINERS, UNKNOWN, References, Shared, is_mutable
 from .shared_objects import KEEP_IN_FIELD, hidden_changes
+from .writes import Write, fills_memo, holders_of, mentions, name_of, writes_in
 
 if TYPE_CHECKING:
     from ..app import App
 
-DOTTED = re.compile(r"(\w+)\.(\w+)")
 STORING_METHODS = ("append", "appendleft", "insert", "setdefault")
 
 
@@ -57,9 +47,22 @@ def refuse_shared_state(app: "App", code: AppCode) -> None:
         for name, value in vars(base).items()
         if not name.startswith("__") and is_mutable(value, code)
     }
+    suspects = constants | {*_sharing_helpers(code)}
     for function in code.functions:
-        if _may_share(function, constants, code) and (definition := syntax_of(function)):
+        if _may_share(function, suspects, code) and (definition := syntax_of(function)):
             _Function(function, definition, code).check()
+
+
+def _sharing_helpers(code: AppCode) -> Iterator[str]:
+    """The names of the functions through which a caller may change a cache, a default or a global."""
+    yield from (getattr(each, "__name__", "") for each in code.reached if is_cache(each))
+    for function in code.functions:
+        if function in code.handlers:
+            continue
+        defaults = (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
+        named = map(function.__globals__.get, function.__code__.co_names)
+        if any(is_mutable(value, code) for value in (*defaults, *named)):
+            yield function.__name__
 
 
 def _check_factories_do_not_count(cls: type) -> None:
@@ -86,10 +89,10 @@ def _values_used_by(factory: Any) -> list[object]:
     return [*factory.args] if type(factory) is partial else [getattr(factory, "__self__", None)]
 
 
-def _may_share(function: FunctionType, constants: set[str], code: AppCode) -> bool:
+def _may_share(function: FunctionType, suspects: set[str], code: AppCode) -> bool:
     """Parsing every function would slow the import, so this rules out most by the names in them."""
     names = {*names_in(function.__code__)}
-    if function.__closure__ or names & constants or names & {"type", "__class__"}:
+    if function.__closure__ or names & suspects or names & {"type", "__class__"}:
         return True
     values = [function.__globals__[name] for name in names & function.__globals__.keys()]
     if any(is_mutable(value, code) for value in values):
@@ -116,9 +119,18 @@ def _has_data(value: Any, code: AppCode) -> bool:
 class _Function:
     """The checks of one function."""
 
-    def __init__(self, function: FunctionType, definition: Definition, code: AppCode) -> None:
+    def __init__(
+        self,
+        function: FunctionType,
+        definition: Definition,
+        code: AppCode,
+        arguments: dict[str, Shared] | None = None,
+        callers: tuple[FunctionType, ...] = (),
+    ) -> None:
+        """`arguments` are the shared values that it gets through `callers`, the outermost first."""
         self._function, self._definition, self._code = function, definition, code
-        self._references = References(function, definition, code)
+        self._references = References(function, definition, code, arguments=arguments)
+        self._chain = (*callers, function)
 
     def check(self) -> None:
         for node in ast.walk(self._definition):
@@ -126,6 +138,7 @@ class _Function:
                 self._check_is_no_field(node)
             elif isinstance(node, ast.Call):
                 self._check_advances_no_iterator(node)
+                self._check_callee(node)
         for node, name, remedy in hidden_changes(self._definition, self._references, self._code):
             self._refuse(node, f"changes {name}, which a restart resets", remedy)
         for write in writes_in(self._definition):
@@ -134,7 +147,7 @@ class _Function:
                 self._check_stores_no_shared_part(write)
 
     def _refuse(self, node: ast.stmt | ast.expr, problem: str, remedy: str) -> None:
-        if self._function in self._code.called and not _is_unchecked(node, self._definition):
+        if self._chain[0] in self._code.called and not _is_unchecked(node, self._definition):
             at = Place(self._function.__code__.co_filename, node.lineno)
             refuse_new_code(f"{self._function.__qualname__} {problem}", remedy, at=at)
 
@@ -157,13 +170,48 @@ class _Function:
             case _:
                 pass
 
+    def _check_callee(self, call: ast.Call) -> None:
+        """Check a function again if this call gives it something shared, or leaves it such a default."""
+        if (resolved := self._references.resolved(call)) is None:
+            return
+        callee, definition, passed = resolved
+        if callee in self._chain or _is_unchecked(call, self._definition):
+            return
+        values = ((name, self._references.shared(node)) for name, node in passed.items())
+        arguments = {name: shared for name, shared in values if shared}
+        if callee not in self._code.handlers:  # A handler gets copies of its defaults.
+            for name, default in _defaults_of(callee).items():
+                if name not in passed and is_mutable(default, self._code):
+                    arguments[name] = Shared(f"the default of {name}", default)
+        if arguments:
+            _Function(callee, definition, self._code, arguments, self._chain).check_arguments()
+
+    def check_arguments(self) -> None:
+        """The part of `check` that depends on the caller. It may have turned a change off with a flag."""
+        parameters = {each.arg for each in ast.walk(self._definition) if isinstance(each, ast.arg)}
+        flags = parameters - self._references.arguments.keys()
+        optional = {node for test in _tests_of(flags, self._definition) for node in ast.walk(test)}
+        for write in writes_in(self._definition):
+            if write.node not in optional:
+                self._check_changes_nothing_shared(write)
+        for node in ast.walk(self._definition):
+            if isinstance(node, ast.Call) and node not in optional:
+                self._check_callee(node)
+
     def _check_changes_nothing_shared(self, write: Write) -> None:
         variable = self._variable_changed_by(write)
         if variable is None or self._fills_memo(variable):
             return
-        if write.uses_result or _is_read(variable, self._code):
-            problem = f"changes {ast.unparse(write.target)}, which a restart resets"
-            self._refuse(write.node, problem, KEEP_IN_FIELD)
+        arguments = self._references.arguments
+        parameters = [name for name in arguments if arguments[name].variable == variable]
+        if len(self._chain) > 1 and not parameters:
+            return  # The function's own check finds that.
+        is_read_here = any(reads_parameter(self._function, name, self._code) for name in parameters)
+        if write.uses_result or is_read_here or is_read(variable, self._chain[0], self._code):
+            target = ast.unparse(write.target)
+            is_named = any(name_of(each) == variable for each in holders_of(write.target))
+            changed = target if is_named else f"{variable} through {target}"
+            self._refuse(write.node, f"changes {changed}, which a restart resets", KEEP_IN_FIELD)
 
     def _variable_changed_by(self, write: Write) -> str | None:
         target = write.target
@@ -171,8 +219,9 @@ class _Function:
             shared = self._references.shared(target)
             if shared is None:
                 return None
-            # A method such as `add` may also return a new value.
-            is_statement_on_item = shared.value is UNKNOWN and write.is_statement
+            # A method such as `add` may also return a new value, and so may `+=`.
+            is_statement = write.is_statement and isinstance(write.node, ast.Call)
+            is_statement_on_item = shared.value is UNKNOWN and is_statement
             is_change = is_statement_on_item or isinstance(shared.value, CONTAINERS)
             return shared.variable if is_change else None
         assert isinstance(target, ast.Attribute | ast.Subscript)
@@ -187,15 +236,11 @@ class _Function:
         owner = self._code.owners.get(self._function, object)
         if self._function in self._code.handlers or issubclass(owner, _native.ActorBase):
             return False
-        values = (
-            self._references.origin(value)
-            for write in writes_in(self._definition)
-            if self._variable_changed_by(write) == variable
-            if not isinstance(write.node, ast.AugAssign)
-            for value in write.values
+        writes = (
+            w for w in writes_in(self._definition) if self._variable_changed_by(w) == variable
         )
-        is_filled = any(is_computed_without(variable, value) for value in values)
-        return is_filled and reads(self._definition, variable) and not looks_up(self._function)
+        is_filled = any(fills_memo(write, self._definition) for write in writes)
+        return is_filled and not looks_up(self._function)
 
     def _refuses_shared_field(self, write: Write) -> bool:
         """As `self.prefs = DEFAULTS`. The field gets its own copy only when the command ends."""
@@ -221,16 +266,12 @@ class _Function:
         references = self._references
         path = references.path_from_self(write.target)
         part = references.shared_part(write.values[0]) if write.values else None
-        method = getattr(getattr(write.node, "func", None), "attr", "")
-        is_stored = isinstance(write.node, ast.Assign) or method in STORING_METHODS
+        is_stored = isinstance(write.node, ast.Assign) or write.method in STORING_METHODS
         if path is None or part is None or not is_stored:
             return
         (field, steps), (name, inner_steps) = path, part
         for later in writes_in(self._definition):
-            changed = (
-                later.target if later.is_call else getattr(later.target, "value", later.target)
-            )
-            other_field, other_steps = references.path_from_self(changed) or ("", 0)
+            other_field, other_steps = references.path_from_self(later.changed) or ("", 0)
             is_inside = other_field == field and other_steps >= steps + write.is_call + inner_steps
             if is_inside and later.node.lineno > write.node.lineno:
                 problem = f"changes {name} itself through `{field}`, for all actors"
@@ -247,16 +288,29 @@ def _is_unchecked(node: ast.AST, definition: Definition) -> bool:
     )
 
 
-def _is_read(variable: str, code: AppCode) -> bool:
-    return any(reads(definition, variable) for definition in code.definitions_naming(variable))
+def _defaults_of(function: FunctionType) -> dict[str, object]:
+    code = function.__code__
+    names, values = code.co_varnames[: code.co_argcount], function.__defaults__ or ()
+    positional = zip(reversed(names), reversed(values), strict=False)
+    return dict(positional) | (function.__kwdefaults__ or {})
+
+
+def _tests_of(flags: set[str], definition: Definition) -> Iterator[ast.If]:
+    """The `if` statements that test only these variables."""
+    for node in ast.walk(definition):
+        if isinstance(node, ast.If):
+            names = {each.id for each in ast.walk(node.test) if isinstance(each, ast.Name)}
+            if names <= flags:
+                yield node
 
 
 def _is_changed_in_place(field: str, code: AppCode) -> bool:
-    for definition in code.definitions_naming(field):
+    for function, definition in code.functions_naming(field):
+        references = References(function, definition, code)
         for write in writes_in(definition):
-            is_replacement = isinstance(write.node, ast.Assign | ast.Delete)
-            target = write.target
-            changed = getattr(target, "value", target) if is_replacement else target
-            if mentions(changed, field):
+            is_augmented = isinstance(write.node, ast.AugAssign)
+            *holders, outermost = holders_of(write.target if is_augmented else write.changed)
+            holders += holders_of(references.origin(outermost))
+            if any(isinstance(each, ast.Attribute) and each.attr == field for each in holders):
                 return True
     return False

@@ -17,7 +17,7 @@ from ..fields.default_values import defaults_of
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
 from ..transaction.conversion import check_unchanged, converter, has_own_behavior
-from .app_code import AppCode, declaring_class, place_of_field, syntax_of
+from .app_code import AppCode, place_of_field, syntax_of
 from .references import References
 
 if TYPE_CHECKING:
@@ -37,14 +37,19 @@ def refuse_changing_values(app: "App", code: AppCode) -> None:
             _check_identity_tests(function, app, code, fields)
 
 
-def _scalar_fields(app: "App") -> set[str]:
-    """The names that are a plain `str` or `int` in each class that has them."""
+def _scalar_fields(app: "App", code: AppCode) -> set[str]:
+    """The names that are a plain `str` or `int` in each class that has them, stored or not."""
+    classes = {*app.shapes.classes, *app.messages.values(), *code.classes}
     hints = [
-        (name, own_annotations(declaring_class(cls, name)).get(name))
-        for cls in app.shapes.classes
-        for name in field_names(cls)
+        pair for cls in classes for base in cls.__mro__ for pair in own_annotations(base).items()
     ]
     others = {name for name, hint in hints if hint not in (str, int, "str", "int")}
+    others |= {
+        name
+        for cls in classes
+        for name, member in vars(cls).items()
+        if isinstance(member, property)
+    }
     return {name for name, _ in hints} - others
 
 
@@ -109,7 +114,7 @@ def _check_identity_tests(
                     is_copy = field in fields or getattr(stored, "id", None) in decoded
                     is_member = isinstance(value, Enum) and field in fields
                     if (is_copy and _loses_identity(value)) or (
-                        is_member and field in _scalar_fields(app)
+                        is_member and field in _scalar_fields(app, code)
                     ):
                         holder = "a field" if field in fields else "an argument"
                         refuse_new_code(

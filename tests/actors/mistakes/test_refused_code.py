@@ -165,7 +165,7 @@ REFUSED = {
         handler="self.USED.append(key)  # here",
     ),
     "changes POOL": case("POOL = [1, 2]", handler="self.cents = POOL.pop()  # here"),
-    "changes keys": case(
+    "changes BY_KIND through keys": case(
         "BY_KIND = defaultdict(list)",
         handler="keys = BY_KIND['a']\nkeys.append(key)  # here\nself.cents = len(keys)",
     ),

@@ -15,7 +15,8 @@ from ....actors.machine.simple_effects import is_unwatched_webhook
 from ....actors.mistakes.app_code import AppCode, syntax_of
 from ....actors.mistakes.context_uses import context_calls
 from ....actors.mistakes.open_access import functions_run_by
-from ....actors.mistakes.references import References, writes_in
+from ....actors.mistakes.references import References
+from ....actors.mistakes.writes import writes_in
 from ....actors.notices.app_warnings import Place, place_of
 from ....actors.plain.mentions import reached_from, values_named_by
 from ....actors.plain.result_methods import RESULT_PARAMETER
