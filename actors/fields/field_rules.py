@@ -25,7 +25,7 @@ from ..protocol.rules import Definitions
 from ..table import Table, table_hint
 from .annotations import GENERIC, generic_fields, prepare_annotations
 from .default_values import DefaultValue, can_change
-from .refusals import going_on, refuse
+from .refusals import going_on, refuse, refuse_new_code
 
 LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
 
@@ -242,8 +242,10 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         raise DefinitionError(
             f"{where}: a key cannot be a union of classes, a dataclass or a set; use a tuple"
         )
-    if isinstance(info, MappingType) and (problem := merged_keys(info.key_type)):
-        raise DefinitionError(f"{where}: {problem}. {MERGED_KEYS_REMEDY}")
+    if isinstance(info, msgspec.inspect.DictType) and (problem := _merged_keys(info.key_type)):
+        if isinstance(info, MappingType):
+            raise DefinitionError(f"{where}: {problem}. {MERGED_KEYS_REMEDY}")
+        refuse_new_code(f"{where}: {problem}", MERGED_KEYS_REMEDY)  # A log may hold such a dict.
     if is_custom and not table_hint(info):
         _check_plain_keys(info, where, set())
     if hint := table_hint(info):
@@ -320,7 +322,7 @@ def _is_key(info: msgspec.inspect.Type) -> bool:
     return is_plain and all(map(_is_key, _parts(info)))
 
 
-def merged_keys(key: msgspec.inspect.Type) -> str | None:
+def _merged_keys(key: msgspec.inspect.Type) -> str | None:
     """Which two keys of this type, if any, become one when they are decoded without types."""
     parts = [expanded(part) for part in _parts(expanded(key))]
     members = parts if isinstance(expanded(key), msgspec.inspect.UnionType) else []
@@ -334,7 +336,7 @@ def merged_keys(key: msgspec.inspect.Type) -> str | None:
                 return f"the keys {member} and {member.value}.0 can become one"
             if member.value in truths:
                 return f"the keys {member} and {bool(member.value)} can become one"
-    return next(filter(None, map(merged_keys, parts)), None)
+    return next(filter(None, map(_merged_keys, parts)), None)
 
 
 def _has_class(info: msgspec.inspect.Type) -> bool:

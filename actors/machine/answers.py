@@ -24,7 +24,7 @@ from ..notices.limit_warnings import (
 )
 from ..protocol import wordings
 from ..protocol.client_errors import Forbidden
-from ..protocol.failure import WrongReply, encoded_text, reason_of
+from ..protocol.failure import Code, WrongReply, describe_error, encoded_text, reason_of
 from ..protocol.slot_layout import Status
 from ..replies.rejections import encode_rejection
 from ..schema.routes import ActorType, decode_key
@@ -72,7 +72,12 @@ class Answers:
             return REJECTED, 0, encoded_text(reason_of(error), self._limits.reason_bytes_max)
         bytes_max = min(self._limits.reply_bytes_max, OUTSIDE_BYTES_MAX)
         is_filtered = self._rules.replies_filtered
-        body = encode_rejection(error, self.reason_bytes_max, bytes_max, is_filtered=is_filtered)
+        try:
+            body = encode_rejection(
+                error, self.reason_bytes_max, bytes_max, is_filtered=is_filtered
+            )
+        except WrongReply as wrong:
+            return self.text(Status.FAILED, f"{Code.WRONG_REPLY} {describe_error(wrong)}")
         return REJECTED, 0, body
 
     def refuse_body(self, error: BaseException) -> Answer:

@@ -22,6 +22,7 @@ from ..protocol.failure import RefusedCall, WrongReply, WrongValue
 from ..protocol.file_paths import file_name
 from ..schema.routes import Route
 from ..system_messages.operator_requests import Correct
+from ..transaction.hook_runs import CORRECTION_REMEDY, HANDLER_REMEDY
 
 NO_ATTRIBUTE = re.compile(r"'(?:\w+\.)*(\w+)' object has no attribute '(\w+)'")
 UNPROMISED = re.compile(r"returned (\w+), which it does not promise")
@@ -44,7 +45,9 @@ def explanation_of(error: BaseException, app: App, route: Route) -> str:
                 f"WrongReply: returned {returned[1]}, but its return annotation is missing or None: "
                 "declare the type of the reply after `->`"
             )
-    if type(error) is WrongValue and error.fields and route.message is not Correct:
+    if route.message is Correct:
+        return text.replace(HANDLER_REMEDY, CORRECTION_REMEDY)
+    if type(error) is WrongValue and error.fields:
         file, line = place_of(line_naming(route.method.function, error.fields))
         return f"{text} (at {file_name(file)}:{line})"
     compared = DATE_FOR_DATETIME.search(text) if type(error) is ContextMisuse else None

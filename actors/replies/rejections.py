@@ -24,7 +24,8 @@ from ..errors import Rejected, annotated_fields, is_field_name
 from ..fields.field_rules import check_types
 from ..message import make_message
 from ..notices.app_warnings import warn
-from ..protocol.failure import describe_error, encoded_text, reason_of, supply_reason
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.failure import WrongReply, describe_error, encoded_text, reason_of, supply_reason
 from ..protocol.rejection import DETAILS_FOLLOW, Details, details_in, reason_in
 from ..protocol.rules import code_of_a_log
 from .reply_filter import filter_for
@@ -132,7 +133,8 @@ def _codecs_of(error: Rejected) -> dict[str, FieldCodec | str]:
 def encode_rejection(
     error: Rejected, reason_bytes_max: int, bytes_max: int, *, is_filtered: bool = True
 ) -> bytes:
-    """The body of the reply. `is_filtered`: the records in its fields lose what they do not declare."""
+    """The body of the reply. `is_filtered`: the records in its fields lose what they do not declare.
+    Raises WrongReply if a client would take a field's default for its value."""
     supply_reason(error)
     reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
     if cls is Rejected:
@@ -151,6 +153,11 @@ def encode_rejection(
         except MemoryError:
             raise
         except Exception as problem:  # noqa: BLE001 (a property or a validator may raise anything)
+            if RUNNING_ENTRY.rules.values_unchanged and _hides_default(error, name):
+                raise WrongReply(
+                    f"the `{name}` of {name_of(cls)} is too large or not of its declared type, so "
+                    "clients would get its default: convert it, or declare its own type"
+                ) from None
             warn(
                 "W201",
                 f"Clients get {name_of(cls)} without its `{name}` ({describe_error(problem)})",
@@ -162,6 +169,14 @@ def encode_rejection(
         else:
             fields[name], room = raw, room - size
     return reason + DETAILS_FOLLOW + encode_64_bits((names, fields)) if room >= 0 else reason
+
+
+def _hides_default(error: Rejected, name: str) -> bool:
+    """Whether an error has its own value for a declared field, and its class has another."""
+    cls = type(error)
+    if name not in fields_of(cls) or name not in vars(error) or not hasattr(cls, name):
+        return False
+    return vars(error)[name] is not getattr(cls, name)
 
 
 def decode_rejection(body: bytes, message: type | None = None) -> Rejected:

@@ -3,6 +3,8 @@
 A command that sets one fails, as it does for a class with slots. instance_dicts.c calls these functions.
 """
 
+from collections.abc import Callable
+from functools import wraps
 from inspect import getattr_static
 from typing import Any, cast
 
@@ -27,6 +29,26 @@ def is_undeclared(instance: object, name: str) -> bool:
     if RUNNING_ENTRY.rules.values_unchanged and not is_harmless:
         raise AttributeError(_not_a_field(cls, name))
     return True
+
+
+def watch_own_setter(cls: type) -> None:
+    """A class's own `__setattr__` writes past the one of instance_dicts.c, so check what it adds."""
+    setter: Callable[[object, str, object], None] = cast(Any, cls).__setattr__
+    if hasattr(setter, "__refuses__"):
+        return
+
+    @wraps(setter)
+    def set_attribute(instance: object, name: str, value: object) -> None:
+        if not RUNNING_ENTRY.rules.values_unchanged:
+            return setter(instance, name, value)
+        attributes = vars(instance)  # This logs them, for a rollback and for the commit's check.
+        before = {*attributes}
+        setter(instance, name, value)
+        for added in sorted(attributes.keys() - before):
+            is_undeclared(instance, added)
+
+    set_attribute.__refuses__ = True  # pyright: ignore[reportAttributeAccessIssue]
+    cast(Any, cls).__setattr__ = set_attribute
 
 
 def check_attributes(instance: object, attributes: dict[str, Any], before: dict[str, Any]) -> None:

@@ -9,7 +9,7 @@ Older cluster versions convert more (`lossy_values_refused`, `values_unchanged`)
 
 from collections import deque
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime, time
+from datetime import UTC, datetime, time, timedelta
 from functools import cache
 from itertools import repeat
 from typing import Annotated, Any, Union, cast, get_args, get_origin
@@ -114,11 +114,11 @@ def check_unchanged(value: Any, stored: Any, *, is_field: bool) -> None:
     """Raise TypeError, with the remedy, if a later command could tell the two apart."""
     for before, after, is_whole_field in _pairs(value, stored, is_field):
         if before.__class__ is after.__class__:
-            if before.__class__ is MOMENT and _has_changing_offset(before):
+            if before.__class__ is MOMENT and _is_local(before):
                 raise TypeError(
-                    f"a datetime in {before.tzinfo} would be stored in UTC, and adding days would "
-                    "then move its local time: store `value.astimezone(UTC)`, and convert it back "
-                    "for such arithmetic"
+                    f"a datetime in {before.tzinfo} would be stored in UTC, with another hour and "
+                    "perhaps another date: store `value.astimezone(UTC)`, and convert it back for "
+                    "local times and calendar arithmetic"
                 )
         elif loss := loss_of(before, after):
             raise TypeError(f"{shown(before)} {loss}")
@@ -130,10 +130,10 @@ def check_unchanged(value: Any, stored: Any, *, is_field: bool) -> None:
             )
 
 
-def _has_changing_offset(value: datetime) -> bool:
-    """A zone with rules has no offset unless it is given a date."""
+def _is_local(value: datetime) -> bool:
+    """Whether its zone ever differs from UTC. One with rules has no offset unless it is given a date."""
     try:
-        return value.tzinfo is not None and value.tzinfo.utcoffset(None) is None
+        return value.tzinfo is not None and value.tzinfo.utcoffset(None) != timedelta(0)
     except (AttributeError, TypeError):
         return True
 

@@ -28,6 +28,11 @@ from .conversion import MAPPINGS, SEQUENCES
 PASSES_MAX = 8
 """Hooks that depend on each other in another order than that of nesting need more than one."""
 UNENCODABLE = object()
+HANDLER_REMEDY = (
+    "If that is meant, make the change in the handler too; otherwise move it to where the object "
+    "is created"
+)
+CORRECTION_REMEDY = "Set that value too, in the same correction, or choose one that the hook keeps"
 
 
 class Baseline:
@@ -165,8 +170,7 @@ def _check_rerun(hook: Hook, instance: object, baseline: Baseline | None) -> Non
         if changed:
             raise TypeError(
                 f"{hook.function.__qualname__} runs again after each command, and would change "
-                f"{changed}. If that is meant, make the change in the handler too; otherwise move "
-                "it to where the object is created"
+                f"{changed}. {HANDLER_REMEDY}"
             )
     except Exception:
         _native.undo_since(mark)

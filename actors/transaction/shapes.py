@@ -26,12 +26,13 @@ from ..codec.records import is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
 from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, members
+from ..fields.constructors import is_handwritten
 from ..fields.default_values import DefaultValue, defaults_of
 from ..fields.hooks import hook_of
 from ..protocol.plain_text import shown
 from ..table import Table, table_hint
 from . import tracked
-from .attributes import check_attributes, is_undeclared
+from .attributes import check_attributes, is_undeclared, watch_own_setter
 from .conversion import converter, has_own_behavior, takes_moments
 from .hook_runs import is_validated, may_be_validated_by_others, validator
 
@@ -155,6 +156,8 @@ class Shapes:
                 setter = _native.track_instance_dicts(cls, is_undeclared, check_attributes)
                 if cls.__setattr__ is object.__setattr__:
                     cls.__setattr__ = setter
+                elif is_handwritten(cls.__setattr__):
+                    watch_own_setter(cls)
 
     def _declared(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
         hint = hint_of(info)

@@ -81,7 +81,9 @@ def test_values_survive_messages_events_and_snapshots(payment: Any) -> None:
 
 
 def test_a_stored_datetime_is_in_utc() -> None:
-    fold = run_action(lambda order, _: setattr(order, "paid", NOON))
+    in_gmt = NOON.astimezone(timezone(timedelta(0), "GMT"))
+    fold = run_action(lambda order, _: setattr(order, "paid", in_gmt))
+    assert fold.actor(Order, KEY).paid.tzinfo is UTC
     assert fold.actor(Order, KEY).paid.isoformat() == "2026-03-01T11:00:00.000250+00:00"
 
 
@@ -229,7 +231,7 @@ def test_an_attribute_that_is_not_a_field_is_reported() -> None:
 def test_inspection_shows_tags_and_sorted_members() -> None:
     def deal(order: Order, _: Context) -> None:
         order.hand = frozenset({Card(9, Suit.SPADES), Card(9, Suit.HEARTS), Card(2, Suit.SPADES)})
-        order.payment = Voucher({"b", "a"}, NOON)
+        order.payment = Voucher({"b", "a"}, NOON.astimezone(UTC))
 
     fold = run_action(deal)
     description = fold.machine.describe(Order, KEY)

@@ -141,6 +141,33 @@ def test_a_field_that_cannot_travel_is_left_out_with_a_warning(hint, value, prob
     assert (error.reason, error.fine, hasattr(error, "odd")) == ("no", 1, False)
 
 
+@pytest.mark.parametrize("strict", [True, False])
+def test_a_field_that_would_arrive_as_its_default_fails_the_call(strict):
+    class Short(Rejected):
+        missing: int = 0
+
+    class Till(Actor[str]):
+        @command
+        def pay(self) -> None:
+            raise Short("no", missing=2.5)
+
+        @query
+        def quote(self) -> None:
+            raise Short("no", missing=2.5)
+
+        @command
+        def open(self) -> None: ...
+
+    app = App(actors=[Till])
+    till = Folded(app, strict=strict).at(Till, "a")
+    till.open()
+    for call in (till.pay, till.quote):
+        with pytest.raises(CommandFailed, match=r"A104 .*`missing` of Short .* get its default"):
+            call()
+    with pytest.warns(AppWarning, match="W201"), pytest.raises(Short):
+        Folded(app, rules=15).at(Till, "a").pay()
+
+
 def test_the_constructor_names_a_wrong_field():
     with pytest.raises(TypeError, match="OverBudget has no field exces"):
         OverBudget(exces=1, lines=[])

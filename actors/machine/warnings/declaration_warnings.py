@@ -15,7 +15,6 @@ from ...fields.constraints import all_members, checker
 from ...fields.constructors import (
     class_of,
 )
-from ...fields.field_rules import MERGED_KEYS_REMEDY, merged_keys
 from ...machine_state.state import State
 from ...notices.app_warnings import Listener, warn
 from ...protocol.rules import Rules
@@ -109,7 +108,3 @@ def _in_field(where: str, info: inspect.Type) -> Iterator[tuple[str, str, str]]:
                 f"{where}: a {name} arrives as a copy of its fields, without its key",
                 remedy,
             )
-        if isinstance(member.info, inspect.DictType) and (
-            problem := merged_keys(member.info.key_type)
-        ):
-            yield "W305", f"{where}: {problem}", MERGED_KEYS_REMEDY

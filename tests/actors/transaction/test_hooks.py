@@ -5,12 +5,13 @@ from dataclasses import dataclass, field
 
 import attrs
 import pytest
+from operating import correct
 from samples.releases import frozen_verdicts  # noqa: F401 (a fixture)
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query, state
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.testing import Scenario, UpgradeRefused
+from leftfold.testing import CommandFailed, Scenario, UpgradeRefused
 
 
 @dataclass
@@ -160,6 +161,17 @@ def test_a_rerun_that_would_change_a_value_fails_the_command(code, change, stric
         fold.at(Desk, "d").run(code)
 
     assert repr(fold.actor(Desk, "d")) == before
+
+
+def test_an_operator_is_told_to_set_the_total_too():
+    fold = Folded(app)
+    fold.at(Desk, "d").run("self.invoice = Invoice([Line([1])])")
+    with pytest.raises(CommandFailed, match=r"would change total from 1 to 5\. Set that value too"):
+        correct(fold, "Desk", "d", "invoice.lines[0].amounts[0]=5")
+
+    totals = "invoice.lines[0].total=5", "invoice.total=5"
+    correct(fold, "Desk", "d", "invoice.lines[0].amounts[0]=5", *totals)
+    assert fold.actor(Desk, "d").invoice.total == 5
 
 
 def test_a_total_that_the_handler_assigns_too_is_stored():

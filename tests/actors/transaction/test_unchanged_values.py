@@ -192,6 +192,7 @@ CHANGING = [
     ("self.orders[0].notes = self.orders[1].notes", "are one list"),
     ("self.orders.append(Order(1, self.by_id[50].notes))", "are one list"),
     ("self.rows = dict.fromkeys([1, 2], [])", "are one list"),
+    ("self.start = BERLIN.astimezone(timezone(timedelta(hours=1)))", r"in UTC\+01:00 would be"),
     ("self.rows[1] = NOTES; self.rows[2] = NOTES", "are one list"),
     ("self.pairs.append(self.pairs[0])", "are one tuple"),
     ("self.tiers = [Tier(1, [])] * 2", "are one Tier"),
@@ -227,7 +228,7 @@ def test_version_15_stores_each_of_them():
     [
         "self.ratio = self.price = 3; self.label = Side.BUY; self.ids = frozenset()",
         "self.numbers = (1, 2); self.frozen = self.numbers; self.queue = [Order(1, ('a',))]",
-        "self.start = BERLIN.astimezone(timezone(timedelta(hours=1)))",
+        "self.start = BERLIN.astimezone(timezone(timedelta(0), 'GMT'))",
         "self.by_id[1] = self.orders.pop(); self.orders.reverse(); self.queue.rotate(3)",
         "self.orders, self.queue = list(self.queue), deque(self.orders)",
         "self.orders = [order for order in self.orders if order.left % 2]",

@@ -314,14 +314,18 @@ def change_set(members, rng, new):
             members &= others
 
 
+GMT = timezone(timedelta(0), "GMT")
+"""It is not `UTC`, so a commit converts its times."""
+
+
 def hour(number):
-    return datetime(2026, 1, 1, tzinfo=timezone(timedelta(hours=1))) + timedelta(hours=number)
+    return datetime(2026, 1, 1, tzinfo=GMT) + timedelta(hours=number)
 
 
 def change_figure(figure, rng):
     n = rng.randrange(12)
     if isinstance(figure, Line):
-        figure.drawn = datetime(2026, 1, 1, tzinfo=timezone(timedelta(hours=n)))
+        figure.drawn = hour(-n)
         change_list(figure.points, rng, lambda: Point(n))
     elif isinstance(figure, Circle):
         figure.radius = n

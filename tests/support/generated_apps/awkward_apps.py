@@ -23,7 +23,7 @@ BUILT_IN = {
 }
 KEPT = {
     "price: Decimal = Decimal('1.10')": "self.price += Decimal(x) / 8",
-    "seen: datetime | None = None": "self.seen = self.context.now.astimezone(timezone(timedelta(hours=x % 5)))",
+    "seen: datetime | None = None": "self.seen = self.context.now.astimezone(timezone(timedelta(0), str(x % 5)))",
     "tier: Tier = index(Tier.BASIC)": "self.tier = TIERS[x % 2]",
     "level: Level = Level.LOW": "self.level = Level(1 + x % 2)",
     "lines: list[Line] = []": "self.lines.append(Line(Decimal(x))); self.lines[0].notes.append(str(x))",

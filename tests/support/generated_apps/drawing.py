@@ -116,7 +116,9 @@ class TypeDrawer:
             taken = {other.family for other in parts} | {"union", "None"}
             if part.family not in taken and not {"class", "object"} <= {*taken, part.family}:
                 parts.append(part)
-        if place == KEY and {"bool", "float"} & {part.family for part in parts}:  # See W305.
+        if place == KEY and {"bool", "float"} & {
+            part.family for part in parts
+        }:  # Refused with enums.
             parts = [part for part in parts if (part.kind, part.family) != ("enum", "int")]
         return Union((*parts, *[NONE] * (len(parts) == 1 or self.rng.random() < 0.3)))
 

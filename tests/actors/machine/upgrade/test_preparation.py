@@ -79,7 +79,7 @@ class Account(Actor[int]):
         self.lines.append(Line(Decimal(n) / 4, tier))
         self.by_tier[tier] = n, Line(Decimal(1), None)
         self.tags.add(str(n % 5))
-        local = self.context.now.astimezone(timezone(timedelta(hours=n % 3)))
+        local = self.context.now.astimezone(timezone(timedelta(0), str(n % 3)))
         self.payments = {local: [Card(local), Cash(tier), None][n % 3]}
         self.context.set_timer(Account.tick(n), after=timedelta(seconds=n % 9))
         if n % 11 == 0:

@@ -14,7 +14,7 @@ from leftfold import (
     DefinitionError,
     Folded,
 )
-from leftfold.testing import AppWarning
+from leftfold.actors.protocol.rules import code_of_a_log
 
 
 class Level(Enum):
@@ -40,7 +40,9 @@ def holding(hint, empty):
     ],
 )
 def test_keys_that_untyped_decoding_would_merge(key, problem):
-    with pytest.warns(AppWarning, match=f"W305 Tally.counts: {problem}"):
+    with pytest.raises(DefinitionError, match=f"Tally.counts: {problem}. Use strings as the enum"):
+        holding(dict[key, int], {})
+    with code_of_a_log(15):
         Folded(holding(dict[key, int], {}))
     with pytest.raises(DefinitionError, match=f"Tally.counts: {problem}. Use strings as the enum"):
         holding(Counter[key], Counter())
