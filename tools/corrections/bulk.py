@@ -40,7 +40,7 @@ from ...runtime.streams.recognition import Intent
 from ..replicas.operator_client import OperatorClient
 from ..terminal.progress_bar import progress
 from .known_files import KnownFile
-from .pacing import paced
+from .pacing import QUERY_ROWS_MAX, paced
 from .row_files import Cell, RowFile
 from .skipped_rows import SkippedRows
 from .spools import Places, Spool
@@ -165,7 +165,7 @@ class BulkCorrection:
         checked = self.rows_done_before
         rows = map(_decode_read, islice(self._read_rows, checked, None))
         with progress("checking", self.rows, "rows") as advance:
-            for batch in paced(rows, lambda row: len(row.values)):
+            for batch in paced(rows, lambda row: len(row.values), limit=QUERY_ROWS_MAX):
                 values = [_decode_values(row.values) for row in batch]
                 outcomes: list[CellOutcome] = []
                 given: list[tuple[bytes, str, int]] = []

@@ -15,12 +15,18 @@ WORK_S = 0.008
 """What a batch may add to another client's call."""
 ROWS_MAX = 200
 """The gateway's buffer for the audit log has room for them."""
+QUERY_ROWS_MAX = 1_000
+"""The rows of one query have a single record there."""
 BYTES_MAX = 40 * 1024
 """They fit in one request."""
 
 
 def paced(
-    rows: Iterable[T], bytes_of: Callable[[T], int], clock: Callable[[], float] = time.monotonic
+    rows: Iterable[T],
+    bytes_of: Callable[[T], int],
+    clock: Callable[[], float] = time.monotonic,
+    *,
+    limit: int = ROWS_MAX,
 ) -> Iterator[list[T]]:
     """The rows in batches. The caller must finish each one before it takes the next."""
     rows_max = 1
@@ -37,7 +43,7 @@ def paced(
             if took_s - quickest_s > WORK_S:
                 rows_max = max(1, len(batch) * 3 // 4)
             else:
-                rows_max = min(ROWS_MAX, len(batch) * 5 // 4 + 1)
+                rows_max = min(limit, len(batch) * 5 // 4 + 1)
             batch = []
             batch_bytes = 0
         batch.append(row)
