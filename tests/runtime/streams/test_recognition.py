@@ -16,6 +16,7 @@ from leftfold.runtime.streams.importer import Importer
 from leftfold.runtime.streams.line_source import LineSource
 from leftfold.runtime.streams.recognition import Intent
 from leftfold.runtime.streams.records import MessageReader
+from leftfold.runtime.streams.stream import Message
 
 
 class Book(Actor[str]):
@@ -108,6 +109,45 @@ def test_a_copy_from_before_the_file_grew_is_refused(cluster, tmp_path):
     cluster.load(write(tmp_path / "c", [1, 6]))
 
     assert cluster.rows == [0, 1, 2, 3, 4, 1, 6]
+
+
+class Stream:
+    """A stream of some server, which has kept all its messages."""
+
+    errors, name, lost_end = (), "stream rows", ""
+
+    def __init__(self, location, rows):
+        self.location, self.passed = location, 0
+        self.messages = [Message(str(at), line(row).encode()) for at, row in enumerate(rows, 1)]
+
+    async def open(self, *, writing): ...
+
+    async def close(self): ...
+
+    async def check_retention(self, *, accept_gap):
+        return ""
+
+    async def seek(self, position, ordinal):
+        self.passed = int(position or 0)
+        return self.messages[self.passed - 1].data if self.passed else None
+
+    async def read(self, *, to_end):
+        unread, self.passed = self.messages[self.passed :], len(self.messages)
+        return unread
+
+
+def test_a_stream_on_another_server_is_new_unless_it_is_a_copy(cluster):
+    def load(server, rows, **intent):
+        source, read = Stream(server, rows), MessageReader(APP)
+        asyncio.run(Importer(cluster, source, read, once=True, intent=Intent(**intent)).run())
+
+    load("north", [1, 2])
+    load("south", [7, 8])
+    with pytest.raises(OperatorError, match=r"--resume.*--as-new"):
+        load("east", [1, 2, 3])
+    load("east", [1, 2, 3], resumes=True)
+
+    assert cluster.rows == [0, 1, 2, 7, 8, 3]
 
 
 def test_applying_a_file_as_new_can_be_retried(cluster, tmp_path):

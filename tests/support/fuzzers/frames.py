@@ -13,7 +13,16 @@ from harnesses.stepped_gateway import SteppedGateway
 
 from fuzzers.client import SESSION, conversation
 from fuzzers.sample_app import app
-from leftfold.actors.system_messages.system_requests import REQUESTS, SYSTEM
+from leftfold.actors.machine_state.streams import Origin
+from leftfold.actors.message import message_version
+from leftfold.actors.post import EncodedCommand
+from leftfold.actors.schema.routes import encode_body
+from leftfold.actors.system_messages.system_requests import (
+    REQUESTS,
+    SYSTEM,
+    BeginSource,
+    ImportMessage,
+)
 from leftfold.runtime._native import lib
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol.member_proof import KEY_BYTES, NONCE_BYTES, MemberKeys
@@ -49,6 +58,18 @@ def seeds():
     for number in REQUESTS:
         command = frames.command(SYSTEM, SESSION, 1, 1, b"", NO_FIELDS, number)
         yield opening + command + frames.query(SYSTEM, SESSION, 1, b"", NO_FIELDS, number)
+    yield opening + b"".join(_import())
+
+
+def _import():
+    """In the one layout that import_calls.c reads."""
+    id, route = next(iter(app.commands.items()))
+    command = EncodedCommand(route.actor.key.__name__, b"k", id, route.versions.current, NO_FIELDS)
+    begin = BeginSource("in", Origin(["here"], "1", 7), 0)
+    message = ImportMessage("in", "", "1", 7, command, tracked=True)
+    for number, request in enumerate((begin, message), 1):
+        version = message_version(type(request))
+        yield frames.command(SYSTEM, SESSION, number, 1, b"", encode_body(request), version)
 
 
 @contextmanager

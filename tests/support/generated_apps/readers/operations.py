@@ -81,9 +81,10 @@ def _dead_letters(world):
     if failed:
         lines = world.ask_cluster("dead-letters", "--json").stdout.rstrip("\n").split("\n")
         expect("number of dead letters", len([*map(parse_json, lines)]), len(failed))
-        for run, line in zip(failed, lines, strict=True):
-            if run.type.name.encode("unicode_escape").decode().partition("\\")[0] not in line:
-                raise Wrong("a dead letter lacks its message", line)
+        for run in failed:  # They are listed by source, and each table is a source of its own.
+            name = run.type.name.encode("unicode_escape").decode().partition("\\")[0]
+            if not any(name in line for line in lines):
+                raise Wrong("a dead letter lacks its message", "\n".join(lines))
 
 
 @reader("schema", "schema", in_process=0.05)
