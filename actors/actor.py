@@ -169,7 +169,11 @@ def query(method: F, /) -> F:
     return method
 
 
-def on_timer(method: F, /) -> F:
+@overload
+def on_timer(method: F, /) -> F: ...
+@overload
+def on_timer(*, frees: bool = False) -> Callable[[F], F]: ...
+def on_timer(method: Any = None, /, *, frees: bool = False) -> Any:
     """Mark a method that runs when a timer is due: `(self, message, context) -> None`.
 
         @message(id=1)
@@ -184,10 +188,14 @@ def on_timer(method: F, /) -> F:
             def close(self, timer: Close, context: Context) -> None:
                 self.is_open = False
 
-    A plain actor uses `@timer` instead.
+    A plain actor uses `@timer` instead, which explains `frees`.
     """
-    method.__leftfold__ = Mark("on_timer", False)  # type: ignore[attr-defined]
-    return method
+
+    def decorate(function: Any) -> Any:
+        function.__leftfold__ = Mark("on_timer", False, frees=frees)
+        return function
+
+    return decorate if method is None else decorate(method)
 
 
 def on_result(method: F, /) -> F:

@@ -25,7 +25,8 @@ class Config:
     voters: frozenset[int] = field(default=frozenset(), converter=_frozen_ids)
     learners: frozenset[int] = field(default=frozenset(), converter=_frozen_ids)
     joining: bool = False
-    # If false, an initial member with an empty log waits for a leader, and never becomes the first.
+    # If false, an initial member with an empty log waits for a leader. It neither becomes the first
+    # one, nor consents to another member with an empty log.
     may_found: bool = True
     # The election timeout is drawn from `election_ticks` … `election_ticks + spread - 1`. The
     # spread defaults to `election_ticks`; a spread of 1 makes the timeout exact.

@@ -378,8 +378,7 @@ class Raft:
         if self.role is LEADER:
             self._tick_leader()
             return
-        is_barred = not self.config.may_found and not self.log.last
-        if is_barred or (not self._is_elector and not self._may_campaign()):
+        if self._objects_to_founding() or (not self._is_elector and not self._may_campaign()):
             self._election_elapsed += 1  # _has_live_leader() needs it.
             return
         if self._is_alone:
@@ -1187,6 +1186,7 @@ class Raft:
         # acknowledged.
         may_vote = may_vote and (self._repair is None or self._may_bootstrap_with(message))
         may_vote = may_vote and (self._doubt is None or self._doubt.allows(message))
+        may_vote = may_vote and not (self._objects_to_founding() and message.last_index == 0)
         granted = may_vote and self.log.is_up_to_date(message.last_index, message.last_term)
         reply_term = message.term if granted else self.term
         reply = RequestVoteReply(self.id, message.source, reply_term, granted, message.pre_vote)
@@ -1204,6 +1204,9 @@ class Raft:
         self._send(reply, promises=granted and not message.pre_vote)
         if self._should_ask_again(message):
             self._ask_for_pre_vote(message.source)
+
+    def _objects_to_founding(self) -> bool:
+        return not self.config.may_found and not self.log.last
 
     def _should_ask_again(self, request: RequestVote) -> bool:
         """A voter ignores pre-votes until it misses the leader too, which its own request shows. If

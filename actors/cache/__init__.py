@@ -229,7 +229,7 @@ class Cache:
         part = RESTS.more(query.rest, max(query.time_ns, last_ns) // MS_NS)
         return Replies(1, b"") if part is None else Replies(0, *part)
 
-    @on_timer
+    @on_timer(frees=True)
     def collect(self, timer: Collect, context: Context) -> None:
         """Remove keys that have expired, and set the timer for the next."""
         self.timer_ms = 0

@@ -11,6 +11,8 @@ There are two exceptions, both in a backlog:
   catching up would use up the retry period.
 - For requests, skipping ticks (machine_state/ticks.py) *give way* to the other timers. Otherwise each
   request of a game beyond its capacity would wait for a round of all its ticks.
+
+While timers wait for memory, those that are marked `frees=True` overtake the others.
 """
 
 from typing import NamedTuple
@@ -100,9 +102,30 @@ class DueTimers:
         else:
             self.fire(body.pace, body.rooms)
 
-    def fire_only_attempts(self) -> None:
-        """While timers wait for memory, end only leases and backoffs, so that workers can go on."""
+    def fire_during_memory_wait(self, freeing: Pace | None) -> None:
+        """End leases and backoffs, so that workers can go on. With a pace, first fire the timers that
+        free memory: the others may be waiting for just that."""
+        if freeing is not None:
+            turn, room = self._turn(freeing, 1), ENTRY_ROOM
+            for timer in self._due_freeing():
+                if room > 0 and timer.id in self.state.timers.by_id:  # It may have been cancelled.
+                    room = self._fire_in_python(timer, turn, room)
         self._end_leases_and_backoffs(self.count_max)
+
+    def _due_freeing(self) -> list[Timer]:
+        """The first due timers that free memory, without those of quarantined actors."""
+        ids = {id for id, route in self.app.timers.items() if route.method.frees}
+        if not ids:
+            return []
+        state, table = self.state, self.state.timers.by_id
+        is_wanted = bytes(id in ids for id in range(max(ids) + 1))
+        while True:
+            due = table.due_among(state.time_ns, is_wanted, self.count_max)
+            waiting = [timer for timer in due if timer.owner in state.quarantined]
+            if not waiting:
+                return due
+            for timer in waiting:
+                table.hold(timer.id)  # It is woken with its actor.
 
     def _fire_past_ticks(self, pace: Pace, rooms: int) -> None:
         """Like `fire`, but in a backlog, the timers that do not skip get the room to themselves."""

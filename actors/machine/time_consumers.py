@@ -83,7 +83,7 @@ def _fire_timers(entry: TimeEntry) -> None:
     elif isinstance(body, TimersOnly):
         timers.fire_for_requests(body)
     elif isinstance(body, MemoryWait):
-        timers.fire_only_attempts()
+        timers.fire_during_memory_wait(body.freeing)
     else:
         timers.fire(body.pace)
 

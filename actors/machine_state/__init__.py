@@ -11,6 +11,7 @@ timer_table.c        finds timers by id, actor and deadline
 timer_ids.c          converts their ids
 timer_queue.c        keeps them in the order of their deadlines
 timer_outlook.c      foresees a backlog of them
+timer_search.c       finds the due timers of some methods
 effect_timers.c      tells which timers of effects end a lease or a backoff
 timer_records.c      reads them from a snapshot
 pending_effects.py   effects that have no result yet

@@ -633,6 +633,7 @@ static PyMethodDef methods[] = {
     {"page", timers_page, METH_VARARGS, "(position, count): the next timers in the order of insertion, and the position after them."},
     {"of_actor", timers_of_actor, METH_VARARGS, "(actor type, key): its timers, oldest first."},
     {"hold_due", timers_hold_due, METH_VARARGS, "(now_ns, count): the first that are due. They are not due again until `wake`."},
+    {"due_among", timers_due_among, METH_VARARGS, "(now_ns, a flag for each message id, count): the first of those that are due."},
     {"hold", timers_hold, METH_O, "(id): this timer is not due again until `wake`."},
     {"wake", timers_wake, METH_NOARGS, "Make the held timers due again."},
     {"next_deadline_ns", timers_next_deadline, METH_NOARGS, "The first deadline of those that are not held, or None."},

@@ -158,6 +158,9 @@ PyObject *timers_outlook(PyObject *self, PyObject *unused);
 PyObject *timers_note_overrun(PyObject *self, PyObject *time);
 PyObject *timers_set_entry_room(PyObject *self, PyObject *arguments);
 
+/* timer_search.c */
+PyObject *timers_due_among(PyObject *self, PyObject *arguments);
+
 /* timer_records.c */
 PyObject *timer_positions(PyObject *self, PyObject *arguments);
 PyObject *encode_timers(PyObject *self, PyObject *arguments);

@@ -222,8 +222,17 @@ def query(  # pyright: ignore[reportInconsistentOverload]
 @overload
 def timer(method: Callable[Concatenate[A, P], None], /) -> PlainMethod[A, P, None]: ...
 @overload
-def timer(*, was: str | Iterable[str] = (), id: int | None = None) -> Decorator: ...
-def timer(method: Any = None, /, *, was: str | Iterable[str] = (), id: int | None = None) -> Any:
+def timer(
+    *, frees: bool = False, was: str | Iterable[str] = (), id: int | None = None
+) -> Decorator: ...
+def timer(
+    method: Any = None,
+    /,
+    *,
+    frees: bool = False,
+    was: str | Iterable[str] = (),
+    id: int | None = None,
+) -> Any:
     """Mark a method of an `Actor` so that timers can call it.
 
         class Order(Actor[str]):
@@ -235,9 +244,11 @@ def timer(method: Any = None, /, *, was: str | Iterable[str] = (), id: int | Non
             def expire(self) -> None:
                 self.context.delete()
 
-    The method returns None, and clients cannot call it.
+    The method returns None, and clients cannot call it. Give a method that deletes state
+    `frees=True`: its timers then overtake those that wait because memory is full.
     """
-    return _decorator(method, Mark("on_timer", False, True, False, former_names(was), id))
+    mark = Mark("on_timer", False, True, False, former_names(was), id, frees=frees)
+    return _decorator(method, mark)
 
 
 def _decorator(function: Any, mark: Mark) -> Any:

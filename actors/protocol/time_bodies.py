@@ -209,18 +209,25 @@ class TimersOnly(TimeBody):
 @kind
 @frozen
 class MemoryWait(TimeBody):
-    """Lets time pass while timers wait for memory. It runs no method of the app: sessions expire, and
-    the leases and backoffs of effects end."""
+    """Lets time pass while timers wait for memory: sessions expire, and the leases and backoffs of
+    effects end. With a pace, it also fires the timers that are marked `frees=True`.
+
+        "memory", or "freeing" | any number of (u16 message id | u16 count)
+    """
 
     RULE = "owed_work_kept"
-    _BODY: ClassVar = b"memory"
+
+    freeing: Pace | None = None
 
     def encode(self) -> bytes:
-        return self._BODY
+        return b"memory" if self.freeing is None else b"freeing" + _pack(self.freeing)
 
     @classmethod
     def read(cls, body: bytes, rules: Rules) -> Self | None:
-        return cls() if body == cls._BODY else None
+        if body == b"memory":
+            return cls()
+        counts = _records(body, b"freeing", _COUNT)
+        return None if counts is None else cls({id: count for id, count in counts})
 
 
 @kind

@@ -30,9 +30,9 @@ CATCH_UP_SILENT_NS = 1_000_000_000
 long, since nearly every start has a few to fetch."""
 BOOTSTRAP_NOTICE_NS = 3_000_000_000
 BOOTSTRAP_NOTICE = (
-    "This replica has no log, and starts a new cluster once all initial members ({}) are up. If "
-    "the cluster already exists, start the members that have its log. If too few are left, "
-    "`leftfold restore` creates a new cluster from one of them."
+    "This replica has no log, and starts a new cluster once all initial members ({}) are up, "
+    "unless one of them finds backups of it. If the cluster already exists, start the members that "
+    "have its log. If too few are left, `leftfold restore` creates a new cluster from one of them."
 )
 BARRED_NOTICE = "Meanwhile, it waits for members that have the log, to copy theirs."
 

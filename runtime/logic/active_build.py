@@ -11,8 +11,8 @@ from ..protocol.build_slots import ActiveBuild
 
 
 def may_archive(app: App) -> bool:
-    """Whether a command that frees memory may also emit events."""
-    frees = any(route.method.frees for route in app.commands.values())
+    """Whether a method that frees memory may also emit events."""
+    frees = any(route.method.frees for route in (app.commands | app.timers).values())
     return frees and any(actor.emits for actor in app.actor_types.values())
 
 

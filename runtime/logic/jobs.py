@@ -32,6 +32,7 @@ class JobDriver:
     counters: Counters
     report: Callable[[Fields], None]
     clock_ns: Callable[[], int]
+    memory_percent: Callable[[], int]
     _pacer: Pacer = field(factory=Pacer, init=False)
     _offer: Offer = field(default=Offer(), init=False)
     _situation: object = field(default=None, init=False)
@@ -65,8 +66,9 @@ class JobDriver:
         if not is_active:
             return b""
         waits = Waits(state, machine.active_limits.timers_max)
+        percent = self.memory_percent()
         situation = (
-            awaited_hold(state),
+            awaited_hold(state, percent),
             waits.has_timer_room,
             len(jobs.running),
             len(jobs.ended),
@@ -77,9 +79,10 @@ class JobDriver:
             return b""
         freeing_batch = self._offer.freeing_batch
         if freeing_batch or situation != self._situation:  # Otherwise there is still none.
-            freeing_batch = encode_batch(self._pacer.plan(machine.app, waits, must_free=True).batch)
+            freeing = self._pacer.plan(machine.app, waits, percent, must_free=True)
+            freeing_batch = encode_batch(freeing.batch)
         self._situation = situation
-        plan = self._pacer.plan(machine.app, waits)
+        plan = self._pacer.plan(machine.app, waits, percent)
         offer = Offer(
             batch=encode_batch(plan.batch),
             freeing_batch=freeing_batch,
@@ -114,7 +117,7 @@ class JobDriver:
                 }
                 for job in nsmallest(NAMED_MAX, running, key=lambda job: job.id)
             ],
-            "awaited_hold": awaited_hold(state) if running else None,
+            "awaited_hold": awaited_hold(state, self.memory_percent()) if running else None,
             "with_failures": with_failures,
             "debts": len(debts),
         }

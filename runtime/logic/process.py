@@ -67,6 +67,7 @@ from ..protocol.replay_verdict import Finding
 from ..protocol.slots import pieces
 from ..replica.acknowledged import Acknowledged
 from ..replica.duty_cycle import Ends
+from ..replica.memory_use import own_resident_bytes
 from ..replica.request_costs import RequestCosts
 from ..replica.running_command import (
     APPLYING,
@@ -173,7 +174,7 @@ class Logic:
 
     def __attrs_post_init__(self) -> None:
         self._request_costs = RequestCosts(self.running_command.costs)
-        self.timer_pacer = TimerPacer(self._request_costs)
+        self.timer_pacer = TimerPacer(self._request_costs, own_resident_bytes)
         self.timer_pacer.publish_outlook(self.machine)
         self._entry_io = EntryIO(
             self.apply,
@@ -187,7 +188,9 @@ class Logic:
             self._request_costs,
         )
         self.reports = OperatorReports(self.counters, self.report, self.clock_ns)
-        self.jobs = JobDriver(self.counters, self.report, self.clock_ns)
+        self.jobs = JobDriver(
+            self.counters, self.report, self.clock_ns, self.running_command.memory_percent
+        )
         self.long_polls = LongPolls(self.clock_ns)
         part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
         self.reads = Reads(self.query_guard, self.long_polls, part_bytes, self.clock_ns)
@@ -348,6 +351,8 @@ class Logic:
 
         words[RUNNING] = APPLYING
         batch = machine.batch_in(body) if entry.kind == EntryKind.TIME else []
+        if entry.kind == EntryKind.TIME and not batch:
+            self.timer_pacer.begin()
         began_ns = self.clock_ns()
         is_priced = entry.kind == EntryKind.COMMANDS and not is_replayed
         if is_priced:
@@ -398,7 +403,8 @@ class Logic:
             may_lead = not tag & slots.SILENT
             self.jobs.applied(self.machine, began_ns, egress_bytes, may_lead=may_lead)
         elif self.machine.fired and not tag & slots.REPLAY:
-            self._progress += self.timer_pacer.applied(self.machine, began_ns, self.clock_ns())
+            pacer, ended_ns = self.timer_pacer, self.clock_ns()
+            self._progress += pacer.applied(self.machine, began_ns, ended_ns, egress_bytes)
         self._request_costs.own_turn(began_ns, self.clock_ns())
 
     def _pass_on(self, entry: slots.EntryHeader, body: memoryview, tag: int, egress: bytes) -> None:

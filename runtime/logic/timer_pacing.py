@@ -4,6 +4,8 @@ The leader has one such entry in flight at a time. It is short, unless due timer
 then it may take as long as they waited. So a backlog of timers gets about half of a busy replica's
 time, and most of an idle one's.
 
+An entry cannot end early when memory runs out, so what its timers emit or allocate counts as time too.
+
 It also tells the leader when the app's timers are due, and when they will be too many for the widest
 entry that may go ahead of requests (runtime/replica/timer_outlook.h).
 
@@ -12,6 +14,7 @@ Nothing here is state. The leader writes the choice into the log, so it may depe
 
 from array import array
 from collections import Counter
+from collections.abc import Callable
 from math import log2
 
 from attrs import define, field
@@ -29,6 +32,8 @@ TURN_MIN_NS = 20_000_000
 """An entry's timers may always take this long. With much less, logic would mostly wait for commits."""
 TURN_MAX_NS = 100_000_000
 """An overloaded leader keeps less than this of clients' work ahead of each entry."""
+BYTE_NS = 10
+"""What a byte counts for. An entry then takes 2 to 10 MB, which the reserve of a small replica holds."""
 GROWTH_MAX = 4
 SMALL_COUNT = 64
 """Above this count, an entry fires at most GROWTH_MAX times as many timers as the one before. An entry
@@ -68,6 +73,9 @@ class TimerPacer:
     """Learns what each handler's timers cost. Followers do so too, for when they come to lead."""
 
     shared: RequestCosts
+    resident_bytes: Callable[[], int] = lambda: 0
+    """Measures the memory of this process."""
+    _resident_before_bytes: int | None = field(default=None, init=False)
     _table: object = field(default=None, init=False)
     _app: App | None = field(default=None, init=False)
     """The build for which the estimates hold."""
@@ -106,10 +114,19 @@ class TimerPacer:
         sizes = sizes_at(self._paces.widest)
         machine.state.timers.by_id.set_entry_room(ENTRY_ROOM, count_max, *sizes)
 
-    def applied(self, machine: Machine, began_ns: int, ended_ns: int) -> bytes:
+    def begin(self) -> None:
+        """Call this before a TIME entry. Memory is measured only in a backlog, since that is slow."""
+        has_backlog = self._waiting_since_ns is not None
+        self._resident_before_bytes = self.resident_bytes() if has_backlog else None
+
+    def applied(
+        self, machine: Machine, began_ns: int, ended_ns: int, output_bytes: int = 0
+    ) -> bytes:
         """Learn from the timers that have just fired. Returns the slot for consensus, if any."""
         fired = Counter(timer.message_id for timer in machine.fired)
-        self._learn(fired, ended_ns - began_ns)
+        before_bytes = self._resident_before_bytes
+        grown_bytes = 0 if before_bytes is None else self.resident_bytes() - before_bytes
+        self._learn(fired, max(ended_ns - began_ns, BYTE_NS * max(output_bytes, grown_bytes)))
         self._name_busiest(machine.app, fired)
 
         waited_ns = 0 if self._waiting_since_ns is None else began_ns - self._waiting_since_ns

@@ -64,6 +64,11 @@ def sizes_of(pid: int | str) -> Sizes:
     return Sizes(resident - shared, data, size)
 
 
+def own_resident_bytes() -> int:
+    """The resident size of this process."""
+    return sizes_of("self").resident
+
+
 def shared_bytes_of(pid: int | str) -> int:
     """How much of a process's resident memory it shares with others. Raises OSError."""
     private = PRIVATE.search(Path(f"/proc/{pid}/smaps_rollup").read_bytes())

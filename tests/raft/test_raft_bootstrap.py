@@ -55,7 +55,7 @@ def test_a_new_cluster_needs_the_consent_of_all_and_then_the_votes_of_a_majority
     assert raft.role is Role.LEADER
 
 
-def test_a_member_that_may_not_found_the_cluster_waits_and_follows() -> None:
+def test_a_member_that_may_not_found_the_cluster_lets_no_other_found_it() -> None:
     raft = Raft(
         Config(id=1, voters=[1, 2, 3], may_found=False), HardState(), Log(), damage=Damage(1)
     )
@@ -64,7 +64,8 @@ def test_a_member_that_may_not_found_the_cluster_waits_and_follows() -> None:
     assert raft.role is Role.FOLLOWER and raft.is_founding and not take(raft)
 
     raft.step(RequestVote(3, 1, 1, 0, 0, pre_vote=True))
-    assert take(raft) == [RequestVoteReply(1, 3, 1, True, pre_vote=True)]
+    raft.step(RequestVote(3, 1, 1, 0, 0))
+    assert [reply.granted for reply in take(raft)] == [False, False]
 
 
 def test_a_replica_with_an_empty_log_needs_the_consent_of_all_too() -> None:

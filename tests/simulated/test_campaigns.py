@@ -91,8 +91,8 @@ def test_a_seed_repeats_exactly_in_another_process(seed):
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-@pytest.mark.parametrize("fault", DISK_FAULTS)
-def test_fresh_seeds_find_nothing_with_much_of_a_disk_fault(fault):
+@pytest.mark.parametrize("fault", [*DISK_FAULTS, "full_memory"])
+def test_fresh_seeds_find_nothing_with_much_of_one_fault(fault):
     """Each seed also draws other faults, as always."""
     done = campaign("--seeds", as_option(fresh_seeds(rounds(250))), "--fault", fault)
     assert done.returncode == 0, f"With --fault {fault}:\n{done.stdout}"

@@ -266,6 +266,27 @@ def test_ticks_without_an_exporter_or_a_worker_wait_for_memory_and_nothing_is_lo
 
 
 @pytest.mark.sampled
+def test_large_ticks_that_catch_up_stay_within_the_limit(tmp_path):
+    directory, beacon = tmp_path / "data", beacons.Beacon
+    with (
+        replica(directory, "beacons:app", memory_bytes_max=OPTION_BYTES) as running,
+        BlockingClient(port=running.port, deadline_s=DEADLINE_S) as client,
+    ):
+        connect = "--connect", f"127.0.0.1:{running.port}"
+        export = "export", "beacons:app", "--to", tmp_path / "events.jsonl", *connect, "--once"
+        assert not leftfold(*export, cwd=APPS).returncode
+        for key in range(100):  # Far more than the replica can keep up with.
+            is_accepted(client, str(key), beacon.start(catch_up=True))
+
+        def metric(name):
+            return read_metric(directory, "consensus", name)
+
+        wait_until(lambda: metric("memory_full") and metric("timers_late_ms") > 5_000, "they wait")
+        print(f"{metric('memory_in_use_bytes') / OPTION_BYTES:.0%} of the limit is in use")
+        assert metric("memory_in_use_bytes") < OPTION_BYTES
+
+
+@pytest.mark.sampled
 def test_one_huge_command_parks_the_replica_and_more_memory_is_the_first_advice(tmp_path):
     with replica(tmp_path / "data", APP) as running:
         under_ulimit(running)

@@ -49,7 +49,13 @@ from ..terminal.option_ranges import (
 from ..terminal.periods import parse_forget_after, parse_keep_history, parse_period_or_never
 from ..terminal.servers import raise_file_limit
 from ..terminal.spellings import DIRECTORY_OPTION
-from .parts.run_backups import DEFAULTS, guard_founding, lasting_location, plan_backups
+from .parts.run_backups import (
+    DEFAULTS,
+    guard_founding,
+    keep_looking,
+    lasting_location,
+    plan_backups,
+)
 from .parts.run_display import Display
 from .parts.run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
 
@@ -502,6 +508,8 @@ def run(
             is_service = end_with is None
             notifier = Notifier.from_environment(servers.is_starting) if is_service else Notifier()
             supervisor = Supervisor(start, observer, notifier, servers.stop)
+            if options.backup_location:
+                keep_looking(supervisor, options.backup_location)
             return supervisor.run()
     except OperatorError as error:
         if not is_checked and not started:  # If the app is at fault, this says it better.

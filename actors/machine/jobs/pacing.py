@@ -10,7 +10,7 @@ from math import ceil
 from attrs import Factory, define, frozen
 
 from ...app import App
-from ...limits import NO_LIMIT
+from ...limits import NO_LIMIT, SECOND_NS
 from ...machine_state.jobs import StoredJob
 from ...machine_state.state import State
 from ...machine_state.streams import Hold
@@ -37,16 +37,23 @@ HOLD_SHARE = 4
 """Jobs wait while 1/N of a hold's limit is used. That leaves the rest to clients' commands."""
 UNLIMITED_SHARE_BYTES = 64 << 20
 """Without a limit, they wait at this backlog, so that no job outruns an exporter until memory is full."""
+SILENT_NS = 300 * SECOND_NS
+"""An exporter that has not renewed its hold for this long may never return."""
+SHORT_MEMORY_PERCENT = 80
+"""Jobs wait for such a one only if its hold has a limit, or once memory is this full."""
 
 
 def _share_of(hold: Hold) -> int:
     return UNLIMITED_SHARE_BYTES if hold.bytes_max == NO_LIMIT else hold.bytes_max // HOLD_SHARE
 
 
-def awaited_hold(state: State) -> str | None:
+def awaited_hold(state: State, memory_percent: int) -> str | None:
     """Return the exporter that jobs have to wait for, if any."""
     kept = state.events.kept
     for name, hold in state.streams.holds.items():
+        is_forgotten = hold.bytes_max == NO_LIMIT and state.clock_ns - hold.renewed_ns > SILENT_NS
+        if is_forgotten and memory_percent < SHORT_MEMORY_PERCENT:
+            continue
         room = _share_of(hold)
         if not hold.dropped and kept.size_bytes > room and kept.bytes_after(hold.position) > room:
             return name
@@ -87,7 +94,9 @@ class Pacer:
     """The latest estimates by message id. They are only a guess for a new job, whose arguments or
     actors may make the same command far slower."""
 
-    def plan(self, app: App, waits: Waits, *, must_free: bool = False) -> Plan:
+    def plan(
+        self, app: App, waits: Waits, memory_percent: int = 0, *, must_free: bool = False
+    ) -> Plan:
         """Fill a batch from the jobs whose turn it is. With `must_free`, take only those that may run
         while memory is full. A job with no actors left, as after a cancellation, is always taken."""
         if app is not self._app:
@@ -96,7 +105,7 @@ class Pacer:
         holds = waits.state.streams.holds.values()
         hold_shares = [*map(_share_of, holds)]
         bytes_max = min([BATCH_BYTES, *hold_shares])
-        awaits_exporter = awaited_hold(waits.state) is not None
+        awaits_exporter = awaited_hold(waits.state, memory_percent) is not None
 
         def is_held(job: StoredJob) -> bool:
             return bool(job.waiting) and (awaits_exporter or (must_free and not _frees(app, job)))

@@ -50,7 +50,7 @@ class JobRequests:
         return requests.JobRows(
             rows=[self._row(job, explained) for job in page],
             total=len(jobs),
-            awaited_hold=awaited_hold(self.state),
+            awaited_hold=awaited_hold(self.state, self.executor.observers.memory_percent()),
             debts=[job.id for job in page if job.is_debt],
             waits={job.id: reason for job in running if (reason := waits.reason(job))},
             cautions={job.id: cautions for job in page if (cautions := _cautions(job))},

@@ -216,7 +216,7 @@ class Ingress:
         if is_selective:
             build = self.upgrades.active
             build = evolve(build, frees=()) if self.memory.waits_for_export else build
-            taken, refused = sort_out(split.body, build)
+            taken, refused = sort_out(split.body, build, takes_posts=not self.memory.posts_wait)
         if refused.count:
             self.queries.refuse(refusal, refused.body, refused.count)
         split.body, split.count = taken.body, taken.count

@@ -4,7 +4,9 @@ out.
 It takes the app's commands that are marked `frees=True`, unless an exporter has to catch up first;
 the cache's deleting commands; and leftfold's own requests: sessions, effects' results, exporters'
 positions, operators' changes, and the empty commands with which clients use up the number of a refused
-one or fetch its stored reply. It refuses the rest, imports included.
+one or fetch its stored reply. An imported message counts as its command. The posts of other clusters
+are taken for as long as they add little: two full clusters may each free memory only when the other
+has answered. It refuses the rest.
 
 This looks at each command in Python, but only while memory is full.
 """
@@ -14,7 +16,7 @@ from functools import cache
 import msgspec
 from attrs import frozen
 
-from ....actors.machine.requests.system import inner_command
+from ....actors.machine.requests.system import DECODERS, inner_command
 from ....actors.protocol.slot_layout import COMMAND, SlotType
 from ....actors.system_messages import operator_requests, system_requests, web_requests
 from ...protocol import slots
@@ -44,12 +46,12 @@ class Run:
     count: int
 
 
-def sort_out(body: bytes, build: ActiveBuild) -> tuple[Run, Run]:
+def sort_out(body: bytes, build: ActiveBuild, *, takes_posts: bool = False) -> tuple[Run, Run]:
     """Split the body of an entry into what is taken and what is refused, each in its order."""
     taken: list[bytes] = []
     refused: list[bytes] = []
     for kind, _, slot in slots.slots_of(memoryview(body)):
-        is_taken = kind != SlotType.COMMAND or _is_taken(slot, build)
+        is_taken = kind != SlotType.COMMAND or _is_taken(slot, build, takes_posts=takes_posts)
         (taken if is_taken else refused).append(bytes(slot) + bytes(-len(slot) % 8))
     return Run(b"".join(taken), len(taken)), Run(b"".join(refused), len(refused))
 
@@ -60,13 +62,22 @@ def _harmless(reads: str) -> frozenset[bytes]:
     return DELETING | FRAMING | frozenset(reads.encode().split())
 
 
-def _is_taken(slot: memoryview, build: ActiveBuild) -> bool:
+def _holds_post(version: int, body: bytes) -> bool:
+    try:
+        return DECODERS[version](body).post is not None
+    except (ValueError, RecursionError):
+        return False
+
+
+def _is_taken(slot: memoryview, build: ActiveBuild, *, takes_posts: bool) -> bool:
     _, _, id, _, _, _, key_bytes, version = COMMAND.unpack_from(slot)
     body = slot[COMMAND.size + key_bytes :]
     if id == system_requests.SYSTEM:
         request = system_requests.REQUESTS.get(version)
-        if request not in FOR_CLIENTS:
-            return request not in IMPORTS
+        if request not in FOR_CLIENTS + IMPORTS:
+            return True
+        if takes_posts and request in IMPORTS and _holds_post(version, bytes(body)):
+            return True
         inner = inner_command(id, version, bytes(body), build.frees_by_name)
         is_empty = inner is not None and not (inner.message_id or inner.body)
         return is_empty or (inner is not None and inner.message_id in build.frees)

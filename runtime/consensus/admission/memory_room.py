@@ -11,10 +11,11 @@ The invariant: whatever is refused, there is room for the commands that free mem
 actors' data as events, so in an app that could do that, the room for retained events always counts as
 taken. Beyond that room, events wait for an exporter, and so do those commands once little is left.
 
-Timers go on while memory is full, since they may free some. But the cluster drops nothing that it owes,
-so those that emit events or start effects would use up the reserve. So during a refusal, all timers wait
-(../proposing/time_entries.py) while an exporter is behind, or once logic has grown by a `step`. None
-overtakes another.
+Timers and posts from other clusters go on while memory is full, since they may free some. But the cluster
+drops nothing that it owes, so those that emit events or start effects would use up the reserve. So during
+a refusal, both wait while an exporter is behind. Posts also wait once logic has grown by a `step`, and
+timers (../proposing/time_entries.py) once they have grown it by that much themselves. What is marked
+`frees=True` waits only when such commands do.
 
 Memory is measured at each housekeeping. If the growth per command could use up the room
 between two of those, the leader is *paced*: it takes no more commands than will fit. Python then
@@ -70,7 +71,7 @@ WARNINGS = {
 }
 REMEDY = "Delete actors, or give every replica more memory."
 OWED_COUNT_NAMED = 1_000
-"""From this many on, effects and results are named as a cause."""
+"""From this many on, effects, results and dropped timers are named as a cause."""
 EXPORT_REMEDY = "Commands that free memory are refused too, until an exporter has caught up."
 
 
@@ -85,8 +86,8 @@ class Thresholds(NamedTuple):
     """Commands are also refused once this much is taken, since the holes evidently do not fit."""
     step: int
     """How much more may be taken each time that deleting ends a refusal, to try the new holes. It is
-    also how many bytes of events may always wait for an exporter, and what timers may add during a
-    refusal."""
+    also how many bytes of events may always wait for an exporter, and what timers and posts may add
+    during a refusal."""
     last_resort: int
     """No such step goes beyond this. The rest is for commands that free memory."""
 
@@ -126,6 +127,10 @@ class MemoryRoom:
     """Whether the commands that free memory are refused as well."""
     timers_wait: bool = field(default=False, init=False)
     """Whether timers wait too."""
+    posts_wait: bool = field(default=False, init=False)
+    """Whether the posts of other clusters do."""
+    timers_index: int = field(default=0, init=False)
+    """The last entry that may fire any timer. Those who propose one set it."""
     is_paced: bool = field(default=False, init=False)
     commands_max: int = field(default=0, init=False)
     """While paced: how many commands may be unapplied."""
@@ -138,8 +143,10 @@ class MemoryRoom:
     """What the kernel's figure may reach, if deleting has lifted a refusal without lowering it."""
     _full_at_bytes: int = field(default=0, init=False)
     """The most that was in use during this refusal."""
-    _timers_max_bytes: int = field(default=0, init=False)
-    """What logic may use during this refusal, before timers wait."""
+    _grown_max_bytes: int = field(default=0, init=False)
+    """What logic may use during this refusal, before posts wait."""
+    _excused_bytes: int = field(default=0, init=False)
+    """How much it has grown in this refusal while no timer ran."""
     _settled_index: int = field(default=0, init=False)
     """The last entry from before this refusal or this term. Timers are not blamed for those."""
     _applied_index: int = field(default=0, init=False)
@@ -192,6 +199,8 @@ class MemoryRoom:
         is_settling = (
             not self.refusal or commands is None or self._applied_index < self._settled_index
         )
+        if self.timers_index <= self._applied_index:
+            self._excused_bytes = max(0, self._excused_bytes + grown_bytes)
         self._applied_index = applied_index
         self._decide(now_ns, is_settling=is_settling)
         self._ask_logic(now_ns, applied_index)
@@ -233,7 +242,7 @@ class MemoryRoom:
         reusable = min(self._reusable_bytes, logic)
         in_use, margin = taken - reusable, at.margin if self.refusal else 0
         if is_settling:
-            self._timers_max_bytes = logic - reusable + at.step
+            self._grown_max_bytes, self._excused_bytes = logic - reusable + at.step, 0
         if taken < at.taken_max and not self.refusal:
             self._allowed_bytes = 0
         if self.refusal:
@@ -260,8 +269,10 @@ class MemoryRoom:
         elif self.refusal:
             self.refusal = ""
             self.report({"warning": "There is room in memory again; commands are accepted."})
-        has_grown = logic - reusable > self._timers_max_bytes or in_use >= at.last_resort
-        self.timers_wait = bool(self.refusal) and (has_grown or self._has_event_backlog(at))
+        excess_bytes = logic - reusable - self._grown_max_bytes
+        is_dire = in_use >= at.last_resort or self._has_event_backlog(at)
+        self.posts_wait = bool(self.refusal) and (is_dire or excess_bytes > 0)
+        self.timers_wait = bool(self.refusal) and (is_dire or excess_bytes > self._excused_bytes)
         self._pace(at.step if self.refusal else ceiling - taken)
         self._publish(in_use, logic - reusable, amounts)
         self.counters.counters["memory_growth_bytes"].set(self._growth.measure(now_ns, logic))
@@ -280,7 +291,7 @@ class MemoryRoom:
             causes.append(f"{size} of events wait for an exporter: see `leftfold streams`.")
         if owed_count >= OWED_COUNT_NAMED:
             causes.append(
-                f"{owed_count:,} effects and results wait for a worker or a retry: see "
+                f"{owed_count:,} effects, results and timers wait for a worker or a retry: see "
                 "`leftfold effects` and `leftfold parked`."
             )
         return " ".join([*causes, EXPORT_REMEDY if self.waits_for_export else REMEDY])

@@ -6,8 +6,8 @@ deadline until logic has applied the previous one. Logic also says how many time
 fire (runtime/logic/timer_pacing.py). Sweeps, entropy and the entry for a full disk fire timers too,
 but are rare, and wait for no other entry.
 
-While timers wait for memory (../admission/memory_room.py), only those rare entries fire any. The others
-are a `MemoryWait`. The deadline then stays due, so they are written at intervals.
+While timers wait for memory (../admission/memory_room.py), the entries other than those rare ones are
+a `MemoryWait`. The deadline then stays due, so they are written at intervals.
 """
 
 from collections import Counter
@@ -89,6 +89,8 @@ class TimeEntries:
     def _append(self, reason: Reason, body: bytes, now_ns: int) -> int:
         """Put an entry into the log, and return its index. The caller has checked for room."""
         self.proposed[reason] += 1
+        if not self.waits_for_memory:
+            self.proposer.memory.timers_index = self.proposer.raft.log.last + 1
         if reason is Reason.ENTROPY:  # No handler may draw from the keys before it.
             return self.proposer.follow_up(EntryKind.TIME, body, now_ns)
         return self.proposer.propose(EntryKind.TIME, body, now_ns)
@@ -146,7 +148,7 @@ class TimeEntries:
 
     def _usual_body(self, now_ns: int) -> TimeBody:
         if self.waits_for_memory:
-            return MemoryWait()
+            return MemoryWait(None if self.proposer.memory.waits_for_export else self.paces.usual)
         if self.admission.waits_for_timers:
             return TimersOnly.during_wait(self.paces.usual, is_first=not self._is_clock_stopped)
         return Paced(self.paces.usual, self.admission.longest_wait_ns(now_ns))

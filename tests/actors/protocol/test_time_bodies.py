@@ -10,6 +10,7 @@ from leftfold.actors.protocol.time_bodies import (
     KINDS,
     Entropy,
     JobBatch,
+    MemoryWait,
     Paced,
     Sweep,
     TimersOnly,
@@ -27,6 +28,7 @@ PACES = st.dictionaries(NUMBERS, st.integers(1, 2**15), max_size=8)
 FIELDS = {
     Paced: (PACES, TIMES),
     TimersOnly: (PACES, st.integers(0, 255), st.booleans(), st.booleans()),
+    MemoryWait: (st.none() | PACES,),
     JobBatch: (st.lists(st.tuples(TIMES, NUMBERS), min_size=1, max_size=4),),
     Sweep: (TIMES, TIMES, st.lists(NUMBERS, max_size=5).map(tuple)),
 }

@@ -23,9 +23,9 @@ class Beacon(Actor[str]):
     size: int = 30_000
 
     @command
-    def start(self) -> None:
+    def start(self, catch_up: bool = False) -> None:
         self.ticker = self.context.schedule(
-            Beacon.flash(), every=timedelta(milliseconds=10), catch_up=False
+            Beacon.flash(), every=timedelta(milliseconds=10), catch_up=catch_up
         )
 
     @timer

@@ -31,6 +31,7 @@ loop.py        the clock, and the queue of events, which is also an asyncio loop
 network.py     connections, distances, bandwidth and partitions
 regions.py     clusters whose replicas are far apart
 disk.py        lost and torn writes, and a full disk
+memory.py      how full a replica's memory is
 bad_blocks.py  sectors and blocks that go bad after their sync
 checks.py      the invariants
 time_rules.py  the rules of time, which a campaign checks too

@@ -12,7 +12,7 @@ from functools import partial
 from attrs import evolve
 
 from .campaign import APPS, RARE_PATHS, run_seed
-from .faults import FAULTS
+from .faults import FAULTS, FAULTS_ON_REQUEST
 from .planted import PLANTED
 
 
@@ -49,7 +49,7 @@ def main():
     parser.add_argument("--timeline", action="store_true", help="print each seed's whole timeline")
     parser.add_argument("--plant", choices=PLANTED, help="put this bug into the product first")
     parser.add_argument("--app", choices=APPS, help="default: the seeds take turns")
-    faults = [fault.__name__ for fault in FAULTS]
+    faults = [fault.__name__ for fault in FAULTS + FAULTS_ON_REQUEST]
     parser.add_argument("--fault", choices=faults, help="add much of this fault to every seed")
     parser.add_argument("--jobs", type=int, default=1, help="how many seeds run at once")
     parser.add_argument("--first", action="store_true", help="stop at the first seed that fails")

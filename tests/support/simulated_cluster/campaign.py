@@ -22,7 +22,7 @@ from . import time_rules
 from .bad_blocks import KINDS
 from .checks import require
 from .cluster import Cluster
-from .faults import FAULTS
+from .faults import FAULTS, FAULTS_ON_REQUEST
 from .hardware import Hardware
 from .loop import MS
 from .trials.generated import GeneratedApp
@@ -152,7 +152,8 @@ def _draw_cluster(seed, rng, trial):
 def _run(cluster, rng, trial, fault):
     actions = rng.sample(FAULTS, rng.randint(1, 5))
     actions += rng.sample(trial.operations, rng.randint(0, 3))
-    actions += [action for action in FAULTS if action.__name__ == fault] * len(actions)
+    named = [action for action in FAULTS + FAULTS_ON_REQUEST if action.__name__ == fault]
+    actions += named * len(actions)
     cluster.costs = trial.costs
     cluster.note(f"{len(cluster.replicas)} replicas, with {[a.__name__ for a in actions]}")
     cluster.note(f"a commit takes up to {cluster.hardware.commit_ns // MS} ms; {trial.costs}")

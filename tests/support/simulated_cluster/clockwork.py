@@ -10,7 +10,7 @@ import contextlib
 import itertools
 from datetime import timedelta
 
-from leftfold import AnswerForgotten, DiskFull, SessionExpired
+from leftfold import AnswerForgotten, DiskFull, MemoryFull, SessionExpired
 
 from . import workload
 from .builds import build_of
@@ -155,7 +155,7 @@ class Clockwork:
             async with self.cluster.patient_client() as client:
                 with contextlib.suppress(SessionExpired):
                     while True:
-                        with contextlib.suppress(DiskFull, AnswerForgotten):
+                        with contextlib.suppress(DiskFull, MemoryFull, AnswerForgotten):
                             await self.rng.choice(self._kinds)(client, next(self._keys))
                         await asyncio.sleep(2 * self.rng.random())
 

@@ -8,7 +8,7 @@ Each method returns when its work is done, whatever the weather does in the mean
 import asyncio
 import contextlib
 
-from leftfold import Client, DiskFull
+from leftfold import Client, DiskFull, MemoryFull
 from leftfold.actors.machine.requests.system import QUERIES
 from leftfold.actors.system_messages.system_requests import NO_KEY
 from leftfold.testing import UpgradeRefused
@@ -84,7 +84,7 @@ class Deployment:
 
     async def _send(self, method, request, options):
         while True:
-            with contextlib.suppress(DiskFull):
+            with contextlib.suppress(DiskFull, MemoryFull):
                 if self._client is None:
                     self._client = await self.cluster.patient_client().__aenter__()
                 return await method(self._client, *request, **options)

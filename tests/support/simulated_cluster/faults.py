@@ -7,20 +7,30 @@ the manual promises to survive: for example, a disk is lost only while a majorit
 import asyncio
 import contextlib
 
+from attrs import evolve
+
 from leftfold.tools.history.log_reader import open_history
 
 from .bad_blocks import KINDS, SIZES, BadBlock
 from .cluster import Refused
 from .hardware import HOSTS
 from .loop import MS, SECOND
+from .memory import EXHAUSTED, FULL, ROOMY, use_memory
 from .network import CLIENTS
 from .workload import BUILDS, tallies
 
 FAULTS, OPERATIONS = [], []
+FAULTS_ON_REQUEST = []
+"""No seed draws these unless it is told to."""
 
 
 def fault(function):
     FAULTS.append(function)
+    return function
+
+
+def fault_on_request(function):
+    FAULTS_ON_REQUEST.append(function)
     return function
 
 
@@ -287,11 +297,24 @@ async def full_disk(chaos):
     await chaos.start_later(replica)
 
 
+@fault_on_request
+async def full_memory(chaos):
+    percent = chaos.rng.choice((FULL, EXHAUSTED, EXHAUSTED))
+    chaos.cluster.note(f"{percent} % of memory is in use")
+    use_memory(chaos.cluster, percent)
+    try:
+        await asyncio.sleep(4 * chaos.rng.random())
+    finally:
+        use_memory(chaos.cluster, ROOMY)
+
+
 @fault
 async def lost_disk(chaos):
     replica = chaos.victim()
     if chaos.may_lose_a_disk() and _is_founder(replica):
         replica.empty_disk()
+        if replica.id % 2:
+            replica.config = evolve(replica.config, objection_to_founding="There are backups.")
         await chaos.start_later(replica)
 
 

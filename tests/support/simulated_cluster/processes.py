@@ -154,6 +154,7 @@ class ConsensusProcess(Process):
                 return self._sleep(self.startup)
             self._begin()
         consensus, checks = self.consensus, self.replica.cluster.checks
+        self.replica.memory.attach(consensus.memory)
         membership, sleep_ns = consensus.raft.membership, None
         if self._c_loop is not None:
             sleep_ns = self._run_c()
@@ -359,6 +360,7 @@ class LogicProcess(Process):
             self.logic.reports.failures.clock_ns = wiring.clock.monotonic_ns
             self.logic.reports.failures.is_leader = lambda: self.replica.is_leader
             self.logic.reports.quarantines.clock_ns = wiring.clock.monotonic_ns
+            self.logic.timer_pacer.resident_bytes = lambda: 0
             self._time_fast_path()
         self._show_due()  # Later in this instant, it would hide what this step writes.
         interpreter.logic = self

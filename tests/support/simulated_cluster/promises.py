@@ -15,7 +15,7 @@ from math import inf
 
 from attrs import frozen
 
-from leftfold import Disconnected, DiskFull, SessionExpired
+from leftfold import Disconnected, DiskFull, MemoryFull, SessionExpired
 from leftfold.actors.system_messages.system_requests import NO_KEY, ReleaseHold
 
 from .checks import require
@@ -177,7 +177,7 @@ class Promises:
     async def _probe(self):
         while True:
             # A disk may count as full for another second.
-            with contextlib.suppress(Disconnected, DiskFull, SessionExpired):
+            with contextlib.suppress(Disconnected, DiskFull, MemoryFull, SessionExpired):
                 async with self.cluster.patient_client() as client:
                     await self._probe_with(client)
             await asyncio.sleep(POLL_S)

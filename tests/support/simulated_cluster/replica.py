@@ -38,6 +38,7 @@ from .builds import Loader
 from .disk import Interrupted, SimulatedDisk
 from .gateway import Gateway
 from .loop import MS, SECOND
+from .memory import SimulatedMemory
 from .processes import ConsensusProcess, JournalProcess, LogicBell, LogicProcess
 
 EPOCH_NS = 1_800_000_000 * SECOND
@@ -54,6 +55,7 @@ class Replica:
         limbo = self.directory.with_suffix(".removed")
         limbo.mkdir(exist_ok=True)
         self.disk = SimulatedDisk(self.rng, self.reached, limbo)
+        self.memory = SimulatedMemory()
         self.wall_offset_ns = 0
         """How far its wall clock is ahead."""
         self.logic_delay_ns = 0

@@ -5,6 +5,7 @@
     Only skipping ticks give way, and only in an entry for requests.
     The jobs of a schedule run in the order of its runs.
     No command or query overtakes a timer, except within the stated limits: by default, only a tick.
+    While timers wait for memory, only those that free it fire, and requests overtake the others.
 
 They are judged by the table of timers, and by when each leader has applied what. The leader's outlook,
 its paces and its idea of a backlog play no part. promises.py checks that a schedule keeps its rate.
@@ -92,15 +93,25 @@ class TimeRules:
         """By job: the run of a schedule that has started it."""
         self._arrivals = {}
         self._full_until_ns = defaultdict(int)
-        """By replica: the last log time at which it led with a full disk."""
+        """By replica: the last log time at which it led with a full disk, or while timers waited."""
+        self._in_memory_wait = set()
+        """The indexes of the entries that were written while timers waited for memory."""
+        self._last_written = {}
+        """By leader: the end of its log after its last turn, and whether timers waited then."""
 
     # What happens in the cluster
 
     def consensus_ran(self, replica, consensus):
         if (time_ns := _log_time_ns(replica, replica.loop.now_ns)) is None:
             return
-        if consensus.compaction.refusal is not None:
+        waits_for_memory = consensus.time_entries.waits_for_memory
+        if consensus.compaction.refusal is not None or waits_for_memory:
             self._full_until_ns[replica.id] = time_ns
+        last = consensus.raft.log.last
+        before, had_waited = self._last_written.get(replica.id, (last, False))
+        if waits_for_memory or had_waited:
+            self._in_memory_wait.update(range(before + 1, last + 1))
+        self._last_written[replica.id] = last, waits_for_memory
         if consensus.timers_first.phase is Phase.WAITING:
             self.cluster.reached["wait for timers"] += 1
 
@@ -138,6 +149,8 @@ class TimeRules:
             pass
         elif kind == EntryKind.TIME:
             self._judge_time_entry(machine, time_bodies.decode(bytes(body)), took_ns)
+        elif index in self._in_memory_wait:
+            pass
         elif kind == EntryKind.COMMANDS and any(_of_the_app(body, SlotType.COMMAND)):
             self._judge_request(machine, Request(f"a command in entry {index}", time_ns, time_ns))
         timers = machine.state.timers
@@ -163,6 +176,9 @@ class TimeRules:
     def _judge_time_entry(self, machine, body, took_ns):
         if isinstance(body, time_bodies.JobBatch):
             self._judge_job_batch(machine)
+            return
+        if isinstance(body, time_bodies.MemoryWait):
+            self._judge_memory_wait(machine)
             return
         state, fired = machine.state, machine.fired
         if isinstance(body, time_bodies.TimersOnly):
@@ -192,6 +208,14 @@ class TimeRules:
             self._recent.append(Firing(state.index, first_due_ns, methods, bool(overdue)))
         for method in methods:
             self._first_runs.setdefault(method, state.index)
+
+    def _judge_memory_wait(self, machine):
+        self.cluster.reached["wait for memory"] += 1
+        for timer in machine.fired:
+            may_fire = (
+                timer.message_id == EFFECT or machine.app.timers[timer.message_id].method.frees
+            )
+            require(may_fire, f"{timer} fires while timers wait for memory")
 
     def _note_jobs(self, state, fired):
         for id in state.jobs.running:

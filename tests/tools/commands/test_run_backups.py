@@ -36,6 +36,33 @@ def backups(tmp_path):
     return str(folder)
 
 
+class Members:
+    """The two members of CLUSTER, under `leftfold run`."""
+
+    def __init__(self, stack, directory):
+        self.stack, self.directory, self.ports = stack, directory, free_ports("127.0.0.1", 4)
+
+    def run(self, id, *options):
+        with (self.directory / f"{id}.out").open("w") as file, open(os.devnull) as nothing:
+            arguments = "run", APP, "--dir", self.directory / str(id), *options
+            process = start(arguments, (nothing, file, file))
+        self.stack.callback(self.stop, process)
+        return process
+
+    def first_run(self, id, *options):
+        ports = self.ports
+        members = [f"--member={each}=127.0.0.1:{ports[each - 1]}" for each in (1, 2)]
+        addresses = f"--peer-address=127.0.0.1:{ports[id - 1]}", f"--port={ports[id + 1]}"
+        return self.run(id, *members, f"--cluster={CLUSTER}", *addresses, *options)
+
+    def stop(self, process):
+        process.send_signal(signal.SIGINT)
+        process.wait(DEADLINE_S)
+
+    def wait_for(self, id, text):
+        wait_until(lambda: text in (self.directory / f"{id}.out").read_text(), text)
+
+
 def test_a_replica_without_data_or_peers_does_not_start_beside_backups(tmp_path, backups, capsys):
     assert call(["run", APP, "--dir", str(tmp_path / "data"), "--backup", backups]) == 1
 
@@ -55,15 +82,18 @@ def test_only_backups_of_the_same_cluster_keep_members_from_founding_it(tmp_path
         objection(CLUSTER, 1)
 
 
-def test_members_that_cannot_list_the_backups_ask_for_a_restart(tmp_path):
-    members = {id: f"127.0.0.1:{id}" for id in (1, 2, 3)}
-    config = ReplicaConfig(directory=tmp_path / "data", app=APP, members=members)
+@pytest.mark.campaign
+def test_a_member_that_cannot_list_the_backups_holds_the_others_until_it_can(tmp_path):
     not_a_folder = tmp_path / "backups"
     not_a_folder.touch()
+    with ExitStack() as stack:
+        members = Members(stack, tmp_path)
+        members.first_run(1, "--backup", not_a_folder), members.first_run(2)
+        members.wait_for(1, "cannot tell whether it has backups")
+        members.wait_for(2, "starts a new cluster once")
 
-    objection = guard_founding(config, str(not_a_folder), CLUSTER).objection_to_founding
-
-    assert objection.index("start it again") < objection.index("--start-empty")
+        not_a_folder.unlink()
+        members.wait_for(1, "Ready on"), members.wait_for(2, "Ready on")
 
 
 def test_backups_and_history_are_remembered_until_they_are_given_again(tmp_path, backups):
@@ -81,45 +111,23 @@ def test_backups_and_history_are_remembered_until_they_are_given_again(tmp_path,
 
 
 @pytest.mark.campaign
-def test_empty_members_found_no_cluster_until_one_is_told_to(tmp_path, backups):
-    ports = free_ports("127.0.0.1", 4)
-    members = [f"--member={id}=127.0.0.1:{ports[id - 1]}" for id in (1, 2)]
-    members.append(f"--cluster={CLUSTER}")
-
-    def run(id, *options):
-        output = tmp_path / f"{id}.out"
-        with output.open("w") as file, open(os.devnull) as nothing:
-            arguments = "run", APP, "--dir", tmp_path / str(id), *options
-            process = start(arguments, (nothing, file, file))
-        stack.callback(stop, process)
-        return process
-
-    def first_run(id, *options):
-        addresses = f"--peer-address=127.0.0.1:{ports[id - 1]}", f"--port={ports[id + 1]}"
-        return run(id, *members, *addresses, "--backup", backups, *options)
-
-    def stop(process):
-        process.send_signal(signal.SIGINT)
-        process.wait(DEADLINE_S)
-
-    def wait_for(id, text):
-        wait_until(lambda: text in (tmp_path / f"{id}.out").read_text(), text)
-
+def test_empty_members_found_no_cluster_until_the_one_with_backups_is_told_to(tmp_path, backups):
     with ExitStack() as stack:
-        first, second = first_run(1), first_run(2)
-        wait_for(1, "--start-empty"), wait_for(2, "--start-empty")
-        stop(first)
-        run(1, "--start-empty")
-        wait_for(1, "Ready on"), wait_for(2, "Ready on")
+        members = Members(stack, tmp_path)
+        first, second = members.first_run(1, "--backup", backups), members.first_run(2)
+        members.wait_for(1, "--start-empty"), members.wait_for(2, "starts a new cluster once")
+        members.stop(first)
+        members.run(1, "--start-empty")
+        members.wait_for(1, "Ready on"), members.wait_for(2, "Ready on")
 
-        with BlockingClient("127.0.0.1", ports[2], deadline_s=DEADLINE_S) as client:
+        with BlockingClient("127.0.0.1", members.ports[2], deadline_s=DEADLINE_S) as client:
             client.ask("main", ledger.Deposit("alice", 1))
         for id in "12":
             result = run_sql(tmp_path / id, "select count(*) from commands")
             assert (result.rows, result.notes) == ([["1"]], [])
         assert StartOptions.read(tmp_path / "1").backup == backups
 
-        stop(second)
+        members.stop(second)
         wait_until(lambda: not health_of(tmp_path / "1").is_serving, "the loss of the quorum")
         with pytest.raises(OperatorError, match="may lack acknowledged commands"):
             run_sql(tmp_path / "1", "select 1")

@@ -5,7 +5,10 @@ would then serve empty accounts, so it is founded only with the operator's conse
 """
 
 import contextlib
+import threading
+import time
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from attrs import evolve
 
@@ -19,7 +22,13 @@ from ...replicas.lasting_path import lasting_path
 from ...terminal.plurals import counted
 from .run_membership import is_member
 
+if TYPE_CHECKING:
+    from ....runtime.supervisor.supervisor import Supervisor
+
 DEFAULTS = {"backup_every": "1h", "backup_keep": "24h,7d,4w", "keep_before_release": "7d"}
+UNLISTED = "This replica has no data, and cannot tell whether it has backups."
+CONSENT = "To start a new, empty cluster, add --start-empty on each replica that says this."
+LOOK_AGAIN_S = 2.0
 
 
 def lasting_location(location: str | None) -> str | None:
@@ -67,38 +76,57 @@ def _without_backups(
 
 
 def guard_founding(config: ReplicaConfig, location: str, cluster: str) -> ReplicaConfig:
-    """Keep a replica without a log from founding a cluster beside these backups. One with peers
-    still starts, since they may have the log. Raises OperatorError for one without."""
+    """Keep a replica without a log from founding a cluster beside these backups, and from consenting
+    to that. One with peers still starts, since they may have the log. Raises OperatorError for one
+    without."""
     directory, members = config.directory, config.members
     if (directory / IDENTITY_NAME).exists():
         identity = load_identity(directory)
         if not identity.founders or is_member(directory):
             return config
         cluster, members = identity.cluster_id.hex(), members or identity.founders
-    objection = _objection(location, cluster)
+    try:
+        objection = _objection(location, cluster)
+    except OperatorError as error:
+        remedy = "Start it again" if len(members) < 2 else "It goes on"
+        objection = f"{UNLISTED} {error} {remedy} once they can be listed. {CONSENT}"
     if objection and len(members) < 2:
         raise OperatorError(objection)
     return evolve(config, objection_to_founding=objection)
 
 
+def keep_looking(supervisor: "Supervisor", location: str) -> None:
+    """If the backups could not be listed, try again in the background, and restart the replica's
+    processes with the answer."""
+
+    def look() -> None:
+        directory = supervisor.config.directory
+        while True:
+            time.sleep(LOOK_AGAIN_S)
+            with contextlib.suppress(OperatorError):
+                objection = _objection(location, load_identity(directory).cluster_id.hex())
+                break
+            if is_member(directory):
+                return
+        if not is_member(directory):
+            supervisor.config = evolve(supervisor.config, objection_to_founding=objection)
+            supervisor.restart = True
+
+    if supervisor.config.objection_to_founding.startswith(UNLISTED):
+        threading.Thread(target=look, name="look for backups", daemon=True).start()
+
+
 def _objection(location: str, cluster: str) -> str:
     """Why no cluster with this id should be founded beside these backups; empty if one may. A
-    standalone replica gets a random id, so any backup there may be its own."""
+    standalone replica gets a random id, so any backup there may be its own. Raises OperatorError."""
     from ...backups.series import backups_among, local_text
     from ...backups.stores import open_store
 
-    consent = "To start a new, empty cluster, add --start-empty."
-    try:
-        backups = backups_among(open_store(location).sizes(), cluster.lower())
-    except OperatorError as error:
-        return (
-            f"This replica has no data, and cannot tell whether it has backups. {error} It looks "
-            f"only when it starts, so start it again once they can be listed. {consent}"
-        )
+    backups = backups_among(open_store(location).sizes(), cluster.lower())
     if not backups:
         return ""
     newest = local_text(max(backup.taken for backup in backups))
     return (
         f"This replica has no data, but {location} holds {counted(len(backups), 'backup')}, up to "
-        f"{newest}. Mount the replica's volume, or use `leftfold restore`. {consent}"
+        f"{newest}. Mount the replica's volume, or use `leftfold restore`. {CONSENT}"
     )

@@ -28,6 +28,7 @@ class Replica:
 
     def __init__(self, limit=1_000):
         self.limit, self.now_ns, self.commands, self.reports, self.asked = limit, 0, 0, [], []
+        self.has_timers = True
         self.words = {PID: 1, EVENT_BYTES: 0, MAY_ARCHIVE: 0, OWED_COUNT: 0}
         counters = defaultdict(lambda: SimpleNamespace(set=lambda _: None))
         self.room = MemoryRoom(
@@ -41,6 +42,8 @@ class Replica:
     def refuses(self, used, reusable=None, commands=1):
         self.usage = Usage(used * MIB, used * MIB, self.limit * MIB, "a test")
         self.now_ns, self.commands = self.now_ns + 1_000_000_000, self.commands + commands
+        if self.has_timers:
+            self.room.timers_index = self.commands
         if reusable is not None:
             self.room.poll(self.now_ns, self.commands, self.commands)
             self.room.measured(reusable * MIB, 0)
@@ -68,6 +71,15 @@ def test_timers_wait_once_they_have_used_a_part_of_the_reserve():
     assert replica.refuses(980) and replica.room.timers_wait
 
 
+def test_timers_do_not_wait_for_what_others_have_added():
+    replica = Replica()
+    replica.has_timers = False
+    assert all(replica.refuses(mib) for mib in (900, 900, 940))
+    assert replica.room.posts_wait and not replica.room.timers_wait
+    replica.has_timers = True
+    assert [mib for mib in (945, 951) if replica.refuses(mib) and replica.room.timers_wait] == [951]
+
+
 def test_timers_do_not_take_what_an_exporter_frees_until_commands_are_accepted():
     replica = Replica()
     replica.words[EVENT_BYTES] = 500 * MIB
@@ -88,7 +100,7 @@ def test_a_refusal_names_what_the_cluster_owes():
     replica.words |= {EVENT_BYTES: 500 * MIB, OWED_COUNT: 12_000}
     assert replica.refuses(900)
     assert "500 MiB of events wait" in replica.room.refusal
-    assert "12,000 effects and results wait" in replica.room.refusal
+    assert "12,000 effects, results and timers wait" in replica.room.refusal
 
 
 def test_a_large_limit_holds_back_two_gibibytes():

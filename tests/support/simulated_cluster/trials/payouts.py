@@ -25,7 +25,7 @@ from generated_apps.payout_releases import (
     source_of,
 )
 
-from leftfold import DiskFull, Rejected
+from leftfold import DiskFull, MemoryFull, Rejected
 from leftfold.actors.machine_state.pending_effects import EFFECT, decode_effect
 from leftfold.actors.system_messages import job_requests, operator_requests
 from leftfold.actors.system_messages import system_requests as requests
@@ -229,7 +229,7 @@ class Operator:
                         await asyncio.gather(*(self._transfer(client, key) for key in some))
 
     async def _transfer(self, client, key):
-        with contextlib.suppress(DiskFull):
+        with contextlib.suppress(DiskFull, MemoryFull):
             lease = await client.ask(NO_KEY, requests.LeaseEffect(key))
             if lease.effect is None:
                 return
