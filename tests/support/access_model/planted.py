@@ -27,7 +27,6 @@ from leftfold.actors.machine_state.first_events import FirstEvents
 from leftfold.actors.machine_state.wills import Wills
 from leftfold.actors.mistakes import open_access
 from leftfold.actors.protocol.rules import Rules
-from leftfold.actors.system_messages.access_requests import SessionOwner
 from leftfold.actors.system_messages.web_requests import Existence, FindActor
 from leftfold.runtime.client import asyncio_client, callers
 from leftfold.runtime.consensus.read_times import ReadTimes
@@ -39,7 +38,6 @@ from leftfold.runtime.web.access.gate import UNMARKED_WILL, Gate
 from leftfold.runtime.web.access.policy import Policy, Verdict
 from leftfold.runtime.web.access.principal import Principal
 from leftfold.runtime.web.access.user_reserve import UserReserve
-from leftfold.runtime.web.cluster.cluster_calls import ClusterCalls
 from leftfold.runtime.web.events import event_stream
 from leftfold.runtime.web.http import server_sent_events
 from leftfold.runtime.web.http.http_api import HttpApi
@@ -134,13 +132,7 @@ def guest_continues_a_users_session():
 
 @planted(steps.anticipate_session)
 def guest_takes_a_session_before_its_user():
-    async def without_alias(ask, calls, request):
-        index, answer = await ask(calls, request)
-        if isinstance(answer, SessionOwner):
-            answer = SessionOwner(answer.has_caller, answer.checks_marks, uses_alias=False)
-        return index, answer
-
-    return wrapped(ClusterCalls, "system_query", without_alias)
+    return guest_continues_a_users_session()
 
 
 @planted(steps.revoke)
