@@ -64,9 +64,10 @@ pytestmark = pytest.mark.parametrize("call", ["find", "count"])
         ("price=0.1", 0),
     ],
 )
-def test_an_impossible_value_fails_the_command(call, conditions, count):
+@pytest.mark.parametrize("strict", [True, False])
+def test_an_impossible_value_fails_the_command(call, conditions, count, strict):
     with pytest.raises(ActorFailed, match=r"find: .*Rental\.\w+ never equals .*: pass "):
-        Folded(app).at(Rental, "r").look_up(call, conditions)
+        Folded(app, strict=strict).at(Rental, "r").look_up(call, conditions)
     if "riders" not in conditions:  # An index converts the text.
         assert Folded(app, rules=15).at(Rental, "r").look_up(call, conditions) == count
 
