@@ -56,7 +56,6 @@ from .fields.text_keys import Key, key_as_sent
 from .limits import HOLDS_MAX, MESSAGE_BYTES_MAX, SMALL_MESSAGE_BYTES_MAX, Limits
 from .machine_state.jobs import Job, Origin, StoredJob
 from .machine_state.pending_effects import EFFECT, NEVER_NS, PendingEffect
-from .machine_state.state import State
 from .machine_state.ticks import tick_after, tick_at
 from .machine_state.timer_causes import cause_of, due_ns_of, inherited_cause
 from .machine_state.timers import Schedule, Timer
@@ -89,6 +88,7 @@ from .schema.routes import ActorType, Route, encode_body, encode_key
 
 if TYPE_CHECKING:
     from .app import App
+    from .machine_state.state import State
 
 R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1
@@ -147,7 +147,7 @@ class SetTimer:
         call = self.actor_type, self.key, self.message_id, self.body
         return Timer(self.id, self.deadline_ns, *call, self.cause, self.tick)
 
-    def commit(self, state: State) -> None:
+    def commit(self, state: "State") -> None:
         """Set the timer, unless its actor has been deleted."""
         if self.key in state.actors[self.actor_type]:
             state.timers.restore(self.as_timer(), self.effect)
@@ -246,7 +246,7 @@ class Context:
     """
 
     _app: "App"
-    _state: State
+    _state: "State"
     _limits: Limits
     _seed: int
     # The three words of the machine's position; the second is the ordinal.
@@ -1004,7 +1004,7 @@ def hash_of(identity: object) -> bytes:
     return hasher.digest()
 
 
-def effect_key(state: State, origin: object) -> str:
+def effect_key(state: "State", origin: object) -> str:
     """A key for an effect with this origin that no pending effect uses. It is a UUID, since some
     services accept no other idempotency keys."""
     while True:

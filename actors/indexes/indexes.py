@@ -7,7 +7,7 @@ machine is created, so snapshots do not contain it. index_updates.c keeps it up 
 
 from collections.abc import Container
 from functools import partial
-from typing import Any, TypeVar, cast, overload
+from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
 
 import attrs
 from msgspec import inspect
@@ -15,7 +15,6 @@ from msgspec import inspect
 from .. import _native
 from ..codec.message_codec import KINDS
 from ..errors import DefinitionError, IndexViolated, Rejected
-from ..machine_state.state import State
 from ..protocol.plain_text import shown
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType, decode_key
@@ -24,6 +23,9 @@ from ..transaction.shapes import slot_owner
 from .indexed_fields import IndexedField, indexed_field
 from .keys import order_of, rank_of_parts
 from .late_rejections import explain_late_rejection
+
+if TYPE_CHECKING:
+    from ..machine_state.state import State
 
 T = TypeVar("T")
 DUPLICATES_SHOWN_MAX = 5
@@ -184,7 +186,7 @@ def _check_compound(cls: type, compound: object) -> None:
         )
 
 
-def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
+def in_service(actor: ActorType, state: "State") -> Table[bytes, object]:
     """The instances to index. Replicas may disagree about those that are quarantined."""
     instances = state.actors.get(actor.id) or Table[bytes, object]()
     if actor.indexes and any(id == actor.id for id, _ in state.quarantined):
@@ -195,7 +197,11 @@ def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
 
 
 def index_one(
-    built: dict[int, dict[str, _native.Index]], state: State, name: tuple[int, bytes], *, adds: bool
+    built: dict[int, dict[str, _native.Index]],
+    state: "State",
+    name: tuple[int, bytes],
+    *,
+    adds: bool,
 ) -> bool:
     """Between transactions: add or remove the entries of an actor, if it is in service. Returns
     whether its unique values are still unique. Raises TypeError for a value that no index can hold."""
@@ -209,7 +215,7 @@ def index_one(
 
 def build(
     actor: ActorType,
-    state: State,
+    state: "State",
     rules: Rules,
     *,
     checks: bool = False,
