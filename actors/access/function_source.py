@@ -6,8 +6,8 @@ A source may be missing, or have changed since its import, so nothing replicated
 import ast
 import linecache
 import warnings
-from collections import ChainMap, defaultdict
-from collections.abc import Mapping
+from collections import ChainMap
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from types import CodeType, FunctionType
@@ -21,7 +21,7 @@ _known = WeakKeyDictionary[FunctionType, Definition | None]()
 def definition_of(function: FunctionType) -> Definition | None:
     """None if its source cannot be found. The answer is kept, since the file may change later."""
     if function not in _known:
-        _known[function] = _find(function.__code__, _definitions_in(_source_of(function)))
+        _known[function] = _find(function.__code__, _parsed(_source_of(function)))
     return _known[function]
 
 
@@ -56,24 +56,35 @@ def _source_of(function: FunctionType) -> str:
 
 
 @lru_cache(8)
-def _definitions_in(source: str) -> dict[tuple[str, int], list[Definition]]:
-    """By name and line. An outer one precedes those within it."""
+def _parsed(source: str) -> ast.Module:
+    """Empty if it cannot be parsed."""
     try:
         with warnings.catch_warnings(action="ignore"):
-            tree = ast.parse(source)
+            return ast.parse(source)
     except (SyntaxError, ValueError, RecursionError):
-        return {}
-    definitions = defaultdict[tuple[str, int], list[Definition]](list)
-    for node in ast.walk(tree):
+        return ast.Module([], [])
+
+
+def _definitions_around(line: int, module: ast.Module) -> Iterator[Definition]:
+    """An outer one precedes those within it. Statements on other lines are skipped, which saves time."""
+    nodes: list[ast.AST] = [module]
+    for node in nodes:  # It grows meanwhile.
         if isinstance(node, Definition):
-            definitions[_name_and_line(node)].append(node)
-    return definitions
+            yield node
+        nodes += (child for child in ast.iter_child_nodes(node) if _may_include(child, line))
 
 
-def _find(
-    code: CodeType, definitions: dict[tuple[str, int], list[Definition]]
-) -> Definition | None:
-    found = definitions.get((code.co_name, code.co_firstlineno), [])
+def _may_include(node: ast.AST, line: int) -> bool:
+    if not isinstance(node, ast.stmt):
+        return True
+    first = min(each.lineno for each in (node, *getattr(node, "decorator_list", ())))
+    return first <= line <= (node.end_lineno or line)
+
+
+def _find(code: CodeType, module: ast.Module) -> Definition | None:
+    definitions = _definitions_around(code.co_firstlineno, module)
+    wanted = code.co_name, code.co_firstlineno
+    found = [each for each in definitions if _name_and_line(each) == wanted]
     if len(found) > 1:
         found = [each for each in found if isinstance(each, ast.Lambda) and _holds(each.body, code)]
     return found[-1] if found else None

@@ -10,10 +10,10 @@ import inspect
 from collections.abc import Iterator
 from types import FunctionType
 
-from ..access.function_source import Definition, definition_of, variables_of
+from ..access.function_source import Definition, variables_of
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
-from .app_code import AppCode
+from .app_code import AppCode, syntax_of
 
 PARTS_OF_A_DATE = frozenset(
     (
@@ -36,7 +36,7 @@ def refuse_utc_dates(code: AppCode) -> None:
     for function in code.functions:
         if "schedule" not in function.__code__.co_names:
             continue
-        for call in filter(_is_zoned_schedule, _calls_in(definition_of(function))):
+        for call in filter(_is_zoned_schedule, _calls_in(syntax_of(function))):
             message = call.args[0]
             if isinstance(message, ast.Call) and (method := _callee(code, function, message)):
                 for place in _DateSearch(code, method).places():
@@ -109,7 +109,7 @@ class _DateSearch:
 
     def _search(self, function: FunctionType, parameters: frozenset[str]) -> Iterator[Place]:
         """`parameters` are those that get a time in UTC."""
-        definition = definition_of(function)
+        definition = syntax_of(function)
         if definition is None or (function, parameters) in self._seen:
             return
         self._seen.add((function, parameters))

@@ -5,6 +5,7 @@ stores one therefore need not search its actor for another place of it (shared_o
 is missing here gets the same verdict, only later.
 """
 
+import builtins
 import gc
 import sys
 from collections import OrderedDict, defaultdict, deque
@@ -16,6 +17,7 @@ from ..plain.mentions import is_library, packages_of
 from ..table import Table
 
 HOLDERS = (dict, defaultdict, OrderedDict, MappingProxyType, list, tuple, deque, Table, CellType)
+CODE = (ModuleType, FunctionType)
 
 
 class Constants:
@@ -35,23 +37,31 @@ class Constants:
 
     def _records_in(self, level: list[object]) -> Iterator[object]:
         """Breadth first, and by class, since a catalog may have very many values."""
-        seen: set[int] = set()
+        seen = {id(vars(builtins))}
         while level:
-            classes = {*map(type, level)}
-            code = {
-                cls for cls in classes if cls in (ModuleType, FunctionType) or type in cls.__mro__
-            }
-            data = {cls for cls in classes - code if cls in HOLDERS or self._is_own(cls)}
             entered = {
-                id(value): value
-                for value in level
-                if (type(value) in data or (type(value) in code and self._is_own(value)))
-                and id(value) not in seen
+                id(value): value for value in self._holders_in(level) if id(value) not in seen
             }
             seen.update(entered)
-            records = {*filter(is_record, data)}
+            records = {*filter(is_record, {*map(type, entered.values())})}
             yield from (value for value in entered.values() if type(value) in records)
             level = gc.get_referents(*entered.values())
+
+    def _holders_in(self, values: list[object]) -> Iterator[object]:
+        """The app's containers, objects, classes and modules. A function stands for its variables."""
+        classes = {*map(type, values)}
+        data = {cls for cls in classes if cls in HOLDERS or self._is_own(cls)}
+        code = {cls for cls in classes if cls in CODE or issubclass(cls, type)}
+        for value in values:
+            if type(value) not in code:
+                if type(value) in data:
+                    yield value
+            elif not self._is_own(value):
+                continue
+            elif isinstance(value, FunctionType):
+                yield from filter(None, (sys.modules.get(value.__module__), value.__closure__))
+            else:
+                yield value
 
     def _is_own(self, thing: object) -> bool:
         module = thing if type(thing) is ModuleType else getattr(thing, "__module__", None)
