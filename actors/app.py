@@ -36,6 +36,7 @@ from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
 from .mistakes import refuse_mistakes
 from .notices.limit_warnings import RESULT_REMEDY
+from .plain.constants import Constants
 from .plain.contents import Contents
 from .plain.marked_methods import check_marked_methods
 from .plain.mentions import classes_named_by
@@ -61,7 +62,6 @@ from .schema.routes import (
     reply_types,
 )
 from .schema.schema import schema_of
-from .transaction.constants import Constants
 from .transaction.shapes import Shapes
 
 BUILD_MAX = 200

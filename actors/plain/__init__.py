@@ -6,6 +6,7 @@ tuple_key_decoding.c  turns the usual tuple keys from JSON into tuples
 inheritance.py   mixins and abstract bases
 pickling.py      lets `pickle` find those classes
 mentions.py      finds the events and effects that an actor's code names
+constants.py     the records that an app's modules hold, and so no actor does
 unsent.py        refuses code that builds a message and drops it
 marked_methods.py  refuses methods and decorators whose source shows a mistake
 result_methods.py  refuses @on_result methods that would mistake or miss an outcome

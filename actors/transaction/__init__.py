@@ -17,7 +17,6 @@ check_value.c      whether a snapshot can hold a written value
 conversion.py      gives a value its declared type, unless a later command could tell
 shared_objects.c   finds a mutable object in two places of an actor
 used_items.c       the items that a command has used, which guide that search
-constants.py       the app's own records, which need no search
 hook_runs.py       runs validators and `__post_init__` on what has changed
 adopt_value.c      makes that value a part of the state
 

@@ -1,8 +1,8 @@
 """The records that an app's modules hold when its App is created.
 
 A commit copies whatever has a second reference, so no actor ever holds one of these. A command that
-stores one therefore need not search its actor for another place of it (shared_objects.c). A record that
-is missing here gets the same verdict, only later.
+stores one need not search its actor for another place of it (transaction/shared_objects.c). A record
+that is missing here gets the same verdict, only later.
 """
 
 import builtins
@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterator
 from types import CellType, FunctionType, MappingProxyType, ModuleType
 
 from ..codec.records import is_record
-from ..plain.mentions import is_library, packages_of
 from ..table import Table
+from .mentions import is_library, packages_of
 
 HOLDERS = (dict, defaultdict, OrderedDict, MappingProxyType, list, tuple, deque, Table, CellType)
 CODE = (ModuleType, FunctionType)
