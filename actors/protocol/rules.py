@@ -488,9 +488,9 @@ class Rules:
     command succeeded without that part."""
     lost_work_noticed = Rule(16)
     """A job skips an actor that was deleted and created again, also when it is retried. `then=self.finish()`
-    fails, and so do a filter by None on a field that is never None, and a final method that ignores an
-    incomplete job. A result of `GaveUp` has no truth, and a refused webhook without a method is given
-    up. Before, each counted as a success."""
+    fails, and so do a filter by None on a field that is never None, a filter after a migration's first
+    backfill, and a final method that ignores an incomplete job. A result of `GaveUp` has no truth, and
+    a refused webhook without a method is given up. Before, each counted as a success."""
     rollbacks_never_lower_version = Rule(16)
     """Every rollback keeps the cluster version. Before, one to a build that had last run under
     version 11 or earlier returned to that version."""
@@ -502,7 +502,8 @@ class Rules:
     """A command fails if a value would not stay what it is: one that is stored as an unequal one or
     loses its time zone, a mutable object in two places of an actor, an attribute that is no field, any
     state that a hook changes when it runs again, or a subclass's instance that is passed to a method.
-    So does a lookup by a value that its field cannot hold. Before, each got a warning at most.
+    So does a lookup by a value that its field cannot hold, and a typed error whose field would arrive
+    as its default. Before, each got a warning at most.
 
     A request or a correction is refused for an extreme number (schema/extreme_numbers.py), a hook
     changes no decoded message, and a stored constant is a copy. Before, only a web server refused
