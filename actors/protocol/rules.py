@@ -517,7 +517,7 @@ class Rules:
     nothing is skipped. Before, there were at most 64, and such a message became a dead letter."""
     access_offered = Rule(16)
     """`to=None` fails, `context.rng` is secret, and a violated constraint does not quote the value. In
-    a build that was written for this version, a client's query applies the guards of nested queries,
+    a build that was written for this version, a client's request applies the guards of nested queries,
     and a function's web event needs receivers. Before, each gave away more than a guard had offered."""
     owed_work_kept = Rule(16)
     """Given-up effects, dropped results and timers, and holds of posts have no limit, and a hold of

@@ -36,7 +36,6 @@ def active_build_of(machine: Machine) -> ActiveBuild:
         refusal=machine.refused_build,
         dropped="; ".join(machine.dropped_values),
         previous_rules=0 if previous is None else previous.rules,
-        is_previous_withdrawn=previous is not None and previous.is_called(state.withdrawn_build),
         has_sources=bool(build.sources),
         frees=frees,
         frees_by_name={name: id for id, cls in frees.items() for name in message_names(cls)[:1]},

@@ -62,8 +62,6 @@ class ActiveBuild:
     """Why the previous build can no longer be imported here; empty if it can."""
     previous_rules: int = field(default=0, kw_only=True)
     """The cluster version after a rollback."""
-    is_previous_withdrawn: bool = field(default=False, kw_only=True)
-    """Whether a rollback has made it active, so that another one would undo that."""
     is_first: bool = False
     """Whether this is the first build that the log names, after entries whose build it does not
     keep. A snapshot must cover those before other code can start here."""

@@ -146,12 +146,6 @@ def upgrade(
     failure = "" if wait is None else wait_for_build(cluster, build_named(wait), timeout)
     addresses = cluster.addresses(changes=back or now)
     leader, members = find_leader(addresses)
-    if back and members.get("is_previous_withdrawn"):  # A leader of 0.10.0 does not say.
-        raise OperatorError(
-            f"Build {members['withdrawn_build']} has been rolled back already, and another rollback "
-            "would return to it. If you want that, start the voters with its code, unless they "
-            "still have it, and run `leftfold upgrade --now`."
-        )
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):
         operation = "back" if back else "now"

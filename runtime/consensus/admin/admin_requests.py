@@ -305,7 +305,6 @@ class AdminRequests:
             "build": str(Build.read(active.names)),
             "build_data": Build.read(active.names).data,
             "withdrawn_build": active.withdrawn,
-            "is_previous_withdrawn": active.is_previous_withdrawn,
             "refused_build": active.refused,
             "rules": active.rules,
         }

@@ -289,8 +289,6 @@ def test_an_operator_rolls_a_build_back_and_forward(
         back = report_of("--back", "--drop-values")
         assert back["build"] == first
         assert "`leftfold upgrade --now` activates it" in back["next"]
-        again = upgrade(tmp_path, "--dir", directory, "--back", code=1)
-        assert f"Build {second} has been rolled back already" in again.stderr
         assert report_of()["next"] == back["next"]
         assert sold(running.port) == 40
         status = [sys.executable, "-m", "leftfold.tools", "status", str(directory)]
