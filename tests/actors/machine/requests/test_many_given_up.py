@@ -9,15 +9,18 @@ import pytest
 
 from leftfold import Actor, App, Effect, Folded, Rejected, Retry, command, effect, timer
 from leftfold.actors.machine.quarantines import QuarantineRecord
+from leftfold.actors.machine_state.pending_effects import EFFECT
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.failure import Code
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.time_bodies import Sweep
+from leftfold.actors.protocol.time_bodies import Paced, Sweep
 from leftfold.actors.system_messages import effect_requests
 from leftfold.actors.system_messages import system_requests as requests
 
 USERS, ITEMS_PER_USER, RETRIED = 10_000, 100, 100
 PAUSE_MAX_MS = 50
+PACE = 512
+"""About as many as a leader puts into an entry of 20 ms."""
 SECOND_NS = 10**9
 
 
@@ -76,8 +79,9 @@ class Steps:
         for number in range(USERS):
             self.timed("start", self.fold.ask, str(number), message)
         self.fold.time_ns += 61 * SECOND_NS
+        body = Paced(dict.fromkeys([EFFECT, *self.fold.app.timers], PACE)).encode()
         while self.timers.by_id:
-            self.timed("shelving", self.fold.apply, EntryKind.TIME, b"")
+            self.timed("shelving", self.fold.apply, EntryKind.TIME, body)
         assert self.timers.owed_count == USERS * ITEMS_PER_USER
 
     def disturb(self):
