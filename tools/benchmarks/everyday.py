@@ -17,7 +17,7 @@ import time
 from collections.abc import Callable, Generator, Iterable
 from contextlib import ExitStack, contextmanager
 from decimal import Decimal
-from itertools import count
+from itertools import count, product
 from pathlib import Path
 from statistics import geometric_mean, median
 from typing import Annotated, Any
@@ -131,10 +131,12 @@ def run_all(
     samples = {side: {name: list[float]() for name in names} for side, (_, names) in sides.items()}
     with ExitStack() as stack:
         workers = {side: stack.enter_context(worker) for side, (worker, _) in sides.items()}
-        for name in loads * max(1, commands // ENTRY_COMMANDS):
-            for side, measure in workers.items():
+        order = [*workers]
+        for _ in range(max(1, commands // ENTRY_COMMANDS)):
+            for name, side in product(loads, order):
                 if name in samples[side]:
-                    samples[side][name].append(measure(name))
+                    samples[side][name].append(workers[side](name))
+            order.reverse()  # The first side warms the processor up for the others.
     results: dict[str, Any] = {
         side: {name: median(values) for name, values in by_load.items()}
         for side, by_load in samples.items()

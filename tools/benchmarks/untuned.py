@@ -72,8 +72,10 @@ def _measure(app: str, weeks: int, per_day: int, baseline: Path | None) -> dict[
             side: stack.enter_context(_start(release, kind, app, per_day, days))
             for side, (release, kind) in sides.items()
         }
+        order = [*workers]
         for day in range(days):
-            reports = {side: _next_day(worker) for side, worker in workers.items()}
+            reports = {side: _next_day(workers[side]) for side in order}
+            order.reverse()  # The first side warms the processor up for the others.
             assert all(each["calls"] == reports["ours"]["calls"] for each in reports.values())
             if day >= WARM_UP_DAYS:
                 calls.update(reports["ours"]["calls"])
