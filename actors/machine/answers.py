@@ -71,10 +71,13 @@ class Answers:
         if type(error) is Rejected or not self._rules.typed_rejections:
             return REJECTED, 0, encoded_text(reason_of(error), self._limits.reason_bytes_max)
         bytes_max = min(self._limits.reply_bytes_max, OUTSIDE_BYTES_MAX)
-        is_filtered = self._rules.replies_filtered
         try:
             body = encode_rejection(
-                error, self.reason_bytes_max, bytes_max, is_filtered=is_filtered
+                error,
+                self.reason_bytes_max,
+                bytes_max,
+                is_filtered=self._rules.replies_filtered,
+                is_exact=self._rules.values_unchanged,
             )
         except WrongReply as wrong:
             return self.text(Status.FAILED, f"{Code.WRONG_REPLY} {describe_error(wrong)}")

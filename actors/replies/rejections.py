@@ -24,7 +24,6 @@ from ..errors import Rejected, annotated_fields, is_field_name
 from ..fields.field_rules import check_types
 from ..message import make_message
 from ..notices.app_warnings import warn
-from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import WrongReply, describe_error, encoded_text, reason_of, supply_reason
 from ..protocol.rejection import DETAILS_FOLLOW, Details, details_in, reason_in
 from ..protocol.rules import code_of_a_log
@@ -131,10 +130,15 @@ def _codecs_of(error: Rejected) -> dict[str, FieldCodec | str]:
 
 
 def encode_rejection(
-    error: Rejected, reason_bytes_max: int, bytes_max: int, *, is_filtered: bool = True
+    error: Rejected,
+    reason_bytes_max: int,
+    bytes_max: int,
+    *,
+    is_filtered: bool = True,
+    is_exact: bool = False,
 ) -> bytes:
     """The body of the reply. `is_filtered`: the records in its fields lose what they do not declare.
-    Raises WrongReply if a client would take a field's default for its value."""
+    `is_exact`: raise WrongReply if a client would take a field's default for its value."""
     supply_reason(error)
     reason, cls = encoded_text(reason_of(error), reason_bytes_max), type(error)
     if cls is Rejected:
@@ -153,7 +157,7 @@ def encode_rejection(
         except MemoryError:
             raise
         except Exception as problem:  # noqa: BLE001 (a property or a validator may raise anything)
-            if RUNNING_ENTRY.rules.values_unchanged and _hides_default(error, name):
+            if is_exact and _hides_default(error, name):
                 raise WrongReply(
                     f"the `{name}` of {name_of(cls)} is too large or not of its declared type, so "
                     "clients would get its default: convert it, or declare its own type"
@@ -172,11 +176,18 @@ def encode_rejection(
 
 
 def _hides_default(error: Rejected, name: str) -> bool:
-    """Whether an error has its own value for a declared field, and its class has another."""
+    """Whether an error has its own value for a declared field, and its class has another. Identity
+    cannot decide that, since a restore changes it."""
     cls = type(error)
     if name not in fields_of(cls) or name not in vars(error) or not hasattr(cls, name):
         return False
-    return vars(error)[name] is not getattr(cls, name)
+    value, default = vars(error)[name], getattr(cls, name)
+    try:
+        return type(value) is not type(default) or bool(value != default)
+    except MemoryError:
+        raise
+    except Exception:  # noqa: BLE001 (the app's `__eq__` may raise anything)
+        return True
 
 
 def decode_rejection(body: bytes, message: type | None = None) -> Rejected:

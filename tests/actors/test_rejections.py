@@ -168,6 +168,14 @@ def test_a_field_that_would_arrive_as_its_default_fails_the_call(strict):
         Folded(app, rules=15).at(Till, "a").pay()
 
 
+def test_a_field_that_equals_its_default_may_be_left_out():
+    class Short(Rejected):
+        missing: int = 0.5
+
+    with pytest.warns(AppWarning, match="W201"):
+        assert raised_by(Short("no", missing=float("0.5"))).missing == 0.5
+
+
 def test_the_constructor_names_a_wrong_field():
     with pytest.raises(TypeError, match="OverBudget has no field exces"):
         OverBudget(exces=1, lines=[])

@@ -21,7 +21,7 @@ from ....actors.fields.arguments import built_from_msgpack
 from ....actors.fields.constraints import all_members
 from ....actors.fields.constructors import needs_constructors
 from ....actors.limits import OUTSIDE_BYTES_MAX, Limits
-from ....actors.protocol.failure import describe_error, encoded_text
+from ....actors.protocol.failure import WrongReply, describe_error, encoded_text
 from ....actors.protocol.slot_layout import COMMAND, Status
 from ....actors.replies.rejections import encode_rejection
 from ....actors.schema.extreme_numbers import extreme_number, may_be_extreme
@@ -97,7 +97,10 @@ def _constructed(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
 
 def rejected(error: Rejected) -> Outcome:
     """The outcome of a request that a constructor has rejected, as if its handler had."""
-    body = encode_rejection(error, REASON_BYTES_MAX, OUTSIDE_BYTES_MAX)
+    try:
+        body = encode_rejection(error, REASON_BYTES_MAX, OUTSIDE_BYTES_MAX, is_exact=True)
+    except WrongReply as wrong:
+        return Outcome(Status.FAILED, 0, 0, encoded_text(describe_error(wrong), REASON_BYTES_MAX))
     return Outcome(Status.REJECTED, 0, 0, body)
 
 

@@ -1,7 +1,11 @@
 """The columns that C fills hold what Python reads from the same slots."""
 
+from datetime import timedelta
+
+import pytest
 from samples.arrivals_log import arrivals_log
 
+from leftfold import Actor, App, Folded, Rejected, command, timer
 from leftfold.actors import _native
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.slot_layout import SlotType, parse_event
@@ -10,9 +14,9 @@ from leftfold.tools.history.batches import Events, StepBatch, by_group, empty
 from leftfold.tools.history.steps import Step, Steps, Via
 
 
-def replayed():
+def replayed(fold=None):
     """Each entry with its body, its outputs, and the `Steps` that follows the machine."""
-    fold = arrivals_log()
+    fold = fold or arrivals_log()
     machine = Machine(fold.machine.app.written, fold.machine.limits, fold.machine.seed)
     steps = Steps(machine)
     for index, logged in enumerate(fold.log, 1):
@@ -42,6 +46,28 @@ def test_a_batch_has_the_same_steps():
     merged = batch.merged(map(row, *batch.commands), others)
     assert len(batch.commands.kind) > 10
     assert repr(merged) == repr(expected)
+
+
+@pytest.mark.filterwarnings("ignore::leftfold.testing.AppWarning")
+def test_a_timer_is_shown_although_no_client_could_get_its_error():
+    class Short(Rejected):
+        missing: int = 0
+
+    class Bill(Actor[str]):
+        @command
+        def open(self) -> None:
+            self.context.set_timer(Bill.collect(), after=timedelta(seconds=1))
+
+        @timer
+        def collect(self) -> None:
+            raise Short("no money", missing=2.5)
+
+    fold = Folded(App(actors=[Bill]))
+    fold.at(Bill, "a").open()
+    fold.advance(timedelta(seconds=2))
+
+    *_, last = (step for *applied, steps in replayed(fold) for step in steps.of(*applied))
+    assert (last.via, last.status, last.reason) == (Via.TIMER, "REJECTED", "no money")
 
 
 def test_the_columns_of_events():

@@ -6,7 +6,7 @@ import pytest
 from jsonschema import Draft202012Validator
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold import App, BadRequest, Folded
+from leftfold import App, BadRequest, Folded, Rejected
 from leftfold.actors.access.private_events import may_receive
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.protocol import slot_layout
@@ -387,3 +387,11 @@ def test_what_a_hook_or_a_default_fills_in_is_shown_as_declared(release, hint, v
 
     for each in shown:
         assert b"ann" in each and b"SECRET" not in each
+
+
+def test_a_constructors_error_fails_the_call_if_its_field_would_arrive_as_the_default():
+    class Short(Rejected):
+        missing: int = 0
+
+    outcome = rejected(Short("no", missing=2.5))
+    assert outcome.status == Status.FAILED and b"`missing` of Short" in outcome.body
