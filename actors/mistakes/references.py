@@ -113,12 +113,14 @@ class References:
         return value if is_namespace and self._code.is_own(value) else None
 
     def _member_called_by(self, call: ast.Call) -> Any:
+        """Only a call through `self` runs a handler. One such as `Order.pay(...)` makes a message."""
         match call.func:
             case ast.Name(id=name) if name not in self._locals:
-                return function_of(self._variables.get(name))
-            case ast.Attribute(value=inner, attr=name):
-                owner = self._owner if self.is_self(inner) else self.namespace(inner)
-                return function_of(owner and getattr_static(owner, name, None))
+                return self._variables.get(name)
+            case ast.Attribute(value=inner, attr=name) if self.is_self(inner):
+                return function_of(getattr_static(self._owner, name, None))
+            case ast.Attribute(value=inner, attr=name) if owner := self.namespace(inner):
+                return getattr_static(owner, name, None)
             case _:
                 return None
 
