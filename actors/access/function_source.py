@@ -21,7 +21,7 @@ _known = WeakKeyDictionary[FunctionType, Definition | None]()
 def definition_of(function: FunctionType) -> Definition | None:
     """None if its source cannot be found. The answer is kept, since the file may change later."""
     if function not in _known:
-        _known[function] = _find(function.__code__, _parsed(_source_of(function)))
+        _known[function] = _find(function.__code__, parsed(_source_of(function)))
     return _known[function]
 
 
@@ -30,6 +30,12 @@ def body_of(definition: Definition) -> list[ast.stmt]:
     if isinstance(definition, ast.Lambda):
         return [ast.Return(definition.body)]
     return definition.body if ast.get_docstring(definition) is None else definition.body[1:]
+
+
+@lru_cache(32)
+def nodes_in(definition: Definition) -> tuple[ast.AST, ...]:
+    """In the order of `ast.walk`, which is too slow to repeat for each check."""
+    return tuple(ast.walk(definition))
 
 
 def variables_of(function: FunctionType) -> Mapping[str, object]:
@@ -56,7 +62,7 @@ def _source_of(function: FunctionType) -> str:
 
 
 @lru_cache(8)
-def _parsed(source: str) -> ast.Module:
+def parsed(source: str) -> ast.Module:
     """Empty if it cannot be parsed."""
     try:
         with warnings.catch_warnings(action="ignore"):

@@ -11,8 +11,9 @@ from contextlib import suppress
 from functools import cached_property
 from types import FunctionType
 from typing import TYPE_CHECKING
+from weakref import WeakKeyDictionary
 
-from ..access.function_source import Definition, definition_of
+from ..access.function_source import Definition, definition_of, nodes_in
 from ..app_modules.class_scope import own_annotations
 from ..app_modules.lazy_imports import names_in
 from ..codec.records import HOOKS, field_names, is_record
@@ -28,6 +29,7 @@ CLASS_HOOKS = ("__init_subclass__", "__set_name__")
 CONSTRUCTORS = ("__new__", "__init__", *HOOKS)
 DOTTED = re.compile(r"(\w+)\.(\w+)")
 CALLED_NAME = re.compile(r"(\w+)\(")
+_syntax = WeakKeyDictionary[FunctionType, Definition | None]()
 
 
 class AppCode:
@@ -129,7 +131,7 @@ class AppCode:
     def assigns(self, attribute: str) -> bool:
         """Whether any function assigns to an attribute of this name."""
         functions = self.functions_naming(attribute)
-        nodes = (node for _, definition in functions for node in ast.walk(definition))
+        nodes = (node for _, definition in functions for node in nodes_in(definition))
         targets = (node for node in nodes if isinstance(node, ast.Attribute))
         return any(each.attr == attribute and isinstance(each.ctx, ast.Store) for each in targets)
 
@@ -148,6 +150,13 @@ def source_of(function: FunctionType) -> str:
 
 def syntax_of(function: FunctionType) -> Definition | None:
     """As `definition_of`, but it tries not to parse the whole module, which would slow the import."""
+    if function not in _syntax:
+        _syntax[function] = _parse(function)
+    return _syntax[function]
+
+
+def _parse(function: FunctionType) -> Definition | None:
+    linecache.checkcache(function.__code__.co_filename)  # A guard may be in a file of its own.
     source, first = source_of(function), function.__code__.co_firstlineno
     # The blank lines keep the line numbers, and the `if` allows for an indented method.
     head = "\n" * (first - 2) + "if True:\n" if source[:1].isspace() else "\n" * (first - 1)

@@ -11,6 +11,7 @@ import sys
 from collections.abc import Container, Iterator
 from typing import TYPE_CHECKING, Any
 
+from ..access.function_source import parsed
 from ..determinism.advice import CALENDAR_REMEDY, CLOCK, RANDOMNESS
 from ..determinism.handler_code import refused
 from ..fields.refusals import refuse_new_code
@@ -28,6 +29,8 @@ SUSPECTS = (
     ),
 )
 """Saves parsing most modules. A search is fast only if its pattern begins with plain letters."""
+OWN_METHOD = r"\b(def |self\.)\w*$"
+"""What precedes a match in a name such as `pay_now`, where that is no call at import."""
 
 Source = tuple[str, str]
 """The name of a call, and its remedy."""
@@ -56,12 +59,9 @@ def _values_made_at_import(
     names: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
     file = names.get("__file__") or ""
     text = "".join(linecache.getlines(file))
-    if not any(re.search(suspect, text) for suspect in SUSPECTS):
+    if not _has_suspect(text):
         return
-    try:
-        tree = ast.parse(text)
-    except SyntaxError:  # The file has changed.
-        return
+    tree = parsed(text)
     tainted: dict[str, Source] = {}
     for node in tree.body:
         if isinstance(node, ast.Assign | ast.AnnAssign) and node.value:
@@ -69,11 +69,25 @@ def _values_made_at_import(
                 targets = node.targets if isinstance(node, ast.Assign) else [node.target]
                 tainted |= {each.id: source for each in targets if isinstance(each, ast.Name)}
     functions = (node for node in tree.body if isinstance(node, ast.FunctionDef))
-    for owner in (*functions, *(n for n in ast.walk(tree) if isinstance(n, ast.ClassDef))):
+    for owner in (*functions, *_classes_in(tree)):
         if owner.name in classes:
             for member in owner.body if isinstance(owner, ast.ClassDef) else [owner]:
                 for line, source in _member_sources(member, names, tainted, code):
                     yield Place(file, line), owner.name, *source
+
+
+def _has_suspect(text: str) -> bool:
+    starts = (match.start() for suspect in SUSPECTS for match in re.finditer(suspect, text))
+    preceding = (text[text.rfind("\n", 0, start) + 1 : start] for start in starts)
+    return not all(re.search(OWN_METHOD, each) for each in preceding)
+
+
+def _classes_in(module: ast.Module) -> list[ast.ClassDef]:
+    """Most nodes are parts of expressions, which define no class."""
+    nodes: list[ast.AST] = [module]
+    for node in nodes:  # It grows meanwhile.
+        nodes += (child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr))
+    return [node for node in nodes if isinstance(node, ast.ClassDef)]
 
 
 def _member_sources(

@@ -10,10 +10,12 @@ from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any
 
 from ..access import ANYONE, OWNER, USERS, class_guard
-from ..access.function_source import Definition, body_of, definition_of, variables_of
+from ..access.function_source import Definition, body_of, variables_of
 from ..access.private_events import audience_method, event_guard
 from ..fields.refusals import refuse_new_code
+from ..plain.mentions import DEAD_ENDS
 from ..plain.methods import function_of
+from .app_code import syntax_of
 
 if TYPE_CHECKING:
     from ..app import App
@@ -62,8 +64,18 @@ class _Returned:
         if not isinstance(function, FunctionType) or function in self._followed:
             return set()
         self._followed.add(function)
+        if not self._may_name_keyword(function):
+            return set()
         results = (node.value for node in _nodes_of(function) if isinstance(node, ast.Return))
         return {word for result in results for word in self._in(result, function)}
+
+    def _may_name_keyword(self, function: FunctionType) -> bool:
+        """Most guards name only fields and users. This saves parsing their modules."""
+        code, variables = function.__code__, variables_of(function)
+        names = (*code.co_names, *code.co_varnames, *code.co_cellvars, *code.co_freevars)
+        members = (getattr_static(self._actor, name, None) for name in code.co_names)
+        values = (*code.co_consts, *map(variables.get, names), *members)
+        return any(type(value) not in DEAD_ENDS or _keywords_in(value) for value in values)
 
     def _in(self, node: ast.expr | None, function: FunctionType) -> set[str]:
         match node:
@@ -107,7 +119,7 @@ class _Returned:
 
 def _nodes_of(function: FunctionType) -> Iterator[ast.AST]:
     """Without those of the functions within it."""
-    definition = definition_of(function)
+    definition = syntax_of(function)
     waiting: list[ast.AST] = [*body_of(definition)] if definition else []
     while waiting:
         node = waiting.pop()

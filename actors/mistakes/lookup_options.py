@@ -7,6 +7,7 @@ import ast
 from types import FunctionType
 
 from .. import _native
+from ..access.function_source import nodes_in
 from ..codec.records import field_names
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
@@ -21,18 +22,23 @@ def refuse_ambiguous_options(code: AppCode) -> None:
     if OPTIONS.isdisjoint(code.field_names):
         return
     for function, definition in code.functions_naming("find"):
-        references = References(function, definition, code)
-        for node in ast.walk(definition):
+        for node in nodes_in(definition):
             match node:
-                case ast.Call(func=ast.Attribute(value=owner, attr="find")):
-                    _check_call(node, references.namespace(owner), function)
+                case ast.Call(ast.Attribute(owner, "find")) if _has_lone_option(node):
+                    cls = References(function, definition, code).namespace(owner)
+                    _check_call(node, cls, function)
                 case _:
                     pass
 
 
+def _has_lone_option(call: ast.Call) -> bool:
+    keywords = {keyword.arg for keyword in call.keywords}
+    return not OPTIONS.isdisjoint(keywords) and "order_by" not in keywords
+
+
 def _check_call(call: ast.Call, cls: object, function: FunctionType) -> None:
     keywords = {keyword.arg or "" for keyword in call.keywords}
-    if not (isinstance(cls, type) and issubclass(cls, _native.ActorBase)) or "order_by" in keywords:
+    if not (isinstance(cls, type) and issubclass(cls, _native.ActorBase)):
         return
     for name in sorted(OPTIONS.intersection(keywords, field_names(cls))):
         refuse_new_code(

@@ -10,7 +10,7 @@ from random import Random
 from types import FunctionType
 from typing import cast
 
-from ..access.function_source import Definition, body_of
+from ..access.function_source import Definition, body_of, nodes_in
 from .app_code import AppCode, syntax_of
 from .references import References
 from .writes import fills_memo, mentions, reads, writes_in
@@ -24,7 +24,7 @@ def hidden_changes(
     definition: Definition, references: References, code: AppCode
 ) -> Iterator[Finding]:
     """Yield the places where a function changes such a thing, if the app depends on that."""
-    nodes = [*ast.walk(definition)]
+    nodes = nodes_in(definition)
     statements = ast.iter_child_nodes(definition)
     outer = {name for node in statements if type(node) is ast.Nonlocal for name in node.names}
     loaded = {node.id for node in nodes if type(node) is ast.Name and type(node.ctx) is ast.Load}

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 import attrs
 
 from .. import _native
-from ..access.function_source import Definition
+from ..access.function_source import Definition, nodes_in
 from ..app_modules.lazy_imports import names_in
 from ..codec.records import field_names, is_record
 from ..fields.refusals import refuse_new_code
@@ -133,7 +133,7 @@ class _Function:
         self._chain = (*callers, function)
 
     def check(self) -> None:
-        for node in ast.walk(self._definition):
+        for node in nodes_in(self._definition):
             if isinstance(node, ast.Attribute):
                 self._check_is_no_field(node)
             elif isinstance(node, ast.Call):
@@ -188,13 +188,13 @@ class _Function:
 
     def check_arguments(self) -> None:
         """The part of `check` that depends on the caller. It may have turned a change off with a flag."""
-        parameters = {each.arg for each in ast.walk(self._definition) if isinstance(each, ast.arg)}
+        parameters = {each.arg for each in nodes_in(self._definition) if isinstance(each, ast.arg)}
         flags = parameters - self._references.arguments.keys()
         optional = {node for test in _tests_of(flags, self._definition) for node in ast.walk(test)}
         for write in writes_in(self._definition):
             if write.node not in optional:
                 self._check_changes_nothing_shared(write)
-        for node in ast.walk(self._definition):
+        for node in nodes_in(self._definition):
             if isinstance(node, ast.Call) and node not in optional:
                 self._check_callee(node)
 
@@ -280,7 +280,7 @@ class _Function:
 
 def _is_unchecked(node: ast.AST, definition: Definition) -> bool:
     """Whether it is inside `with unchecked():`."""
-    blocks = (each for each in ast.walk(definition) if isinstance(each, ast.With))
+    blocks = (each for each in nodes_in(definition) if isinstance(each, ast.With))
     return any(
         node in ast.walk(block)
         for block in blocks
@@ -297,7 +297,7 @@ def _defaults_of(function: FunctionType) -> dict[str, object]:
 
 def _tests_of(flags: set[str], definition: Definition) -> Iterator[ast.If]:
     """The `if` statements that test only these variables."""
-    for node in ast.walk(definition):
+    for node in nodes_in(definition):
         if isinstance(node, ast.If):
             names = {each.id for each in ast.walk(node.test) if isinstance(each, ast.Name)}
             if names <= flags:

@@ -2,14 +2,16 @@
 
 import ast
 import dis
+from collections.abc import Callable
 from enum import Enum
+from functools import cache, partial
 from inspect import getattr_static
 from types import FunctionType
 from typing import TYPE_CHECKING, Any, get_type_hints
 
 import attrs
 
-from ..access.function_source import variables_of
+from ..access.function_source import nodes_in, variables_of
 from ..app_modules.class_scope import own_annotations
 from ..codec.field_types import SCALARS
 from ..codec.records import field_names, is_record
@@ -32,17 +34,17 @@ def refuse_changing_values(app: "App", code: AppCode) -> None:
     for actor in app.actor_types.values():
         _check_defaults(actor.cls)
     fields = {name for cls in app.shapes.classes for name in field_names(cls)}
+    scalar_fields = cache(partial(_scalar_fields, app, code))
     for function in code.functions:
         if _may_test_identity(function, fields, is_handler=function in code.handlers):
-            _check_identity_tests(function, app, code, fields)
+            _check_identity_tests(function, code, fields, scalar_fields)
 
 
 def _scalar_fields(app: "App", code: AppCode) -> set[str]:
     """The names that are a plain `str` or `int` in each class that has them, stored or not."""
     classes = {*app.shapes.classes, *app.messages.values(), *code.classes}
-    hints = [
-        pair for cls in classes for base in cls.__mro__ for pair in own_annotations(base).items()
-    ]
+    bases = {base for cls in classes for base in cls.__mro__}
+    hints = [pair for base in bases for pair in own_annotations(base).items()]
     others = {name for name, hint in hints if hint not in (str, int, "str", "int")}
     others |= {
         name
@@ -86,7 +88,7 @@ def _may_test_identity(function: FunctionType, fields: set[str], *, is_handler: 
 
 
 def _check_identity_tests(
-    function: FunctionType, app: "App", code: AppCode, fields: set[str]
+    function: FunctionType, code: AppCode, fields: set[str], scalar_fields: Callable[[], set[str]]
 ) -> None:
     """As `self.tier is GOLD`, or `name is KEEP` for an argument. A `str` field keeps no enum member."""
     if (definition := syntax_of(function)) is None:
@@ -94,7 +96,7 @@ def _check_identity_tests(
     references = References(function, definition, code)
     arguments = (*definition.args.args, *definition.args.kwonlyargs)
     names = [each.arg for each in arguments] if function in code.handlers else []
-    assigned = (each for each in ast.walk(definition) if isinstance(each, ast.Name))
+    assigned = (each for each in nodes_in(definition) if isinstance(each, ast.Name))
     decoded = {*names} - {each.id for each in assigned if isinstance(each.ctx, ast.Store)}
 
     def constant(node: ast.expr) -> Any:
@@ -106,7 +108,7 @@ def _check_identity_tests(
             case _:
                 return None
 
-    for node in ast.walk(definition):
+    for node in nodes_in(definition):
         match node:
             case ast.Compare(left=left, ops=[ast.Is() | ast.IsNot()], comparators=[right]):
                 for stored, other in ((left, right), (right, left)):
@@ -114,7 +116,7 @@ def _check_identity_tests(
                     is_copy = field in fields or getattr(stored, "id", None) in decoded
                     is_member = isinstance(value, Enum) and field in fields
                     if (is_copy and _loses_identity(value)) or (
-                        is_member and field in _scalar_fields(app, code)
+                        is_member and field in scalar_fields()
                     ):
                         holder = "a field" if field in fields else "an argument"
                         refuse_new_code(

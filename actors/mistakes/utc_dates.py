@@ -10,7 +10,7 @@ import inspect
 from collections.abc import Iterator
 from types import FunctionType
 
-from ..access.function_source import Definition, variables_of
+from ..access.function_source import Definition, nodes_in, variables_of
 from ..fields.refusals import refuse_new_code
 from ..notices.app_warnings import Place
 from .app_code import AppCode, syntax_of
@@ -54,7 +54,7 @@ def _refuse(method: FunctionType, place: Place) -> None:
 
 
 def _calls_in(definition: Definition | None) -> Iterator[ast.Call]:
-    nodes = ast.walk(definition) if definition else ()
+    nodes = nodes_in(definition) if definition else ()
     return (node for node in nodes if isinstance(node, ast.Call))
 
 
@@ -116,7 +116,7 @@ class _DateSearch:
         # A helper may read `now` on behalf of commands, which have no zone.
         attributes = ("due", "now") if function is self._method else ("due",)
         times = _UtcTimes(definition, attributes, parameters)
-        for node in ast.walk(definition):
+        for node in nodes_in(definition):
             if isinstance(node, ast.expr) and times.is_date_taken_by(node):
                 yield Place(function.__code__.co_filename, node.lineno)
         calls = [*_calls_in(definition)]
@@ -139,7 +139,7 @@ class _UtcTimes:
         self, definition: Definition, attributes: tuple[str, ...], parameters: frozenset[str]
     ) -> None:
         self._attributes = attributes
-        nodes = [*ast.walk(definition)]
+        nodes = nodes_in(definition)
         stored = [n.id for n in nodes if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)]
         self._names = {name for name in parameters if name not in stored}
         for node in nodes:

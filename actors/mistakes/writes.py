@@ -4,7 +4,7 @@ import ast
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from ..access.function_source import Definition
+from ..access.function_source import Definition, nodes_in
 
 MUTATORS = {
     *("append", "appendleft", "extend", "extendleft", "insert", "add", "setdefault", "subtract"),
@@ -48,7 +48,7 @@ class Write(NamedTuple):
 
 def writes_in(definition: Definition) -> Iterator[Write]:
     """All that may change an object, as opposed to a local variable."""
-    nodes = [*ast.walk(definition)]
+    nodes = nodes_in(definition)
     statements = {node.value for node in nodes if isinstance(node, ast.Expr)}
     for node in nodes:
         match node:
@@ -106,7 +106,7 @@ def reads(definition: Definition, variable: str, ignored: Iterable[ast.AST] = ()
     def leads_to_it(node: ast.expr) -> bool:
         return any(name_of(each) in names for each in holders_of(node))
 
-    nodes = [*ast.walk(definition)]
+    nodes = nodes_in(definition)
     for node in nodes:
         match node:
             case ast.Assign([ast.Name(alias) as target], value) if leads_to_it(value):
@@ -127,7 +127,7 @@ def fills_memo(write: Write, definition: Definition) -> bool:
     if isinstance(write.node, ast.AugAssign):
         return False
     if write.is_call and write.method != "setdefault":
-        tests = (node.test for node in ast.walk(definition) if isinstance(node, ast.If | ast.While))
+        tests = (node.test for node in nodes_in(definition) if isinstance(node, ast.If | ast.While))
         if not any(mentions(test, variable) for test in tests for variable in variables):
             return False
     values = (each for value in write.values for each in _values_of(value, definition))
@@ -139,7 +139,7 @@ def _values_of(node: ast.expr, definition: Definition) -> list[ast.expr]:
     """For a local variable, all that is assigned to it."""
     if not isinstance(node, ast.Name):
         return [node]
-    assignments = (each for each in ast.walk(definition) if isinstance(each, ast.Assign))
+    assignments = (each for each in nodes_in(definition) if isinstance(each, ast.Assign))
     return [each.value for each in assignments if node.id in map(name_of, each.targets)]
 
 

@@ -9,7 +9,7 @@ import builtins
 import sys
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
-from types import FunctionType, ModuleType
+from types import FunctionType, MemberDescriptorType, ModuleType, NoneType
 from typing import Any, cast
 
 from .. import _native
@@ -21,6 +21,9 @@ from ..protocol.rules import Definitions
 
 OWN = __name__.partition(".")[0]
 MAPPINGS = (dict, getattr(builtins, "frozendict", dict))
+TABLES = (*MAPPINGS, list, tuple)
+DEAD_ENDS = (str, NoneType, bool, int, MemberDescriptorType)
+"""A value of these classes leads to no other. Most members of a class are such values."""
 
 
 def messages_named_by(roots: Iterable[object]) -> list[type]:
@@ -34,14 +37,14 @@ def classes_named_by(roots: Iterable[object]) -> list[type]:
 
 
 def reached_from(roots: Iterable[object], skipped: Container[object] = ()) -> list[object]:
-    """These classes and functions, and everything that they lead to. The search does not enter a
-    command whose function is `skipped`."""
+    """These classes and functions, and everything that they lead to, apart from dead ends. The search
+    does not enter a command whose function is `skipped`."""
     reached: dict[int, object] = {id(root): root for root in roots}
     waiting = list(reached.values())
     packages = packages_of(waiting)
     while waiting:
         for named in _named_by(waiting.pop(), packages):
-            if id(named) in reached:
+            if type(named) in DEAD_ENDS or id(named) in reached:
                 continue
             is_other_actor = _native.ActorBase in getattr(named, "__mro__", ())
             if not is_other_actor and not wraps_any(named, skipped):
@@ -73,17 +76,19 @@ def _package(thing: object) -> str:
 
 def is_library(thing: object, packages: set[str]) -> bool:
     """An installed application has its own package; any other may have modules next to it."""
-    if _package(thing) in packages or is_declared_own(_package(thing)):
+    package = _package(thing)
+    if package in packages or is_declared_own(package):
         return False
-    file = getattr(sys.modules.get(_module(thing)), "__file__", None)
-    package = _package(thing).partition(".")[0]
-    return package == OWN or package in sys.stdlib_module_names or is_installed(file or "")
+    top = package.partition(".")[0]
+    if top == OWN or top in sys.stdlib_module_names:
+        return True
+    return is_installed(getattr(sys.modules.get(_module(thing)), "__file__", None) or "")
 
 
 def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
     if isinstance(thing, _native.Method):
         thing = thing.function
-    if isinstance(thing, staticmethod | classmethod):
+    if isinstance(thing, (staticmethod, classmethod)):
         yield cast(object, thing.__func__)  # pyright: ignore[reportUnknownMemberType]
     elif isinstance(thing, property):
         yield from filter(None, (thing.fget, thing.fset))
@@ -91,7 +96,7 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
         for base in thing.__mro__:
             members = dict[str, object]() if is_library(base, packages) else vars(base)
             yield from (members[name] for name in members if _is_code(name))
-    elif type(thing) in (*MAPPINGS, list, tuple):  # Such as a table of event classes.
+    elif type(thing) in TABLES:  # Such as a table of event classes.
         values = cast(Any, thing).values() if type(thing) in MAPPINGS else cast(Any, thing)
         yield from (value for value in values if isinstance(value, type | FunctionType))
     elif isinstance(thing, FunctionType):

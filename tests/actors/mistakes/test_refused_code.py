@@ -140,6 +140,7 @@ REFUSED = {
     # Values from the import
     "datetime.now.*context.now": case(member="made: datetime = datetime.now(UTC)  # here"),
     "uuid4": case(member="id: str = str(uuid.uuid4())  # here"),
+    "Account gets a value": case(member="def pay_now(self, at=datetime.now(UTC)): ...  # here"),
     "time.time": case("START = int(time.time())", handler="self.cents = START  # here"),
     "Item gets a value": case(
         "@dataclass\nclass Item:\n    id: uuid.UUID = uuid.uuid4()  # here",
