@@ -129,10 +129,11 @@ def take_reading(directory: Path, *, shares_servers: bool = True) -> Reading:
 
 
 def _shared_servers(directory: Path) -> dict[str, ServerReading]:
-    cluster = directory.absolute().parent
-    if not (cluster / CLUSTER_NAME).exists():
+    """A project may have a cluster.json of its own beside its data directory."""
+    replica = directory.absolute()
+    if not (replica.match("replica-*") and replica.with_name(CLUSTER_NAME).exists()):
         return {}
-    return read_servers(Layout.load(cluster).servers_directory)
+    return read_servers(Layout.load(replica.parent).servers_directory)
 
 
 def cpu_of(pid: int) -> int | None:
