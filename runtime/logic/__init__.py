@@ -5,6 +5,7 @@ startup.py            builds the process for an imported application
 entry_io.[ch], .py    the fast path: takes an entry and passes on its outputs
 replay_guard.py       checks the entries that are applied before the replica serves
 build_check.py        whether this build may replay entries of one whose sources are missing
+snapshot_check.py     whether it may load the snapshot of such a build
 replay_digests.py     whether a replay produces the replies that clients got
 replay_diagnosis.py   if not, what has differed, and what to do about it
 replay_output.py      marks what handlers print during a replay

@@ -33,6 +33,7 @@ from .process import Logic
 from .query_guard import QueryGuard
 from .replay_digests import ReplayDigests
 from .replay_guard import ReplayGuard
+from .snapshot_check import check_release, peek_schema
 from .snapshot_child import SnapshotChild
 from .snapshots import Snapshots
 
@@ -58,6 +59,7 @@ def start_logic(
 
     def rebuild(content: Iterable[bytes]) -> Machine:
         first = loader.first_record(check.build)
+        schema, content = peek_schema(content)
         machine = Machine.restore(
             app if first is None else loader.load(first),
             limits,
@@ -69,6 +71,8 @@ def start_logic(
             load=loader.load,
             is_digested=True,  # By the journal.
         )
+        if not config.accept_build:
+            check_release(machine, schema)
         if first is not None and machine.build is None:
             machine.name_build(first)
         machine.use_memory_gauge(position.memory_percent)
@@ -150,7 +154,7 @@ def _what_the_log_lacks(loader: BuildLoader) -> str:
     if loader.unkept:
         return (
             f"The log cannot keep the sources of this build of the app: {loader.unkept}. So the next build "
-            "needs a clean stop of all replicas first."
+            "needs a clean stop of all replicas first, and can bring no migration."
         )
     if loader.omitted:
         omitted = ", ".join(loader.omitted[:3]) + ", …" * (len(loader.omitted) > 3)

@@ -177,7 +177,8 @@ def run(
     accept_build
         Replay another build's log entries with the current code. You need this if that build's
         source is not in the log, and no snapshot covers its entries. Before the replica starts,
-        leftfold lists any changed replies that it can detect.
+        leftfold lists any changed replies that it can detect. It also loads such a build's snapshot
+        even if that drops values or skips migrations.
     accept_difference
         Start even though replaying one entry changes results that clients received. Pass the log
         index from the replica's error message.

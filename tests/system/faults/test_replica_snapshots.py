@@ -644,9 +644,62 @@ def test_a_snapshot_that_the_new_code_cannot_restore_is_refused_and_kept(
     without = UNSTORABLE.replace("    value: int = 0\n", "").replace("self.value += STEP", "pass")
     (sources / "pushing.py").write_text(without.replace("Shown(self.value)", "Shown(0)"))
     shutil.rmtree(sources / "__pycache__", ignore_errors=True)
-    with replica(directory, **config) as running:
+    message = refusal(directory, **config)
+    assert 'removed=["Counter.value"]' in message and "--accept-build" in message
+    directory.with_suffix(".log").unlink()
+    with replica(directory, **config, accept_build=True) as running:
         (warning,) = running.events("warning")
         assert "Counter.value is gone, and its values are dropped" in warning["sentence"]
+
+
+NOTES = """
+import os, pathlib
+from leftfold import Actor, App, command, migration
+
+TEXT = pathlib.Path(os.__file__).read_text()
+
+class Note(Actor[str]):
+    title: str = ""
+    stars: int = 0
+
+    @command
+    def touch(self) -> None:
+        pass
+
+@migration
+def first() -> None:
+    pass
+
+app = App(actors=[Note], past_migrations=["older"])
+"""
+
+
+@pytest.mark.campaign
+def test_a_release_without_the_old_sources_skips_no_migration(
+    directory: Path, tmp_path: Path
+) -> None:
+    """A removal that is declared needs no entry, so it is accepted."""
+    config = {"app": "notes:app", "app_directory": str(tmp_path)}
+
+    def write(source: str) -> None:
+        shutil.rmtree(tmp_path / "__pycache__", ignore_errors=True)
+        (tmp_path / "notes.py").write_text(source)
+
+    write(NOTES)
+    with replica(directory, **config) as running:
+        take_snapshot(running)
+        assert running.stop() == 0
+
+    removing = NOTES.replace("    stars: int = 0\n", "").replace(
+        "[str])", '[str], removed="stars")'
+    )
+    write(removing.replace("app =", "@migration\ndef second() -> None:\n    pass\n\napp ="))
+    message = refusal(directory, **config)
+    assert "the migration second cannot run" in message and "stars" not in message
+
+    write(removing)
+    with replica(directory, **config) as running:
+        assert running.stop() == 0
 
 
 @pytest.mark.campaign
