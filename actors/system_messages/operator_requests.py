@@ -61,9 +61,10 @@ class CallAsOperator(Command[None]):
     command: EncodedCommand
 
 
-@attrs.frozen
+@attrs.define
 class Change:
-    """A new value for one place in an actor."""
+    """A new value for one place in an actor. Each row of a file makes one, and a frozen class would
+    take three times as long for that."""
 
     path: list[Step]
     expected: bytes

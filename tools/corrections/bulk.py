@@ -8,7 +8,7 @@ that row. So wherever a run stops, the next one goes on from there.
 
 import re
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from contextlib import closing
 from itertools import islice
@@ -31,7 +31,6 @@ from ...actors.system_messages.operator_requests import (
     PassRows,
     PreparedRow,
     PrepareRows,
-    RowProgress,
 )
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import ActorFailed, NoSuchActor, Quarantined
@@ -56,6 +55,9 @@ SET, NO_ACTOR = CellOutcome.SET, CellOutcome.NO_ACTOR
 """Each row needs them, and Python 3.11 is slow to look up an enum's member."""
 SKIPPED = frozenset((CellOutcome.LEFT_ALONE, NO_ACTOR))
 NO_CHANGES = msgspec.Raw(msgspec.msgpack.encode([]))
+
+_Progress = tuple[str, str, str, int, int, int, int]
+"""A `RowProgress`. A plain tuple is encoded alike, and made in a tenth of the time."""
 
 
 class _ReadRow(msgspec.Struct, array_like=True, gc=False):
@@ -108,7 +110,7 @@ class BulkCorrection:
     _type_id: int = 0
     _read_rows: Spool = Factory(Spool)
     _planned_rows: Spool = Factory(Spool)
-    _progress: RowProgress = field(init=False)
+    _progress: _Progress = field(init=False)
     """That of the last request."""
 
     def close(self) -> None:
@@ -136,7 +138,7 @@ class BulkCorrection:
         self.rows_skipped_before = known.progress.set_aside
         with closing(Places()) as places:
             self._check_rows(places, overwrites)
-            for place, first, last in places.repeated(PROBLEMS_MAX):
+            for place, first, last in places.repeated(self._planned_places(), PROBLEMS_MAX):
                 self._note_problem(
                     last, f"{place} of this actor is given twice, here and at {first}"
                 )
@@ -166,25 +168,42 @@ class BulkCorrection:
         rows = map(_decode_read, islice(self._read_rows, checked, None))
         with progress("checking", self.rows, "rows") as advance:
             for batch in paced(rows, lambda row: len(row.values), limit=QUERY_ROWS_MAX):
-                values = [_decode_values(row.values) for row in batch]
-                outcomes: list[CellOutcome] = []
-                given: list[tuple[bytes, str, int]] = []
-                prepared_rows = self._prepare(values, overwrites)
-                for row, (key, cells), prepared in zip(batch, values, prepared_rows, strict=True):
-                    if prepared.error:
-                        mistakes.setdefault(prepared.error, []).append(row.number)
-                        continue
-                    outcomes += prepared.outcomes
-                    for place, _, _ in cells:
-                        given.append((prepared.key, place, row.number))
-                    self._add(row, key, prepared)
-                self.planned.update(outcomes)
-                places.add(given)
+                self._check_batch(batch, places, mistakes, overwrites)
                 advance(checked := checked + len(batch))
                 if sum(map(len, mistakes.values())) >= PROBLEMS_MAX:
                     break
         for mistake, (first, *later) in mistakes.items():
             self._note_problem(first, mistake, is_repeated=bool(later))
+
+    def _check_batch(
+        self,
+        batch: list[_ReadRow],
+        places: Places,
+        mistakes: dict[str, list[int]],
+        overwrites: bool,
+    ) -> None:
+        """Plan each row, or add its number to those with the same mistake."""
+        values = [_decode_values(row.values) for row in batch]
+        prepared_rows = self._prepare(values, overwrites)
+        all_outcomes: list[CellOutcome] = []
+        given: list[tuple[bytes, str]] = []
+        for row, (key_text, cells), prepared in zip(batch, values, prepared_rows, strict=True):
+            key, changes, outcomes, error = prepared
+            if error:
+                mistakes.setdefault(error, []).append(row.number)
+                continue
+            encoded = _encode(changes)
+            if len(key) + len(encoded) > ROW_BYTES_MAX:
+                raise self._too_large(row.number)
+            planned = row, key, msgspec.Raw(encoded), outcomes
+            self._planned_rows.add(_encode(planned))
+            all_outcomes += outcomes
+            for place, _, _ in cells:
+                given.append((key, place))
+            if NO_ACTOR in outcomes and len(self.examples[NO_ACTOR]) < EXAMPLES_MAX:
+                self.examples[NO_ACTOR].append({"key": key_text})
+        self.planned.update(all_outcomes)
+        places.add(given)
 
     def _prepare(self, rows: list[Any], overwrites: bool) -> list[PreparedRow]:
         answer = self.client.prepare(PrepareRows(self.actor, rows, self.file.is_json, overwrites))
@@ -194,16 +213,11 @@ class BulkCorrection:
                 self.examples[outcome].append({"key": rows[position][0]} | asdict(change))
         return answer.rows
 
-    def _add(self, row: _ReadRow, key: str, prepared: PreparedRow) -> None:
-        changes = _encode(prepared.changes)
-        if len(prepared.key) + len(changes) > ROW_BYTES_MAX:
-            raise self._too_large(row.number)
-        planned = _PlannedRow(row, prepared.key, msgspec.Raw(changes), prepared.outcomes)
-        self._planned_rows.add(_encode(planned))
-        if NO_ACTOR in prepared.outcomes:
-            examples = self.examples[NO_ACTOR]
-            if len(examples) < EXAMPLES_MAX:
-                examples.append({"key": key})
+    def _planned_places(self) -> Iterator[tuple[bytes, str, int]]:
+        for planned in map(_decode_planned, self._planned_rows):
+            _, cells = _decode_values(planned.row.values)
+            for place, _, _ in cells:
+                yield planned.key, place, planned.row.number
 
     def _too_large(self, number: int) -> OperatorError:
         return OperatorError(
@@ -226,16 +240,16 @@ class BulkCorrection:
         before = self._known.progress
         digest = before.origin.digest if before.origin else 0
         position = before.position
-        self._progress = RowProgress(
-            self._known.claim(self.client), position, position, 0, digest, 0, 0
-        )
+        self._progress = self._known.claim(self.client), position, position, 0, digest, 0, 0
+        encoded_why = msgspec.Raw(_encode(why))
         with progress("setting", self.planned[SET], "values") as advance:
             for encoded in paced(self._planned_rows, len):
-                self._send([*map(_decode_planned, encoded)], why)
+                self._send([*map(_decode_planned, encoded)], encoded_why)
                 advance(self.values_set + self.values_failed)
 
-    def _send(self, batch: list[_PlannedRow], why: Attribution) -> None:
-        """Skipped rows are saved before the cluster passes them, so no crash can hide one."""
+    def _send(self, batch: list[_PlannedRow], why: Any) -> None:
+        """`why` is an encoded `Attribution`. Skipped rows are saved before the cluster passes them,
+        so no crash can hide one."""
         source, _, previous, _, digest, _, _ = self._progress
         commands: list[tuple[bytes, Correct | PassRows]] = []
         corrected: list[_PlannedRow] = []
@@ -251,7 +265,7 @@ class BulkCorrection:
             if not has_changes and planned is not batch[-1]:
                 continue
             position = str(row.number)
-            passed = RowProgress(source, previous, position, row.checksum, digest, rows, skipped)
+            passed: Any = source, previous, position, row.checksum, digest, rows, skipped
             if has_changes:
                 changes: Any = planned.changes
                 request = Correct(why, changes, planned.key, self._type_id, passed)

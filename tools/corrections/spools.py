@@ -5,8 +5,10 @@ import pickle
 import sqlite3
 import tempfile
 from collections.abc import Iterable, Iterator
+from itertools import chain
 from typing import IO
 
+import msgspec
 from attrs import define, field
 
 BUFFER_BYTES = 256 << 10
@@ -30,12 +32,15 @@ class Spool:
             self._buffer, self._buffer_bytes = [], 0
 
     def __iter__(self) -> Iterator[bytes]:
+        return chain.from_iterable(self._buffers())
+
+    def _buffers(self) -> Iterator[list[bytes]]:
         if self._file is not None:
             end = self._file.seek(0, os.SEEK_END)
             self._file.seek(0)
             while self._file.tell() < end:
-                yield from pickle.load(self._file)
-        yield from self._buffer
+                yield pickle.load(self._file)
+        yield self._buffer
 
     def close(self) -> None:
         """Delete the file."""
@@ -45,19 +50,34 @@ class Spool:
 
 @define
 class Places:
-    """The places that the rows set, to find those that are given twice."""
+    """Finds the places that are given twice. Their hashes show quickly that most files have none."""
 
     _database: sqlite3.Connection = field(factory=lambda: sqlite3.connect(""), init=False)
 
     def __attrs_post_init__(self) -> None:
+        self._database.execute("create table hashes (hash)")
+
+    def add(self, places: Iterable[tuple[bytes, str]]) -> None:
+        """Each is an actor's key, and a place in it."""
+        hashes = msgspec.json.encode([*map(hash, places)]).decode()
+        self._database.execute("insert into hashes select value from json_each(?)", (hashes,))
+
+    def repeated(
+        self, places: Iterable[tuple[bytes, str, int]], count: int
+    ) -> list[tuple[str, int, int]]:
+        """Up to this many places that are given twice, each with its first and its last row.
+        `places` are those that were added, each with its row. They are read only if hashes repeat."""
+        try:
+            self._database.execute("create unique index each_once on hashes (hash)")
+        except sqlite3.IntegrityError:
+            return self._compare(places, count)
+        return []
+
+    def _compare(
+        self, places: Iterable[tuple[bytes, str, int]], count: int
+    ) -> list[tuple[str, int, int]]:
         self._database.execute("create table places (key, place, row)")
-
-    def add(self, places: Iterable[tuple[bytes, str, int]]) -> None:
-        """Each is an actor's key, a place in it, and the number of the row."""
         self._database.executemany("insert into places values (?, ?, ?)", places)
-
-    def repeated(self, count: int) -> list[tuple[str, int, int]]:
-        """Up to this many places that are given twice, each with its first and its last row."""
         return self._database.execute(
             "select place, min(row), max(row) from places group by key, place "
             "having count(*) > 1 limit ?",

@@ -19,7 +19,6 @@ from .text_file import BYTE_ORDER_MARK, LINE_MAX, TableError
 SEPARATORS = {",": "commas", ";": "semicolons", "\t": "tabs", "|": "bars"}
 TITLE_LINES_MAX = 100
 SPACES = " \t\r\n\u00a0"
-HAS_SPACES = re.compile("[ \t\u00a0]")
 
 Cells = list[str | None]
 Row = tuple[int, Cells]
@@ -57,7 +56,7 @@ class Table:
             text = line.rstrip("\r\n")
             if '"' in text:
                 cells = self._quoted_row(number, line)
-            elif HAS_SPACES.search(text):
+            elif " " in text or "\t" in text or "\u00a0" in text:
                 cells = _split(text, separator)
             else:
                 cells: Cells = [*text.split(separator)]

@@ -5,6 +5,7 @@ terminal_queries.py prepares them. named_callers.c repeats the common case of As
 """
 # pyright: reportPrivateUsage=false
 
+from decimal import Decimal
 from typing import Any, cast
 
 from attrs import define
@@ -19,7 +20,7 @@ from ...protocol import wordings
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.rejection import reason_in
 from ...protocol.slot_layout import Status
-from ...schema.extreme_numbers import REMEDY
+from ...schema.extreme_numbers import PLAIN, REMEDY, is_extreme_for
 from ...schema.routes import Route, encode_body
 from ...system_messages import operator_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
@@ -27,10 +28,14 @@ from ..answers import OK, Answer
 from ..execution import Executor
 from ..transaction_executor import TransactionExecutor
 from . import places
-from .places import MISSING, Place
+from .places import MISSING
 
 FORBIDDEN_BY_THE_APP = "this app forbids corrections and calls of internal commands"
 CORRECTED: Answer = OK, SYSTEM, encode_body(Done(True))
+SCALARS = PLAIN | {Decimal}
+
+Write = tuple[list[Any], Any, Any]
+"""The labels on the way to a place, its own label, and its new value."""
 
 
 def check_action(attribution: requests.Attribution, action: str) -> None:
@@ -118,14 +123,17 @@ class OperatorCommands:
         if refusal := executor.answers.refusal_for(actor, request.key):
             return refusal
         instance = self.state.actors[actor.id][request.key]
-        writes = [executor._with_stack(_checked, instance, each) for each in request.changes]
+        writes: list[Write] = []
+        for change in request.changes:
+            write = _scalar_write(instance, change)
+            writes.append(write or executor._with_stack(_checked, instance, change))
 
         def write_all(holder: Any) -> None:
-            for path, value in writes:
+            for way, label, value in writes:
                 inner = holder
-                for place in path[:-1]:  # The hooks of the objects on the way run again.
-                    inner = places.read(inner, place.label)
-                places.write(inner, path[-1].label, value)
+                for step in way:  # The hooks of the objects on the way run again.
+                    inner = places.read(inner, step)
+                places.write(inner, label, value)
 
         answer = executor.correct(actor, request.key, write_all)
         return CORRECTED if answer[0] == OK else answer
@@ -144,19 +152,39 @@ def _refusal(route: Route | None, command: EncodedCommand) -> Answer | None:
     return None
 
 
-def _checked(instance: object, change: requests.Change) -> tuple[list[Place], Any]:
-    """The places along a change's path, and its value. Raises Rejected."""
+def _scalar_write(instance: object, change: requests.Change) -> Write | None:
+    """The usual change, which is valid and sets a scalar field. Any other is left to `_checked`."""
+    cls = type(instance)
     try:
-        name = change.path[0] if len(change.path) == 1 else None
-        scalar = places.scalar_fields(type(instance)).get(name) if type(name) is str else None
-        path = (
-            [Place(instance, name, scalar.type)] if scalar else places.follow(instance, change.path)
-        )
+        (name,) = change.path
+        if type(name) is not str or change.value is None:
+            return None
+        field = places.scalar_fields(cls).get(name)
+        if field is None:
+            return None
+        current = getattr(instance, name)
+        if type(current) not in SCALARS or places.digest_of(current) != change.expected:
+            return None
+        (value,) = field.decode(change.value)
+    except MemoryError:
+        raise
+    except Exception:  # noqa: BLE001 (`_checked` words the refusal)
+        return None
+    if type(value) is Decimal and is_extreme_for(value, [(cls, name)]):
+        return None
+    return [], name, value
+
+
+def _checked(instance: object, change: requests.Change) -> Write:
+    """Raises Rejected."""
+    try:
+        path = places.follow(instance, change.path)
+        *way, label = [place.label for place in path]
         if places.digest_of(path[-1].value) != change.expected:
             raise places.NoSuchPlace
         if change.value is None:
-            return path, MISSING
-        (value,) = scalar.decode(change.value) if scalar else [path[-1].decode(change.value)]
+            return way, label, MISSING
+        value = path[-1].decode(change.value)
     except MemoryError:
         raise
     except places.NoSuchPlace:
@@ -165,4 +193,4 @@ def _checked(instance: object, change: requests.Change) -> tuple[list[Place], An
         raise Rejected(wordings.WRONG_CORRECTION.text(RUNNING_ENTRY.rules)) from None
     if RUNNING_ENTRY.rules.values_unchanged and (field := places.field_refusing(value, path)):
         raise Rejected(f"{field} takes no NaN, infinity or extreme Decimal: {REMEDY}")
-    return path, value
+    return way, label, value

@@ -68,7 +68,6 @@ class Place(NamedTuple):
 class ScalarField(NamedTuple):
     """What a correction in bulk would otherwise look up about a field for each row."""
 
-    type: inspect.Type
     is_text: bool
     """Whether a CSV file has its values without the quotes of JSON."""
     read_json: Callable[[str | bytes], Any]
@@ -83,7 +82,7 @@ def scalar_fields(cls: type) -> dict[str, ScalarField]:
         is_text = isinstance(info, inspect.StrType | inspect.DecimalType)
         if is_text or isinstance(info, inspect.IntType | inspect.BoolType):
             read_json = msgspec.json.Decoder(hint_of(info)).decode
-            fields[name] = ScalarField(info, is_text, read_json, decoder(list_hint_of(info)))
+            fields[name] = ScalarField(is_text, read_json, decoder(list_hint_of(info)))
     return fields
 
 
@@ -108,7 +107,15 @@ def write(holder: Any, label: Any, value: Any) -> None:
 
 def digest_of(value: object) -> bytes:
     """Equal on all replicas, as the snapshot of the value is."""
+    if type(value) in PLAIN and not value:
+        return _digest_of_blank(value)
     return b"" if value is MISSING else blake2b(encode([value]), digest_size=16).digest()
+
+
+@lru_cache(typed=True)
+def _digest_of_blank(value: object) -> bytes:
+    """A correction in bulk mostly fills in fields that hold "", 0 or the like."""
+    return blake2b(encode([value]), digest_size=16).digest()
 
 
 def field_refusing(value: object, path: Sequence[Place]) -> str:

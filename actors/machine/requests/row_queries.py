@@ -7,15 +7,16 @@ change. This is a query, so nothing here is replicated.
 
 import math
 from collections import Counter, deque
+from collections.abc import Callable
 from decimal import Decimal
-from functools import lru_cache
+from functools import cache, partial
 from typing import Any
 
 import msgspec
 from attrs import Factory, define
 
 from ...app import App
-from ...codec.integers import encode
+from ...codec.integers import encode_64_bits
 from ...codec.json_input import type_info
 from ...codec.records import field_names, is_record
 from ...errors import Rejected
@@ -40,7 +41,7 @@ from ..execution import Executor
 from ..upgrade.converting.lost_fields import NO_DEFAULT, default_of
 from .cell_values import cell_readings, kind_of
 from .operator_commands import FORBIDDEN_BY_THE_APP
-from .places import HINTS_MAX, MISSING, Place, ScalarField, digest_of, field_refusing, scalar_fields
+from .places import MISSING, Place, ScalarField, digest_of, field_refusing, scalar_fields
 from .terminal_queries import Edits, TerminalQueries, change_row, first_fitting, key_of, split_place
 
 EXAMPLES_MAX = 3
@@ -48,7 +49,6 @@ EXAMPLES_MAX = 3
 SEQUENCES = (list, tuple, deque)
 SET = CellOutcome.SET
 
-_default_of = lru_cache(HINTS_MAX)(default_of)
 _encode_json = msgspec.json.Encoder().encode
 
 
@@ -77,6 +77,8 @@ class RowQueries:
         actor = self._actor(request.actor)
         instances = self.state.actors[actor.id]
         is_literal = actor.key is str and not actor.has_text_keys
+        scalar_changes = _scalar_reader(actor.cls, request)
+        has_examples = False
         rows: list[PreparedRow] = []
         for position, (key_text, cells) in enumerate(request.rows):
             try:
@@ -84,14 +86,13 @@ class RowQueries:
                 instance = instances.get(key)
                 if instance is None:
                     rows.append(PreparedRow(key, [], [CellOutcome.NO_ACTOR] * len(cells)))
-                elif self._outcomes[SET] >= EXAMPLES_MAX and (
-                    changes := _scalar_changes(instance, cells, request)
-                ):
+                elif has_examples and (changes := scalar_changes(instance, cells)):
                     rows.append(PreparedRow(key, changes, [SET] * len(cells)))
                 else:
                     edits = Edits(instance, actor.name, {}, [], [])
                     outcomes = self._edit(edits, request, position)
                     rows.append(PreparedRow(key, edits.in_order(), outcomes))
+                    has_examples = self._outcomes[SET] >= EXAMPLES_MAX
             except Rejected as mistake:
                 rows.append(PreparedRow(b"", [], [], shortened(mistake.reason)))
         return PreparedRows(actor.id, rows, self._examples)
@@ -124,35 +125,42 @@ class RowQueries:
         return outcomes
 
 
-def _scalar_changes(instance: object, cells: list[Cell], request: PrepareRows) -> list[Change]:
-    """The changes of the usual row, whose cells all set scalar fields. Empty for any other row."""
-    cls = type(instance)
-    fields = scalar_fields(cls)
-    changes: dict[str, Change] = {}
-    for name, text, expected in cells:
-        field = fields.get(name)
-        if field is None or name in changes:
-            return []
-        current, value = getattr(instance, name), _read_scalar(text, field, request)
-        if expected is not None:
-            is_expected = current == _read_scalar(*expected, field, request)
-        else:
-            is_expected = request.overwrites or current == _default_of(cls, name)
-        if value is None or value == current or not is_expected:
-            return []
-        if isinstance(value, Decimal) and is_extreme_for(value, [(cls, name)]):
-            return []
-        changes[name] = Change([name], digest_of(current), encode([value]))
-    return [*changes.values()]
+def _scalar_reader(cls: type, request: PrepareRows) -> Callable[[object, list[Cell]], list[Change]]:
+    """A function for the changes of the usual row, whose cells all set scalar fields. It gives none
+    for any other row."""
+    fields, is_json, overwrites = scalar_fields(cls), request.is_json, request.overwrites
+    default = cache(partial(default_of, cls))
+
+    def changes_of(instance: object, cells: list[Cell]) -> list[Change]:
+        changes: dict[str, Change] = {}
+        for name, text, expected in cells:
+            field = fields.get(name)
+            if field is None or name in changes:
+                return []
+            current, value = getattr(instance, name), _read_scalar(text, field, is_json)
+            if expected is not None:
+                is_expected = current == _read_scalar(*expected, field, is_json)
+            else:
+                is_expected = overwrites or current == default(name)
+            if value is None or value == current or not is_expected:
+                return []
+            if type(value) is Decimal and is_extreme_for(value, [(cls, name)]):
+                return []
+            try:
+                changes[name] = Change([name], digest_of(current), encode_64_bits([value]))
+            except OverflowError:
+                return []
+        return [*changes.values()]
+
+    return changes_of
 
 
-def _read_scalar(text: str | None, field: ScalarField, request: PrepareRows) -> object:
+def _read_scalar(text: str | None, field: ScalarField, is_json: bool) -> object:
     """None if the cell is left to `_read`, which knows more spellings and explains mistakes."""
     if text is None:
         return None
     try:
-        is_bare = field.is_text and not request.is_json
-        value = field.read_json(_encode_json(text) if is_bare else text)
+        value = field.read_json(_encode_json(text) if field.is_text and not is_json else text)
     except ValueError:
         return None
     is_unusual = type(value) is Decimal and not (value.is_finite() and value)

@@ -89,12 +89,12 @@ def answer(
         reply = method(state if owner is None else owner(app, state, executor), request)
     except Rejected as rejected:
         return Status.REJECTED, 0, shortened(rejected.reason).encode()
+    if type(reply) is tuple:  # The answer of the application's message within it.
+        return cast(Answer, reply)
     if type(reply) is web_requests.Outcome:  # The most frequent reply, which C can mostly write.
         return OK, SYSTEM, record_codec(type(reply)).encode(reply) or encode_64_bits(reply)
     if isinstance(reply, Refusal):
         return reply.status, 0, reply.body
-    if type(reply) is tuple:  # The answer of the application's message within it.
-        return cast(Answer, reply)
     if owner is TrackedQueries:  # It needs none of the app's conversions.
         return OK, SYSTEM, encode_64_bits(reply)
     encoded = encode_body(reply)

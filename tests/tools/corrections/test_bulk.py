@@ -18,7 +18,7 @@ from leftfold.actors.machine.requests.row_queries import _is_same
 from leftfold.actors.machine.requests.terminal_queries import first_fitting
 from leftfold.actors.system_messages.operator_requests import CellKind, Columns
 from leftfold.runtime.errors import OperatorError
-from leftfold.tools.corrections import pacing
+from leftfold.tools.corrections import pacing, spools
 from leftfold.tools.sql import formats
 from leftfold.tools.sql.columns import Converter
 
@@ -175,6 +175,20 @@ def test_strings_arrive_as_they_are_in_each_form_of_a_file(fold, plan, content):
 def test_a_mistake_is_named_before_anything_is_set(plan, content, message):
     with pytest.raises(OperatorError, match=re.escape(message)):
         plan(content)
+
+
+def test_places_with_the_same_hash_are_not_taken_for_the_same(fold, plan, monkeypatch):
+    monkeypatch.setattr(spools, "hash", lambda _: 7, raising=False)
+    apply_rows(plan("key,note\na,x\nb,y\nc,z\n"))
+    assert values(fold, "note") == ["x", "y", "z"]
+
+
+def test_a_long_file_sets_integers_of_any_size(fold, plan):
+    grams = {f"p{power}": 2**power for power in range(100)}
+    for key in grams:
+        fold.at(Parcel, key).label(None)
+    apply_rows(plan("key,grams\n" + "".join(f"{key},{each}\n" for key, each in grams.items())))
+    assert {key: fold.actor(Parcel, key).grams for key in grams} == grams
 
 
 def test_an_honest_exponent_can_be_allowed(fold, tmp_path):
