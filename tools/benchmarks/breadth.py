@@ -22,7 +22,7 @@ from .paths import releases, subscriptions, testing, tools
 from .paths.apps import SUBJECTS
 from .paths.costs import Row
 
-GROUPS = ("tools", "upgrade", "releases", "subscriptions", "folded", "simulate")
+GROUPS = ("tools", "upgrade", "last-command", "releases", "subscriptions", "folded", "simulate")
 
 
 @frozen
@@ -61,7 +61,9 @@ def run(
 def _rows(
     group: str, scratch: Path, logs: Path, sizes: Sizes, apps: Sequence[str]
 ) -> Iterator[Row]:
-    if group == "releases":
+    if group == "last-command":
+        yield from releases.measure_last(logs, sizes.releases)
+    elif group == "releases":
         yield from releases.measure(logs, sizes.releases)
     elif group == "subscriptions":
         yield from subscriptions.measure(scratch, sizes.subscriptions)

@@ -1,8 +1,19 @@
 """Smoke test for the benchmark of the paths that no other one times."""
 
+import sys
+
 import pytest
 
 from leftfold.tools.benchmarks import breadth
+from leftfold.tools.benchmarks.paths.costs import cost_of
+
+
+def test_the_peak_memory_is_the_programs_own(tmp_path):
+    small, large = (
+        cost_of([sys.executable, "-S", "-c", f"b'x' * ({mib} << 20)"], tmp_path) for mib in (0, 30)
+    )
+
+    assert 20 < large.peak_mib - small.peak_mib < 40
 
 
 @pytest.mark.long

@@ -5,12 +5,23 @@ import shlex
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple
+from typing import NamedTuple, TypeVar
 
 from ....runtime.errors import OperatorError
 
 LEFTFOLD = (sys.executable, "-P", "-m", "leftfold.tools")
+RUNS = 3
+LAUNCHER = """
+import os, sys
+report, *command = sys.argv[1:]
+_, status, usage = os.wait4(os.posix_spawnp(command[0], command, os.environ), 0)
+with open(report, "w") as file:
+    print(usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024, file=file)
+sys.exit(os.waitstatus_to_exitcode(status))
+"""
+"""A process's peak memory begins at that of its parent, so the parent has to be a small one."""
 
 
 class Cost(NamedTuple):
@@ -19,6 +30,9 @@ class Cost(NamedTuple):
     cpu_s: float
     peak_mib: float
     """Of the largest one."""
+
+
+T = TypeVar("T", Cost, float)
 
 
 class Row(NamedTuple):
@@ -38,17 +52,17 @@ def leftfold(directory: Path, words: str, output: str = os.devnull) -> Cost:
 
 def cost_of(command: list[str], directory: Path, output: str = os.devnull) -> Cost:
     """Run a program to its end. Raises OperatorError if it fails."""
-    with (directory / output).open("wb") as stdout, tempfile.TemporaryFile() as stderr:
-        process = subprocess.Popen(command, cwd=directory, stdout=stdout, stderr=stderr)
-        cost = reap(process)
-        if process.returncode:
-            stderr.seek(0)
-            raise OperatorError(f"{shlex.join(command)} has failed: {stderr.read().decode()}")
-    return cost
+    with (directory / output).open("wb") as stdout, tempfile.NamedTemporaryFile("r") as report:
+        launch = [sys.executable, "-I", "-S", "-c", LAUNCHER, report.name, *command]
+        done = subprocess.run(
+            launch, cwd=directory, stdout=stdout, stderr=subprocess.PIPE, check=False
+        )
+        if done.returncode:
+            raise OperatorError(f"{shlex.join(command)} has failed: {done.stderr.decode()}")
+        return Cost(*map(float, report.read().split()))
 
 
-def reap(process: subprocess.Popen[bytes]) -> Cost:
-    """Wait for a process, and return what it has cost."""
-    _, status, usage = os.wait4(process.pid, 0)
-    process.returncode = os.waitstatus_to_exitcode(status)
-    return Cost(usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024)
+def best_of_each(*runs: Callable[[], T]) -> list[T]:
+    """The lowest of a few results of each. They take turns, so a slow phase affects all alike."""
+    rounds = [[run() for run in runs] for _ in range(RUNS)]
+    return [min(results) for results in zip(*rounds, strict=True)]

@@ -4,13 +4,15 @@ import json
 import os
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from .console_start import console_cost
-from .costs import Cost, Row, leftfold
+from .costs import Cost, Row, best_of_each, leftfold
 from .release_log import write_releases
 
+LAST_COMMAND = {"log --from": "log data --from {}", "trace": "trace data {}.0"}
 WHOLE_LOG = {
     "log": "log data",
     "replay --until": """replay data --until 'key == "last"'""",
@@ -34,26 +36,36 @@ def _tenth(releases: int) -> int:
     return max(1, releases // 10)
 
 
-def measure(logs: Path, releases: int) -> Iterator[Row]:
-    """The last command is compared with one release, and the whole log with a tenth of them."""
+def measure_last(logs: Path, releases: int) -> Iterator[Row]:
+    """The tools that show the last command, next to their cost after one release."""
     projects = prepare(logs, releases)
-    for costs_in, few in (_last_command, 1), (_whole_log, _tenth(releases)):
-        floors, floor = costs_in(projects[few]), f"after {few}"
-        for name, cost in costs_in(projects[releases]).items():
-            path = f"{name}, after {releases} releases"
-            yield Row(path, cost.cpu_s, "s", floor, floors[name].cpu_s)
-            yield Row(path, cost.peak_mib, "MiB", floor, floors[name].peak_mib)
+    many, one = projects[releases], projects[1]
+    indexes = {project: _last_command(project) for project in (many, one)}
+    for name, words in LAST_COMMAND.items():
+        runs = (partial(leftfold, each, words.format(indexes[each])) for each in (many, one))
+        cost, floor = best_of_each(*runs)
+        yield from _rows(f"{name}, after {releases} releases", cost, "after 1", floor)
 
 
-def _last_command(project: Path) -> dict[str, Cost]:
+def measure(logs: Path, releases: int) -> Iterator[Row]:
+    """The tools that read the whole log, next to their cost after a tenth of the releases."""
+    projects, few = prepare(logs, releases), _tenth(releases)
+    floors = _whole_log(projects[few])
+    for name, cost in _whole_log(projects[releases]).items():
+        yield from _rows(f"{name}, after {releases} releases", cost, f"after {few}", floors[name])
+
+
+def _rows(path: str, cost: Cost, floor_name: str, floor: Cost) -> Iterator[Row]:
+    yield Row(path, cost.cpu_s, "s", floor_name, floor.cpu_s)
+    yield Row(path, cost.peak_mib, "MiB", floor_name, floor.peak_mib)
+
+
+def _last_command(project: Path) -> int:
+    """The index of its entry."""
     leftfold(project, "log stat data --json", "stat.json")
     end = json.loads((project / "stat.json").read_text())["last"]
     leftfold(project, f"log data --from {max(1, end - 5)} --type Account0.deposit0", "last.jsonl")
-    index = json.loads((project / "last.jsonl").read_text().splitlines()[-1])["index"]
-    return {
-        "log --from": leftfold(project, f"log data --from {index}"),
-        "trace": leftfold(project, f"trace data {index}.0"),
-    }
+    return json.loads((project / "last.jsonl").read_text().splitlines()[-1])["index"]
 
 
 def _whole_log(project: Path) -> dict[str, Cost]:

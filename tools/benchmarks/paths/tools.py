@@ -26,7 +26,7 @@ from ..rivals import postgresql_bank
 from ..rivals.postgresql_copy import copy_cost, server_pid
 from .apps import APP, REASON, Subject
 from .console_start import console_cost
-from .costs import LEFTFOLD, Row, cost_of, leftfold
+from .costs import LEFTFOLD, Row, best_of_each, cost_of, leftfold
 
 RECODE = """
 import sys, msgspec
@@ -68,12 +68,12 @@ def measure(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
 def measure_upgrade(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
     """Likewise for `upgrade --check`, of a release that changes no answer."""
     with _loaded(project, subject, actors) as bench:
-        restart_s = bench.restart_s()
         release = project / "release"
         release.mkdir()
         (release / "measured.py").write_text(subject.source.replace(REASON, "no"))
-        check = leftfold(release, f"upgrade --check {APP} --dir ../data")
-        yield Row("upgrade --check", check.cpu_s, "s", "a restart", restart_s)
+        words = f"upgrade --check {APP} --dir ../data"
+        restart_s, check_s = best_of_each(bench.restart_s, lambda: leftfold(release, words).cpu_s)
+        yield Row("upgrade --check", check_s, "s", "a restart", restart_s)
 
 
 @contextmanager
