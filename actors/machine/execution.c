@@ -221,6 +221,16 @@ static int emit(struct command_loop *self, const struct execution *execution, ui
     return done;
 }
 
+static int report_outputs(struct command_loop *self)
+{
+    static PyObject *name;
+    if (!name && !(name = PyUnicode_InternFromString("report_outputs")))
+        return 0;
+    PyObject *new_none = PyObject_CallMethodObjArgs(self->executor, name, NULL);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
 /* Apply the handler's outputs: here if all of them are events and timers, otherwise in Python. */
 static int commit(struct command_loop *self, const struct execution *execution)
 {
@@ -234,6 +244,8 @@ static int commit(struct command_loop *self, const struct execution *execution)
             return new_none != NULL;
         }
     }
+    if (transaction && transaction->timers.is_witnessed && !report_outputs(self))
+        return 0;
     uint32_t events = 0;
     for (Py_ssize_t at = 0; at < count; at++) {
         PyObject *audience, *output = PyList_GetItem(self->outputs, at);

@@ -28,6 +28,7 @@ from ..errors import Rejected, StrictViolation
 from ..indexes.tracked_lookups import Reads
 from ..limits import OUTSIDE_BYTES_MAX
 from ..machine_state.state import State
+from ..machine_state.streams import Source, failure_in
 from ..machine_state.timers import Timer
 from ..message import is_boxed
 from ..post import EncodedCommand
@@ -155,9 +156,10 @@ class Executor(ABC):
 
     def report_to(self, witness: Witness) -> None:
         """See `Machine.report_to`."""
-        self.observers.witness = witness
+        observers = self.observers
+        observers.witness = witness
         if self.transaction is not None:
-            self.transaction.set_witnessed(self.observers.has_witness)
+            self.transaction.set_witnessed(observers.has_witness, observers.has_command_witness)
 
     @property
     def rules(self) -> Rules:
@@ -287,6 +289,12 @@ class Executor(ABC):
         """Tell the witness why the running timer, result or imported message has no effect."""
         self.observers.witness.failed(self.context.position, status, reason)
 
+    def fail_import(self, source: Source, answer: Answer) -> None:
+        """For import_calls.c: the source's last message has had this answer."""
+        if (reason := failure_in(answer)) is not None:
+            self.note_failure(Status.BAD_REQUEST, reason)
+            source.add_dead_letter(source.position, reason)
+
     def note_actor(self, route: Route, key: bytes) -> None:
         """Record the actor that is running, which is blamed if replicas diverge here."""
         self.indirect.append(((self.context._index, self._position[1]), route, key))
@@ -328,6 +336,10 @@ class Executor(ABC):
     def commit(self) -> None:
         """Give effect to the outputs of a handler that has succeeded."""
         self.committer.commit(self.outputs)
+
+    def report_outputs(self) -> None:
+        """For execution.c: tell the witness of the outputs that it is about to commit itself."""
+        self.observers.witness.committing(self.context.position, self.outputs)
 
     def _decode(self, target: Target, body: bytes) -> Any:
         try:

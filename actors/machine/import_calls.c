@@ -24,7 +24,7 @@ struct progress {
 
 enum attribute {
     OF_STATE, OF_STREAMS, OF_SOURCES, OF_TRACKING, OF_FORGOTTEN, OF_ORIGIN, OF_DIGEST, OF_POSITION, OF_CHECKSUM, OF_TAKEN,
-    OF_SET_ASIDE, OF_STORED, OF_SKIPPED, OF_ADD_FAILURE, ATTRIBUTES
+    OF_SET_ASIDE, OF_STORED, OF_SKIPPED, OF_FAIL_IMPORT, ATTRIBUTES
 };
 
 /* Reading the request, in the layout that msgspec writes */
@@ -82,7 +82,7 @@ static PyObject *name_of(enum attribute attribute)
 {
     static const char *const texts[ATTRIBUTES] = {"_state",   "streams", "sources",   "tracking", "forgotten",
                                                   "origin",   "digest",  "position",  "checksum", "taken",
-                                                  "set_aside", "stored", "skipped",   "add_failure"};
+                                                  "set_aside", "stored", "skipped",   "fail_import"};
     static PyObject *names[ATTRIBUTES];
     if (!names[attribute])
         names[attribute] = PyUnicode_InternFromString(texts[attribute]);
@@ -156,7 +156,7 @@ static PyObject *cause_if_next(struct command_loop *self, const struct import *i
     return new_cause;
 }
 
-static int consume(const struct progress *progress, const struct import *import, PyObject *cause, PyObject *outcome)
+static int consume(PyObject *executor, const struct progress *progress, const struct import *import, PyObject *cause, PyObject *outcome)
 {
     uint64_t taken = number_of(progress->source, OF_TAKEN) + 1;
     uint64_t digest = number_of(progress->origin, OF_DIGEST) * DIGEST_FACTOR + import->checksum + 1;
@@ -166,7 +166,7 @@ static int consume(const struct progress *progress, const struct import *import,
                PyObject_SetAttr(progress->source, name_of(OF_CHECKSUM), PyTuple_GetItem(cause, 2)) == 0;
     if (!done || PyLong_AsLong(PyTuple_GetItem(outcome, 0)) == STATUS_OK)
         return done;
-    PyObject *new_result = PyObject_CallMethodObjArgs(progress->source, name_of(OF_ADD_FAILURE), outcome, NULL);
+    PyObject *new_result = PyObject_CallMethodObjArgs(executor, name_of(OF_FAIL_IMPORT), progress->source, outcome, NULL);
     Py_XDECREF(new_result);
     return new_result != NULL;
 }
@@ -214,7 +214,7 @@ int run_import(struct command_loop *self, const struct execution *execution)
     if (done && !new_outcome)
         done = LEFT_TO_PYTHON;
     else if (done)
-        done = consume(&progress, &import, new_cause, new_outcome) &&
+        done = consume(self->executor, &progress, &import, new_cause, new_outcome) &&
                answer(self, execution, STATUS_OK, 0, changed, sizeof changed - 1);
     Py_XDECREF(new_outcome);
     Py_DECREF(new_cause);

@@ -63,18 +63,19 @@ static PyObject *decode_caller(const struct execution *execution)
 
 /* Python has to run the command within a request if it is skipped or witnessed, and under the rules by which its result can
  * depend on its path (see `run_creation`). */
-static int may_run_inner(const struct command_loop *self, int has_skips)
+static int may_run_inner(const struct command_loop *self, uint16_t number, int has_skips)
 {
     if (has_skips || self->transaction == Py_None)
         return 0;
     const struct transaction *transaction = (struct transaction *)self->transaction;
-    return transaction->log.covers_all_writes && !transaction->timers.is_witnessed;
+    int is_witnessed = number == IMPORT_MESSAGE ? transaction->timers.are_imports_witnessed : transaction->timers.is_witnessed;
+    return transaction->log.covers_all_writes && !is_witnessed;
 }
 
 static int run_in_python(struct command_loop *self, const struct execution *execution, int has_skips)
 {
     self->ran_system_request = 1;
-    if (may_run_inner(self, has_skips))
+    if (may_run_inner(self, execution->command->version, has_skips))
         self->enclosing = execution;
     int done = run(self, execution);
     self->enclosing = NULL;
@@ -88,18 +89,18 @@ int run_system_request(struct command_loop *self, const struct execution *execut
     struct command command;
     PyObject *new_caller = NULL;
     uint16_t number = execution->command->version;
-    if ((number == LEASE_EFFECT || number == FINISH_EFFECT) && may_run_inner(self, has_skips) && !self->slow) {
+    if ((number == LEASE_EFFECT || number == FINISH_EFFECT) && may_run_inner(self, number, has_skips) && !self->slow) {
         stopwatch_enter(stopwatch_of(self), ACTIVITY_SYSTEM);
         int done = run_worker_request(self, execution);
         if (done != LEFT_TO_PYTHON)
             return done;
     }
-    if (number == IMPORT_MESSAGE && may_run_inner(self, has_skips) && !self->slow) {
+    if (number == IMPORT_MESSAGE && may_run_inner(self, number, has_skips) && !self->slow) {
         int done = run_import(self, execution);
         if (done != LEFT_TO_PYTHON)
             return done;
     }
-    if (may_run_inner(self, has_skips) && unwrap(self, execution, &inner, &command))
+    if (may_run_inner(self, number, has_skips) && unwrap(self, execution, &inner, &command))
         new_caller = decode_caller(&inner);
     if (!new_caller)
         return run_in_python(self, execution, has_skips);

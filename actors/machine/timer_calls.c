@@ -241,9 +241,8 @@ static PyObject *cancelled(const struct transaction *self, PyObject *output, int
 
 int is_timer_output(const struct transaction *self, PyObject *output)
 {
-    return !self->timers.is_witnessed &&
-           (Py_TYPE(output) == self->timers.timer.type || Py_TYPE(output) == self->timers.setting.type ||
-            (Py_TYPE(output) == self->timers.cancellation.type && PyLong_CheckExact(cancelled(self, output, CANCELLED_ID))));
+    return Py_TYPE(output) == self->timers.timer.type || Py_TYPE(output) == self->timers.setting.type ||
+           (Py_TYPE(output) == self->timers.cancellation.type && PyLong_CheckExact(cancelled(self, output, CANCELLED_ID)));
 }
 
 static int has_schedules(const struct transaction *self) { return items_of(self->timers.schedules)->count != 0; }
@@ -321,9 +320,11 @@ int commit_buffered_timer(struct transaction *self)
     return commit_buffered(self, first);
 }
 
-PyObject *set_witnessed(PyObject *self, PyObject *is_witnessed)
+PyObject *set_witnessed(PyObject *self, PyObject *arguments)
 {
-    ((struct transaction *)self)->timers.is_witnessed = is_witnessed == Py_True;
+    struct timer_calls *timers = &((struct transaction *)self)->timers;
+    if (!PyArg_ParseTuple(arguments, "pp", &timers->is_witnessed, &timers->are_imports_witnessed))
+        return NULL;
     Py_RETURN_NONE;
 }
 
@@ -346,7 +347,7 @@ static int commit_outputs(struct transaction *self, PyObject *commit)
         return 0;
     Py_ssize_t count = Py_SIZE(self->outputs);
     for (Py_ssize_t at = 0; at < count; at++) {
-        if (!is_timer_output(self, PyList_GetItem(self->outputs, at))) {
+        if (self->timers.is_witnessed || !is_timer_output(self, PyList_GetItem(self->outputs, at))) {
             PyObject *new_none = PyObject_CallNoArgs(commit);
             Py_XDECREF(new_none);
             return new_none != NULL;

@@ -86,6 +86,7 @@ struct output_class {
 struct timer_calls {
     PyObject *all, *by_id, *parked, *schedules; /* the `Timers` of the state, and its parts */
     int is_witnessed;                           /* Python has to see every output that is not an event */
+    int are_imports_witnessed;                  /* and to run every imported command */
     struct output_class timer, cancellation;
     struct output_class setting; /* `SetTimer` of context.py, for effects and for the timers that Python sets */
     PyTypeObject *delay_type;
@@ -339,7 +340,7 @@ int commit_buffered_timer(struct transaction *self);
 /* A new `Timer` or `CancelTimer`. */
 PyObject *unbuffered_timer(const struct transaction *self, const struct buffered_timer *buffered);
 PyObject *fire_timers_in_order(PyObject *self, PyObject *arguments);
-PyObject *set_witnessed(PyObject *self, PyObject *is_witnessed);
+PyObject *set_witnessed(PyObject *self, PyObject *arguments);
 
 /* lifetime_calls.c */
 

@@ -362,7 +362,7 @@ class TransactionExecutor(Executor):
         self.begin(0, last.message_id)
         self.context._scan_max = sys.maxsize
         self.context._on_timer_set = on_timer_set
-        self._transaction.set_witnessed(True)  # The judge has to see their timers.
+        self._transaction.set_witnessed(True, False)  # The judge has to see their timers.
         reached: list[str] = []
         target = self.dispatch.sends[last.message_id]
         try:

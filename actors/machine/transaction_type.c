@@ -286,7 +286,7 @@ static PyMethodDef methods[] = {
     {"fire_in_order", fire_timers_in_order, METH_VARARGS,
      "(list that gets the timers, room, a `Turn`, numbers of routes by message id, function that applies outputs): the room "
      "that is left, and what the last timer's handler raised, if anything."},
-    {"set_witnessed", set_witnessed, METH_O, "Whether the commit of timers is left to Python, which tells a witness."},
+    {"set_witnessed", set_witnessed, METH_VARARGS, "Whether a witness wants to see timers, and whether imported commands."},
     {"mark_changes", mark_changes, METH_O, "({actor type id: (changed, deleted)}): each commit adds its keys to these Tables."},
     {"changes_count", changes_count, METH_NOARGS, "The length of the undo log."},
     {"searched_count", searched_count, METH_NOARGS, "How many values the searches for an object's second place have read."},

@@ -155,11 +155,6 @@ class Source:
         self.dead_letters.append(DeadLetter(position, shortened(reason)))
         del self.dead_letters[:-DEAD_LETTERS_MAX]
 
-    def add_failure(self, answer: tuple[int, int, bytes]) -> None:
-        """For import_calls.c: the last message has had this answer."""
-        if (reason := failure_in(answer)) is not None:
-            self.add_dead_letter(self.position, reason)
-
 
 @define
 class Tracking:

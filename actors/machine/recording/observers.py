@@ -46,6 +46,12 @@ class Observers:
         """Whether a tool takes notes. The witness of a replica ignores everything."""
         return type(self.witness) is not Witness
 
+    @property
+    def has_command_witness(self) -> bool:
+        """Whether that tool wants to hear of each command inside a system request. If not, imports
+        stay on the fast path."""
+        return type(self.witness).command is not Witness.command
+
     def watch_under(self, rules: Rules) -> Watch | None:
         """What to call before each execution, which keeps it off the fast path."""
         on_change = self.on_change

@@ -9,10 +9,11 @@ from samples.releases import IMPORTS, release  # noqa: F401 (a fixture)
 from samples.upgraded_shop import NAME, record_of, write_sources
 from samples.written_log import WrittenLog
 
+from leftfold.actors.machine_state.streams import Origin
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.system_messages.system_requests import ImportMessage
+from leftfold.actors.system_messages.system_requests import BeginSource, ImportMessage
 from leftfold.actors.system_messages.web_requests import RunOnce
 from leftfold.testing import Scenario
 
@@ -91,11 +92,21 @@ def log_of(scenario, tmp_path):
     return log
 
 
+def imported(app, message, is_tracked):
+    """C takes only the messages of a source that is tracked already, so another one comes first."""
+    scenario, (id, body) = Scenario(app), app.encode(message)
+    command = EncodedCommand("str", b"a", id, 0, body)
+    scenario.ask_system(BeginSource("feed", Origin(["here"], "1", 0), 0))
+    scenario.ask_system(ImportMessage("feed", "", "1", 0, tracked=is_tracked))
+    scenario.ask_system(ImportMessage("feed", "1", "2", 0, command, tracked=is_tracked))
+    return scenario
+
+
 @pytest.mark.sampled
-def test_an_imported_command_that_would_be_rejected_is_a_difference(release, tmp_path):
+@pytest.mark.parametrize("is_tracked", [False, True], ids=["in Python", "in C"])
+def test_an_imported_command_that_would_be_rejected_is_a_difference(release, tmp_path, is_tracked):
     old = release(SOURCE)
-    scenario, (id, body) = Scenario(old.app), old.app.encode(old.Account.promote())
-    scenario.ask_system(ImportMessage("feed", "", "1", 0, EncodedCommand("str", b"a", id, 0, body)))
+    scenario = imported(old.app, old.Account.promote(), is_tracked)
     rejecting = SOURCE.replace("self.tier = Tier.PRO", "raise Rejected('sold out')")
 
     report = check(log_of(scenario, tmp_path), written(tmp_path / "new", rejecting))
@@ -103,6 +114,18 @@ def test_an_imported_command_that_would_be_rejected_is_a_difference(release, tmp
     (difference,) = report["answers"]
     assert difference["old"] == [{"status": "OK"}]
     assert difference["new"] == [{"status": "NOT_IMPORTED", "reason": "sold out"}]
+
+
+@pytest.mark.sampled
+def test_the_later_work_of_an_imported_command_is_compared(release, tmp_path):
+    old = release(SOURCE)
+    log = log_of(imported(old.app, old.Account.bill(), True), tmp_path)
+
+    report = check(log, written(tmp_path / "new", SOURCE.replace("Charge(5)", "Charge(6)")))
+
+    (difference,) = report["answers"]
+    effects = [each for side in ("old", "new") for each in difference[side] if "effect" in each]
+    assert [effect["fields"] for effect in effects] == [{"amount": 5}, {"amount": 6}]
 
 
 @pytest.mark.sampled
