@@ -20,6 +20,7 @@ from ....actors.machine_state.state import State
 from ....actors.schema.compatibility import Incompatibility
 from ..decoding import Line
 from .actor_digests import Actor
+from .replay_check import ReplayCheck
 from .state_difference import DIFFERENCES_MAX, Difference, StateDifferences, actor_differences
 
 EXAMPLES_MAX = 2
@@ -80,6 +81,8 @@ class Conversion:
     rollback_refused: str = ""
     """Why a rollback in the very next entry was refused; empty if it went ahead."""
     rollback_conditions: list[Condition] = field(factory=list[Condition])
+    replay: ReplayCheck | None = None
+    """What the replay up to the activation has found; None if another one has to check that."""
 
 
 def encodings_of(state: State, types: Iterable[int]) -> Encodings:

@@ -8,7 +8,8 @@ baseline    a JSON line about the build that is active at LAST; its answers from
 upgraded    the same for APP
 activation  a JSON line with the `Conversion` (change_counts.py) when APP is activated at LAST, and the
             actors that it has chosen, after the migrations; it alone has the cluster's verdict
-replay      once its stdin is closed, the result of replay_check.py
+replay      once its stdin is closed, the result of replay_check.py. It runs only if a snapshot lies
+            among the compared entries: otherwise the activation's own replay gives that result
 unmigrated  once it is sent the chosen actors' keys, those actors before and after the upcasters
 
 There is one channel for each, in this order (worker.py).
@@ -75,10 +76,11 @@ class _Starts:
     builds: Builds
     _loaded: dict[int, Replay] = field(factory=dict[int, Replay], init=False)
 
-    def load(self, index: int) -> None:
-        """Keep what `take` returns."""
-        self._loaded[self.snapshot_for(index)] = self.take(index)
+    def load(self, index: int) -> int:
+        """Keep what `take` returns, and return the index at which it is."""
+        machine = self._loaded[self.snapshot_for(index)] = self.take(index)
         gc.freeze()  # A collection in a fork would copy all of its pages.
+        return machine.state.index
 
     def take(self, index: int) -> Replay:
         """As `begin`."""
@@ -123,17 +125,21 @@ def replay_all(history: History, builds: Builds, first: int, last: int, forker: 
 def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
     history, builds = starts.history, starts.builds
     starts.load(last)
-    starts.load(first - 1)
-    forker.fork(REPLAY, _replay(starts, first, last))
-    before = starts.take(first - 1)
-    advance_to(before, history, first - 1)
+    if starts.load(first - 1) == starts.snapshot_for(last):
+        before = starts.take(first - 1)
+        comparer = replay_check.Comparer(history, builds, before, last, starts.take)
+        comparer.advance_to(first - 1)
+    else:
+        forker.fork(REPLAY, _replay(starts, first, last))
+        before, comparer = starts.take(first - 1), None
+        advance_to(before, history, first - 1)
     has_later_snapshot = starts.snapshot_for(last) >= first
     has_later_build = any(index >= first for index, _ in builds.activations)
     start = None if has_later_snapshot else before
     forker.fork(UNMIGRATED, _unmigrated(starts, start, last))
     reading, writing = os.pipe()
     pipe = writing if has_later_build else None
-    forker.fork(ACTIVATION, _activation(starts, start, last, pipe))
+    forker.fork(ACTIVATION, _activation(starts, start, last, pipe, comparer))
     os.close(writing)
     active = before.build
     with open(reading, "rb") as file:
@@ -150,10 +156,15 @@ def _fork_all(forker: Forker, starts: _Starts, first: int, last: int) -> None:
 
 
 def _activation(
-    starts: _Starts, machine: Machine | None, last: int, pipe: int | None
+    starts: _Starts,
+    machine: Machine | None,
+    last: int,
+    pipe: int | None,
+    comparer: replay_check.Comparer | None,
 ) -> Iterator[bytes]:
     """Activate the local app after this entry, exactly as a replica would. Before that, write the
-    active build and its ids to the pipe."""
+    active build and its ids to the pipe. A `comparer` is that of the machine."""
+    replay = comparer and comparer.finish()
     machine, builds = _at(starts, machine, last), starts.builds
     if pipe is not None:
         with open(pipe, "wb") as file:
@@ -163,6 +174,7 @@ def _activation(
     old_app, old_build, old_ids = machine.app, machine.build, set(machine.state.ids)
     is_withdrawn = builds.local_record.is_called(machine.state.withdrawn_build)
     conversion = Conversion() if builds.load is None else _activate(machine, builds)
+    conversion.replay = replay
     migrated = list(fold_worker.listed_actors(machine, conversion.migrated.chosen))
     is_other_code = old_build is not None and not builds.local_record.is_called(old_build.name)
     if conversion.is_tried and not conversion.refused and is_other_code:

@@ -83,48 +83,84 @@ def compare(
     """Replay the entries from about `first` on with the builds that ran them. `begin` gives a machine
     at an index, or as close before it as possible."""
     machine = begin(_start(history, builds, first, last))
-    start = machine.state.index
-    recorded = _recorded_digests(history, start, last)
-    newest = max((index for index in history.snapshots if index <= last), default=0)
-    result = ReplayCheck()
-    applied: deque[Applied] = deque(maxlen=KEPT_ENTRIES_MAX)
-    uncorrected, is_comparable = machine.digest, True
-    for entry, body in history.entries(start + 1, last):
-        index = entry.index
-        egress = machine.apply_entry(index, entry.time_ns, entry.kind, body)
-        uncorrected = crc32(egress, uncorrected)
+    return Comparer(history, builds, machine, last, begin).finish()
+
+
+class Comparer:
+    """Advances a machine to the entry `last`, and compares on the way. So a replay that is needed
+    anyway can serve as the check."""
+
+    def __init__(
+        self,
+        history: History,
+        builds: Builds,
+        machine: Machine,
+        last: int,
+        begin: Callable[[int], Machine],
+    ) -> None:
+        self._history, self._builds, self._machine = history, builds, machine
+        self._last, self._begin = last, begin
+        self._recorded = _recorded_digests(history, machine.state.index, last)
+        self._newest = max((index for index in history.snapshots if index <= last), default=0)
+        self._result = ReplayCheck()
+        self._applied: deque[Applied] = deque(maxlen=KEPT_ENTRIES_MAX)
+        """The entries with outputs after `_span_start`."""
+        self._span_start = machine.state.index
+        self._uncorrected = machine.digest
+        self._is_comparable = True
+
+    def advance_to(self, index: int) -> None:
+        """Apply the entries up to this one."""
+        for entry, body in self._history.entries(self._machine.state.index + 1, index):
+            self._apply(entry, body)
+            if entry.index == self._newest and self._is_comparable:
+                self._compare_snapshot(entry.index)
+            if entry.index in self._recorded:
+                self._compare_digest(entry.index)
+
+    def finish(self) -> ReplayCheck:
+        """Apply the remaining entries."""
+        self.advance_to(self._last)
+        if self._machine.build is not None:
+            self._result.changes = BuildLoader.changes(self._machine.build)
+        return self._result
+
+    def _apply(self, entry: EntryHeader, body: memoryview) -> None:
+        machine = self._machine
+        egress = machine.apply_entry(entry.index, entry.time_ns, entry.kind, body)
+        self._uncorrected = crc32(egress, self._uncorrected)
         if egress:
-            applied.append((entry, body, egress, machine.app))
-            is_comparable &= _is_original(machine, builds)
+            self._applied.append((entry, body, egress, machine.app))
+            self._is_comparable &= _is_original(machine, self._builds)
         if entry.kind == EntryKind.QUARANTINE:
             record = QuarantineRecord.read(bytes(body))
             if record.is_first:  # It starts the digest again.
-                result.forget_from(0 if record.quarantine is None else record.quarantine.index)
-                start, uncorrected = index, machine.digest
-                applied.clear()
-        if index == newest and is_comparable:
-            stored = begin(index)
-            if stored.state.index == index:  # Otherwise that snapshot is damaged.
-                result.snapshot, recorded[index] = index, stored.digest
-                keys = differing(digests_of(stored), digests_of(machine))
-                for actors in pairs(actors_of(stored, keys), actors_of(machine, keys)):
-                    result.state.add(*actors)
-        if index not in recorded:
-            continue
-        result.compared += is_comparable
-        if recorded[index] == uncorrected:  # Any difference so far was accepted by an operator.
+                quarantine = record.quarantine
+                self._result.forget_from(0 if quarantine is None else quarantine.index)
+                self._span_start, self._uncorrected = entry.index, machine.digest
+                self._applied.clear()
+
+    def _compare_snapshot(self, index: int) -> None:
+        stored, machine = self._begin(index), self._machine
+        if stored.state.index != index:  # That snapshot is damaged.
+            return
+        self._result.snapshot, self._recorded[index] = index, stored.digest
+        keys = differing(digests_of(stored), digests_of(machine))
+        for actors in pairs(actors_of(stored, keys), actors_of(machine, keys)):
+            self._result.state.add(*actors)
+
+    def _compare_digest(self, index: int) -> None:
+        recorded, result, applied = self._recorded[index], self._result, self._applied
+        result.compared += self._is_comparable
+        if recorded == self._uncorrected:  # Any difference so far was accepted by an operator.
             result.forget_from(0)
-        elif recorded[index] != machine.digest and is_comparable:
+        elif recorded != self._machine.digest and self._is_comparable:
             result.different += 1
             if len(result.spans) < SPANS_MAX:
-                result.spans.append(
-                    _span(applied[0][0].index if applied else start + 1, index, applied)
-                )
-        start, machine.state.digest = index, recorded[index]
+                first = applied[0][0].index if applied else self._span_start + 1
+                result.spans.append(_span(first, index, applied))
+        self._span_start, self._machine.state.digest = index, recorded
         applied.clear()
-    if machine.build is not None:
-        result.changes = BuildLoader.changes(machine.build)
-    return result
 
 
 def _start(history: History, builds: Builds, first: int, last: int) -> int:

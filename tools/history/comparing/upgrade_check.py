@@ -443,7 +443,7 @@ def _compare(outputs: list[WorkerOutput], conversion: Conversion, result: Upgrad
             result.state.add(old_line, new_line)
         _add_conversion(conversion, activation, unmigrated, result)
     with waiting("comparing a replay with what clients received"):
-        result.replay = _checked_replay(replay)
+        result.replay = conversion.replay or _checked_replay(replay)
     result.raises_a_version = _raises_a_version(active["schema"], schema["schema"])
     result.added_classes = _added_classes(active["schema"], schema["schema"])
     if conversion.is_tried:

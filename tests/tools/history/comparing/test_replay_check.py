@@ -158,6 +158,29 @@ def test_an_earlier_build_counts_until_a_snapshot_covers_it(old: OldLog) -> None
     assert old.check().passes
 
 
+@pytest.mark.sampled
+@pytest.mark.parametrize("has_snapshot", [False, True])
+def test_the_command_finds_differences_before_and_among_the_compared_commands(
+    old: OldLog,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    has_snapshot: bool,
+) -> None:
+    indexes = []
+    for text in "x1y":
+        indexes.append(old.parse(text))
+        last = old.record_digest()
+    if has_snapshot:
+        old.log.snapshot(last)
+    monkeypatch.chdir(old.sources)
+
+    assert upgrade(check=NAME, directory=old.log.directory, last=1, json=True) == 1
+
+    report = json.loads(capsys.readouterr().out)
+    assert report["from"] == indexes[2]
+    assert [span["last"] for span in report["replay"]["spans"]][:2] == [indexes[0], indexes[2]]
+
+
 @pytest.mark.long
 def test_the_command_names_python_although_the_code_is_unchanged(
     old: OldLog, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
