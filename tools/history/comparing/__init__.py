@@ -10,7 +10,7 @@ field_alignment.py    leaves renamed fields and new defaults out of such compari
 member_names.py       shows the members of enums by name in them
 actor_digests.py      which actors two states may differ in
 outcomes.py           what a replayed command has led to
-agreement.py          passes over the entries that two builds answer with the same bytes
+agreement.py          passes over the entries and states in which two builds have the same bytes
 answer_difference.py  which commands two builds answer differently
 answer_groups.py      sums up those that differ in the same way
 build_difference.py   what another build of the app would have answered, in logs without sources

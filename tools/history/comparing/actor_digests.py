@@ -4,15 +4,18 @@ Describing an actor as JSON costs ten times as much as encoding it. Actors whose
 are equal. The others may still be, as when a set has another order, so the descriptions decide.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from hashlib import blake2b
-from typing import NamedTuple
+from itertools import islice
+from typing import Any, NamedTuple
 
 from ....actors.codec.integers import encode
 from ....actors.machine.machine import Machine
+from ....actors.table import Table
 
 Actor = tuple[int, bytes]
 """The id of its type, and its key."""
+BATCH_ACTORS = 64
 DIGEST_BYTES = 12
 UNKNOWN = bytes(DIGEST_BYTES)
 """In place of the digest of an actor that must always be described."""
@@ -51,23 +54,43 @@ def digests_of(
         except Exception:  # noqa: BLE001 (a value that no snapshot can hold)
             return UNKNOWN
 
-    for id, instances in machine.state.actors.items():
-        if not machine.app.actor_types[id].is_keyless:
-            chosen = (
-                instances
-                if only is None
-                else {
-                    key: instances[key]
-                    for type_id, key in only
-                    if type_id == id and key in instances
-                }
-            )
-            keys, digests = [*chosen], [*map(digest, chosen.values())]
-            for at, key in enumerate(keys if quarantined else ()):
-                if (id, key) in quarantined:
-                    digests[at] = UNKNOWN
-            result[type_name(machine, id, by_id)] = Digests(keys, b"".join(digests))
+    for id, instances in _keyed_tables(machine):
+        chosen = (
+            instances
+            if only is None
+            else {
+                key: instances[key] for type_id, key in only if type_id == id and key in instances
+            }
+        )
+        keys, digests = [*chosen], [*map(digest, chosen.values())]
+        for at, key in enumerate(keys if quarantined else ()):
+            if (id, key) in quarantined:
+                digests[at] = UNKNOWN
+        result[type_name(machine, id, by_id)] = Digests(keys, b"".join(digests))
     return result
+
+
+def digest_of_all(machine: Machine) -> bytes | None:
+    """One digest of all actors and their order, at a fraction of the cost of `digests_of`. None if
+    some actor must always be described."""
+    if machine.state.quarantined:
+        return None
+    digest = blake2b(machine.app.schema_json())
+    for id, instances in _keyed_tables(machine):
+        digest.update(encode([id, [*instances]]))
+        remaining = iter(instances.values())
+        while batch := [*islice(remaining, BATCH_ACTORS)]:
+            try:
+                digest.update(encode(batch))
+            except Exception:  # noqa: BLE001 (a value that no snapshot can hold)
+                return None
+    return digest.digest()
+
+
+def _keyed_tables(machine: Machine) -> Iterator[tuple[int, Table[bytes, Any]]]:
+    for id in sorted(machine.state.actors):
+        if not machine.app.actor_types[id].is_keyless:
+            yield id, machine.state.actors[id]
 
 
 def differing(a: dict[str, Digests], b: dict[str, Digests]) -> dict[str, Collection[bytes]]:

@@ -1,7 +1,8 @@
 """Lets the two sides of an upgrade check pass over the entries that they answer with the same bytes.
 
 Describing a command and its outputs as JSON costs several times as much as running it. So the sides
-exchange a digest after each entry, and describe the entry only if the digests differ.
+exchange a digest after each entry, and describe the entry only if the digests differ. They
+compare their final states in the same way.
 """
 
 import socket
@@ -26,7 +27,7 @@ class Agreement:
         return Agreement(first, second), Agreement(second, first)
 
     def holds_for(self, outcome: bytes) -> bool:
-        """Wait for the other side's outcome of the same entry, and compare. False if it has ended."""
+        """Wait for the other side's outcome of the same step, and compare. False if it has ended."""
         self._other.close()  # This fork's copy would hide the end of the other side.
         digest = blake2b(outcome, digest_size=DIGEST_BYTES).digest()
         try:

@@ -71,7 +71,7 @@ from ..fold import advance_to, apply, begin, check_index, entries_between, fold
 from ..later_work import LaterWork
 from ..log_reader import BUILD_KINDS, History, open_history
 from ..outputs import by_ordinal
-from .actor_digests import Actor, digests_of, type_name
+from .actor_digests import Actor, digest_of_all, digests_of, type_name
 from .agreement import Agreement
 from .answer_difference import SOURCE
 from .field_alignment import records_of
@@ -302,6 +302,17 @@ def _wanted_actors(
         yield from actors_of(machine, msgspec.msgpack.decode(wanted), by_id)
 
 
+def _compared_actors(
+    machine: Machine, only: Collection[Actor] | None, agreement: Agreement
+) -> Iterator[bytes]:
+    """As `_wanted_actors`. If any actor may differ, the sides first ask each other whether one does."""
+    if only is None:
+        digest = digest_of_all(machine)
+        if agreement.holds_for(digest or b"") and digest:
+            only = ()
+    return _wanted_actors(machine, only=only)
+
+
 def _narrowed(changed: set[Actor] | None) -> Generator[bytes, None, set[Actor] | None]:
     """Name the actors that this side has changed. Returns those of both sides, which are the only
     ones that can differ; None if a side does not know."""
@@ -385,7 +396,7 @@ def baseline(
         if (only := (yield from _narrowed(changed))) is not None:
             machine = _with_only(machine, only)
         machine = _take_over(machine, history, builds.local_app)
-    yield from _wanted_actors(machine, only=only)
+    yield from _compared_actors(machine, only, agreement)
 
 
 def upgraded(
@@ -403,7 +414,7 @@ def upgraded(
     machine = _migrate(machine, history, transfer)
     yield from _continue(machine, builds.local_record, history, first, last, agreement)
     only = yield from _narrowed(changed)
-    yield from _wanted_actors(machine, only=only)
+    yield from _compared_actors(machine, only, agreement)
 
 
 def _observed(machine: Machine) -> set[Actor] | None:

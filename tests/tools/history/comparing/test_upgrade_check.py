@@ -12,10 +12,12 @@ from samples.written_log import WrittenLog
 from leftfold.actors.machine_state.streams import Origin
 from leftfold.actors.post import EncodedCommand
 from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.system_messages.system_requests import BeginSource, ImportMessage
 from leftfold.actors.system_messages.web_requests import RunOnce
 from leftfold.testing import Scenario
+from leftfold.tools.history.comparing.actor_digests import BATCH_ACTORS
 
 # ruff: noqa: F811 (tests take that fixture)
 pytestmark = pytest.mark.campaign
@@ -83,9 +85,10 @@ def test_a_renamed_field_differs_only_if_its_value_does(release, tmp_path, charg
     assert report["different_answers"] == differences
 
 
-def log_of(scenario, tmp_path):
+def log_of(scenario, tmp_path, rules=NEWEST):
     log = WrittenLog(tmp_path / "data", scenario.app, NAME)
-    log.append(EntryKind.TERM_START, [record_of(written(tmp_path / "old", SOURCE))])
+    record = BuildRecord.read(record_of(written(tmp_path / "old", SOURCE)))
+    log.append(EntryKind.TERM_START, [evolve(record, rules=rules).encode()])
     for entry in scenario.log:
         if entry.kind == EntryKind.COMMANDS:
             log.append(entry.kind, [entry.body])
@@ -126,6 +129,23 @@ def test_the_later_work_of_an_imported_command_is_compared(release, tmp_path):
     (difference,) = report["answers"]
     effects = [each for side in ("old", "new") for each in difference[side] if "effect" in each]
     assert [effect["fields"] for effect in effects] == [{"amount": 5}, {"amount": 6}]
+
+
+@pytest.mark.sampled
+@pytest.mark.parametrize(("tier", "differing"), [("PRO", 0), ("BASIC", 1)])
+def test_one_actor_among_many_differs_if_all_are_compared(release, tmp_path, tier, differing):
+    """Under older rules, a side does not know which actors it has changed."""
+    old = release(SOURCE)
+    scenario = Scenario(old.app)
+    for number in range(BATCH_ACTORS + 1):
+        scenario.ask(str(number), old.Account.bill())
+    scenario.ask(str(BATCH_ACTORS), old.Account.promote())
+    new = SOURCE.replace("self.tier = Tier.PRO", f"self.tier = Tier['{tier}']")
+
+    report = check(log_of(scenario, tmp_path, NEWEST - 1), written(tmp_path / "new", new))
+
+    assert (report["verdict"], report["not_compared"]) == ("accepted", None)
+    assert report["state"]["different_actors"] == differing
 
 
 @pytest.mark.sampled
