@@ -26,7 +26,7 @@ from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
 from ...runtime.logic.jobs import counts_text, waiting_line
-from ..exit_codes import EXIT_OPERATOR, require_whole_list
+from ..exit_codes import EXIT_OPERATOR
 from ..replicas.find_cluster import find_cluster
 from ..replicas.system_client import system_client
 from ..terminal.log_lines import time_text
@@ -35,7 +35,6 @@ from ..terminal.progress_bar import progress
 from ..terminal.spellings import Directory
 
 POLL_S = 0.1
-LISTED_MAX = 20
 Id = Annotated[int | None, between(1, (1 << 63) - 1)]
 
 
@@ -83,7 +82,7 @@ def jobs(
     discard
         Remove this ended job, and the list of actors that it missed.
     limit
-        The maximum number to list. Default: 20, and the exit code is 1 if there are more.
+        The maximum number to list. Default: all.
     json
         Print one JSON object.
     """
@@ -110,10 +109,8 @@ def jobs(
             client.ask(NO_KEY, ResumeJob(resume))
         if retry:
             client.ask(NO_KEY, RetryJob(retry))
-        id = next(iter(ids), None)
-        listed = _wait_for(client, wait) if wait else _list(client, id, limit or LISTED_MAX)
+        listed = _wait_for(client, wait) if wait else _list(client, next(iter(ids), None), limit)
     _show(listed, as_json=json)
-    require_whole_list(is_cut_short=id is None and listed.total > len(listed.rows), limit=limit)
     return int(wait is not None and _has_fallen_short(listed))
 
 
@@ -167,7 +164,7 @@ def _is_debt(row: JobRow, listed: JobRows) -> bool:
     return has_failures or row.progress.id in listed.debts
 
 
-def _list(client: BlockingClient, id: int | None, limit: int) -> JobRows:
+def _list(client: BlockingClient, id: int | None, limit: int | None) -> JobRows:
     rows: list[JobRow] = []
     debts: list[int] = []
     waits: dict[int, str] = {}
@@ -180,7 +177,7 @@ def _list(client: BlockingClient, id: int | None, limit: int) -> JobRows:
         waits |= page.waits
         cautions |= page.cautions
         given_up += page.given_up
-        if len(rows) >= min(limit, page.total):
+        if len(rows) >= min(limit or page.total, page.total):
             return JobRows(
                 rows[:limit], page.total, page.awaited_hold, debts, waits, cautions, given_up
             )

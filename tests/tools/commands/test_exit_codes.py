@@ -1,6 +1,7 @@
 """A command whose result lacks something exits with another code than 0, and names the option that
 asks for less. Those of `sql`, `restore` and `profile` are tested with their other behavior."""
 
+import json
 from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
@@ -69,18 +70,16 @@ def test_a_search_from_an_entry_that_is_not_retained(trimmed):
     assert (search("True", LAST).returncode, search("False", LAST).returncode) == (0, 1)
 
 
-def test_a_list_of_jobs_that_ends_at_the_default_limit(monkeypatch, capsys):
+def test_a_list_of_jobs_is_whole_unless_it_has_a_limit(monkeypatch, capsys):
     row = JobRow(Job(7, 1, 0, 0, 0, 0, 1, False, 0), "Bet.pay", 0, None, [], "")
-    rows = [row] * (jobs.LISTED_MAX + 1)
+    rows = [row] * 1_000
     client = SimpleNamespace(query=lambda *_: JobRows(rows, len(rows), ""))
     monkeypatch.setattr(jobs, "system_client", lambda _: nullcontext(client))
     command = ["jobs", "--json", "--connect", "127.0.0.1:1"]
 
-    assert call(command) == 1
-    assert "--limit" in capsys.readouterr().err
-    assert call([*command, "--limit", "5"]) == 0
-    rows.pop()
-    assert call(command) == 0
+    for options, count in ([], 1_000), (["--limit", "5"], 5):
+        assert call([*command, *options]) == 0
+        assert len(json.loads(capsys.readouterr().out)["jobs"]) == count
 
 
 def test_parked_items_that_are_not_all_listed_or_retried(monkeypatch, capsys):
