@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
+from ...history.log_reader import open_history
 from .console_start import console_cost
 from .costs import Cost, Row, best_of_each, leftfold
 from .release_log import write_releases
@@ -61,10 +62,9 @@ def _rows(path: str, cost: Cost, floor_name: str, floor: Cost) -> Iterator[Row]:
 
 
 def _last_command(project: Path) -> int:
-    """The index of its entry."""
-    leftfold(project, "log stat data --json", "stat.json")
-    end = json.loads((project / "stat.json").read_text())["last"]
-    leftfold(project, f"log data --from {max(1, end - 5)} --type Account0.deposit0", "last.jsonl")
+    """The index of its entry. A search from before the snapshot would import every build."""
+    first = min(open_history(project / "data").snapshots) + 1
+    leftfold(project, f"log data --from {first} --type Account0.deposit0", "last.jsonl")
     return json.loads((project / "last.jsonl").read_text().splitlines()[-1])["index"]
 
 
