@@ -24,7 +24,7 @@ FIRST = (
     "test_an_installation_runs_the_demo_and_a_new_project",
     "test_no_page_has_an_error",
     "test_fresh_histories_of_a_strict_app",
-    "test_fresh_seeds_find_nothing_with_much_of_a_disk_fault",
+    "test_fresh_seeds_find_nothing_with_much_of_one_fault",
     "test_most_planted_bugs_are_found",
     "test_fresh_apps",
     "test_fresh_histories_agree_with_the_model_of_access",
