@@ -92,14 +92,13 @@ class JobStarter:
         (upgrade/judging/migration_rules.py) sees only the backfills of other migrations."""
         if not self.rules.lost_work_noticed or self.running_job is not None:
             return
-        for job in self.outputs:
-            is_own = type(job) is StoredJob and job.migration_id == self.running_message_id
-            if is_own and job.total:
-                raise ContextMisuse(
-                    "for_each would apply its filters before this migration's earlier backfill has "
-                    "run: leave them out and test them in the command. If they do not depend on "
-                    "that backfill, move this one to a migration of its own, with `overtakes=`"
-                )
+        jobs = (each for each in self.outputs if type(each) is StoredJob)
+        if any(job.migration_id == self.running_message_id and job.total for job in jobs):
+            raise ContextMisuse(
+                "for_each would apply its filters before this migration's earlier backfill has run: "
+                "leave them out and test them in the command. If they do not depend on that "
+                "backfill, move this one to a migration of its own, with `overtakes=`"
+            )
 
     def _mark_run(self, job: StoredJob) -> None:
         if timer := self.running_timer:
