@@ -53,6 +53,19 @@ def test_the_limit_on_digits_is_that_of_the_parser():
     assert with_digit_limit("another error") == "another error"
 
 
+def descend(levels):
+    """How deep msgspec's C can go depends on the version of Python, but this does not."""
+    return levels and descend(levels - 1)
+
+
+@dataclass
+class Pit:
+    levels: int
+
+    def __post_init__(self):
+        descend(self.levels)
+
+
 class Talker(Actor[str]):
     @command
     def refuse(self, reason: str) -> None:
@@ -67,8 +80,11 @@ class Talker(Actor[str]):
         raise ValueError(text)
 
     @command
-    def build(self, levels: int) -> Link | None:
-        return linked(levels)
+    def build(self, levels: int) -> None:
+        descend(levels)
+
+    @command
+    def take(self, pit: Pit) -> None: ...
 
 
 class Closed(Rejected): ...
@@ -104,11 +120,11 @@ def test_a_failure_names_the_limit_that_has_caused_it_or_cut_its_message():
 
 @pytest.mark.parametrize(("rules", "is_named"), [(15, False), (16, True)])
 def test_a_replicated_refusal_names_its_limit_from_version_16_on(rules, is_named, monkeypatch):
-    fold = Folded(App(actors=[Chain]), rules=rules)
-    deep = b"\x81\xa4link" + b"\x81\xa4next" * 30_000 + b"\xc0"
+    actor = talker(rules)
+    deep = msgspec.msgpack.encode({"pit": {"levels": 3_000}})
     monkeypatch.setattr(App, "encode", lambda app, message: (app.id_of(type(message)), deep))
     with pytest.raises(BadRequest, match="RecursionError") as refused:
-        fold.at(Chain, "a").take(Link(None))
+        actor.take(Pit(0))
     assert ("under 1,000 levels" in str(refused.value)) == is_named
 
     with pytest.raises(msgspec.ValidationError) as unread:
