@@ -22,6 +22,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
     ("warnings/hidden_state.py", "random"),  # Only to recognize an app's own generator.
     ("transaction/set_pop.py", "weakref"),  # Only to free a cache, which changes no result.
+    ("mistakes/app_code.py", "weakref"),  # Likewise.
     ("mistakes/references.py", "random"),  # Only to recognize an app's own generator.
     ("mistakes/shared_objects.py", "random"),
     ("cache/execution.py", "random"),
