@@ -104,7 +104,7 @@ int is_guard_checked(struct transaction *self, const struct route *route)
 int check_nested_query(struct transaction *self, const struct route *route, PyObject *key, PyObject *message_class)
 {
     /* An actor that another has called is already past its guards, so it may use its own queries. */
-    if ((self->call_depth || self->send_depth) && is_running_actor(self, route->actors, key))
+    if (self->call_depth && is_running_actor(self, route->actors, key))
         return 1;
     return call_context(self, CHECK_QUERY, message_class, key, NULL);
 }
