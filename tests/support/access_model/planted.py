@@ -112,6 +112,18 @@ def _withdraws_and_opens_presence(old, new):
     return old.leaves and _withdraws_and_opens(old, new, "leave")
 
 
+def _withdraws_open_will(old, new):
+    """A will whose method is marked as leaving may still run."""
+    methods = {"say"} if new.leaves else {"say", "leave"}
+    withdrawn = methods & (old.exposed - new.exposed)
+    return any({old.for_method(each), new.for_method(each)} <= {*OPEN_RULES} for each in withdrawn)
+
+
+def _has_audience_by_sender(old, _):
+    """The names that are stored with an event of "others" already leave its sender out."""
+    return {"say", "Said"} <= old.exposed and old.for_events in ("sender_too", "from_staff")
+
+
 def _nests_guarded_query(old, _):
     has_default = old.relays == "guarded" and old.style % 2
     return has_default and {"peek", "quote"} <= old.exposed and old.for_method("read") in FUNCTIONS
@@ -240,7 +252,7 @@ def reader_counts_as_the_sender():
     return wrapped(AccessRequests, "_judge_by_sender", judge)
 
 
-@planted(steps.talk_and_catch_up)
+@planted(steps.talk_and_catch_up, shows_in=_has_audience_by_sender)
 def events_do_not_store_their_sender():
     return mock.patch.object(Rules, "senders_stored", False)
 
@@ -264,7 +276,7 @@ def actor_admitted_on_the_way_is_free():
     return mock.patch.object(ActorQuota, "_charge_for_targets")
 
 
-@planted(steps.release)
+@planted(steps.release, shows_in=_withdraws_open_will)
 def withdrawn_open_will_runs():
     return mock.patch.object(Rules, "open_wills_cancelled", False)
 
