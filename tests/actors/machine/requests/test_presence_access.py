@@ -3,7 +3,7 @@
 import pytest
 from kanban import Board, Inbox, Wall, app
 
-from leftfold import Actor, App, Folded, Forbidden, Rejected, audience, command
+from leftfold import Actor, App, Folded, Forbidden, Rejected, audience, command, query
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.quarantines import QuarantineRecord
@@ -109,6 +109,27 @@ class Room(Actor[str], allow=lambda room: room.owner or room.context.caller):
 
 
 class Hall(Room): ...
+
+
+class Lobby(Room):
+    @query
+    def next_count(self) -> int:
+        return self.departures + 1
+
+    @command(leaves=True)
+    def leave(self) -> None:
+        self.departures = Lobby.at("other").next_count()
+
+
+@pytest.mark.parametrize(("is_presence", "departures"), [(True, 1), (False, 0)])
+def test_only_an_admitted_will_skips_the_guards_of_its_nested_queries(is_presence, departures):
+    fold = Folded(App(actors=[Lobby]))
+    fold.at(Lobby, "other", caller="ann").claim()
+    fold.at(Lobby, "b", caller="bob").claim()
+    set_will(fold, Lobby.leave(), is_presence=is_presence)
+    fold.advance(seconds=6)
+
+    assert fold.actor(Lobby, "b").departures == departures
 
 
 @pytest.mark.parametrize(("rules", "departures"), [(12, 1), (13, 0)])
