@@ -75,6 +75,10 @@ above which they are measured again."""
 DEPTHS_KEPT_MAX = 100_000
 PATH_STEPS_MAX = 12
 UNKNOWN_SAFETY = SafeUUID.unknown
+NESTED_QUERY_REMEDY = (
+    "to skip a nested query's guard, the handler must use `context.query(..., guarded=False)`"
+)
+"""A page gets this too, so it is the same for every actor, whether or not that exists."""
 _new_object, _set_field = object.__new__, object.__setattr__
 
 
@@ -296,11 +300,12 @@ class TransactionContext(Context):
         self._apply_guard(route, self._encode_key(route.actor, key))
         return call(key, message)
 
-    def _apply_guard(self, route: Route, key: bytes) -> None:
+    def _apply_guard(self, route: Route, key: bytes, *, remedy: str = "") -> None:
         self._note_read(route.actor, key)
         instances = self._state.actors[route.actor.id]
         if not self._without_checks(admits, route, instances, key, self.caller, self._read_time):
-            raise Forbidden(not_allowed_to_call(route, self._read_time))
+            reason = not_allowed_to_call(route, self._read_time)
+            raise Forbidden(f"{reason}; {remedy}" if remedy else reason)
 
     def _without_checks(self, function: Callable[..., T], *arguments: object) -> T:
         checks_queries, self._checks_queries = self._checks_queries, False
@@ -462,7 +467,7 @@ class TransactionContext(Context):
         """Apply the guard of a query that is nested in a client's request."""
         route = self._app.route_for(message)
         if self._guards_nested_queries and not self._has_admitted_command(route, key):
-            self._apply_guard(route, key)
+            self._apply_guard(route, key, remedy=NESTED_QUERY_REMEDY)
 
     @property
     def _guards_nested_queries(self) -> bool:

@@ -188,6 +188,17 @@ def test_a_command_keeps_the_verdict_of_its_own_guard_but_only_for_its_own_actor
     fold.check_replay()
 
 
+def test_only_a_guard_that_applies_by_default_names_the_way_to_skip_it():
+    fold, bob = school()
+
+    with pytest.raises(Forbidden, match=r"Attempt\.result here; .*guarded=False"):
+        bob.card()
+    with pytest.raises(Forbidden, match=r"Attempt\.result here$"):
+        bob.card_by_context("a", True)
+    with pytest.raises(Forbidden, match=r"Team\.leave here$"):
+        fold.at(Team, "red", caller="eve").leave()
+
+
 def test_the_upgrade_check_lists_the_commands_that_may_be_refused():
     listed = {finding.partition(" nests the query size")[0] for finding in version_changes(app, 15)}
 
