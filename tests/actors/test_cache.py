@@ -16,7 +16,7 @@ from processes.replica import DEADLINE_S
 from processes.resp_client import RespClient, encoded, replies_in, started_redis
 
 from leftfold.actors import cache
-from leftfold.actors.cache import Cache, More, Replies
+from leftfold.actors.cache import Cache, More, Piece, Replies, hashes, keyspace
 from leftfold.actors.cache import replies as resp
 from leftfold.actors.cache.commands import NOT_HERE
 from leftfold.actors.cache.glob import matcher
@@ -325,6 +325,50 @@ def test_replies_of_any_size_come_in_parts_and_in_order() -> None:
     assert cache_replies(store, [[b"APPEND", b"k", b"x"]]) == [resp.TOO_LONG]
     assert cache_replies(store, [[b"SET", b"k", large + b"x"]]) == [resp.TOO_LONG]
     assert resp.TOO_LONG.endswith(b": the limit is 1048576 bytes\r\n")
+
+
+def test_a_full_database_or_hash_refuses_additions(monkeypatch: pytest.MonkeyPatch) -> None:
+    for module in (cache, keyspace):
+        monkeypatch.setattr(module, "KEYS_MAX", 2)
+    monkeypatch.setattr(hashes, "FIELDS_MAX", 1)
+    store = Cache()
+    writes = [[b"SET", b"k", b"v"], [b"HSET", b"h", b"f", b"v"]]
+    additions = [[b"SET", b"other", b"v"], [b"HSET", b"h", b"other", b"v"]]
+    refusal = (
+        b"-OOM command not allowed when used memory > 'maxmemory': "
+        b"the limit is 16000000 keys in a database, and 4000000 fields in a hash\r\n"
+    )
+
+    assert cache_replies(store, writes) == [resp.OK, b":1\r\n"]
+    assert cache_replies(store, additions) == [refusal, refusal]
+    assert cache_replies(store, [[b"DBSIZE"], [b"HLEN", b"h"]]) == [b":2\r\n", b":1\r\n"]
+
+
+def test_an_upload_is_refused_until_others_make_room(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cache, "UPLOADS_BYTES_MAX", 10)
+    folded = Folded(cache.app)
+
+    def begin(upload: int, size: int) -> bytes:
+        return folded.ask(0, Piece(upload, 0, bytes(size))).resp
+
+    assert begin(1, 6) == begin(2, 4) == b""
+    assert begin(3, 1) == (
+        b"-ERR too many large requests are under way: try again "
+        b"(the limit is 268435456 bytes in all)\r\n"
+    )
+    folded.ask(0, Piece(1, 6, b"", is_last=True))
+    assert begin(3, 6) == b""
+
+
+def test_lcs_refuses_strings_that_are_too_long_together() -> None:
+    store = Cache()
+    cache_replies(store, [[b"MSET", b"a", b"x" * 2_000, b"b", b"x" * 2_001, b"short", b"x"]])
+
+    refusal, common = cache_replies(store, [[b"LCS", b"a", b"b"], [b"LCS", b"b", b"short"]])
+
+    assert refusal.startswith(b"-ERR Insufficient memory")
+    assert refusal.endswith(b": the product of the two lengths is limited to 4000000\r\n")
+    assert common == b"$1\r\nx\r\n"
 
 
 def test_a_query_cannot_write() -> None:

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from leftfold.actors.cache import Execute, app, lua
+from leftfold.actors.cache import Execute, app, lua, scripts
 from leftfold.actors.testing import Folded
 
 pytestmark = pytest.mark.needs("lupa")
@@ -173,6 +173,17 @@ def test_a_script_is_limited_by_its_work(folded: Folded, script: str, monkeypatc
 
     assert reply.startswith((b"-ERR the script did too much work", b"-ERR the script took more"))
     assert (b"steps" in reply) == ("function" in script)
+
+
+def test_a_reply_within_a_script_has_a_limited_number_of_items(folded: Folded, monkeypatch) -> None:
+    monkeypatch.setattr(scripts, "REPLY_ITEMS_MAX", 1_001)
+    script = "return #redis.call('HKEYS', 'h')"
+
+    ask(folded, "HSET", "h", *range(2 * 1_001))
+    assert ask(folded, "EVAL", script, 0) == b":1001\r\n"
+    ask(folded, "HSET", "h", "another", 0)
+    refusal = ask(folded, "EVAL", script, 0)
+    assert refusal.startswith(b"-ERR a reply within a script has at most 100000 items: use SCAN")
 
 
 @pytest.mark.sampled

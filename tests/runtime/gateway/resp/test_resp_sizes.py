@@ -1,6 +1,7 @@
 """Requests and replies of any size cross the ring in pieces, in order, and within the limits."""
 
 import pytest
+from apps.orders import app as orders
 from harnesses.socketless_resp import SocketlessRespClients
 from processes.resp_client import encoded, replies_in
 
@@ -91,6 +92,33 @@ def test_an_oversized_request_is_refused_and_the_connection_stays_open() -> None
         b"-ERR the request is too large: the limit is 16777216 bytes\r\n",
         b":1\r\n",
     ]
+
+
+def test_an_oversized_transaction_is_refused_as_a_whole() -> None:
+    clients = SocketlessRespClients(cache)
+    client = clients.connect()
+    sets = encoded(b"SET", b"k", b"x" * 1_000_000) * 17
+    ending = encoded(b"EXEC") + encoded(b"DBSIZE")
+
+    _, *queued, refusal, aborted, keys = ask(clients, client, encoded(b"MULTI") + sets + ending)
+
+    assert queued == [b"+QUEUED\r\n"] * 16
+    assert refusal == b"-ERR the transaction is too large: the limit is 16777216 bytes\r\n"
+    assert aborted.startswith(b"-EXECABORT") and keys == b":0\r\n"
+
+
+def test_an_oversized_key_or_request_for_an_app_is_refused_with_the_limit() -> None:
+    clients = SocketlessRespClients(orders, frame_bytes_max=4096, key_bytes_max=64)
+    client = clients.connect()
+
+    def order(key: bytes, note: bytes = b"") -> list[bytes]:
+        return ask(clients, client, encoded(b"ORDER.NEW", key, b"buy", b"1", b"1", b"0", note))
+
+    assert order(b"k" * 65) == [b"-ERR the key is too long: the limit is 64 bytes\r\n"]
+    assert order(b"k", b"x" * 4_016) == [
+        b"-ERR the request is too large: the limit is 4016 bytes\r\n"
+    ]
+    assert order(b"k" * 64) == order(b"k", b"x" * 3_900) == [b":1\r\n"]
 
 
 class Page(Actor[str]):
