@@ -96,8 +96,8 @@ def guard_founding(config: ReplicaConfig, location: str, cluster: str) -> Replic
 
 
 def keep_looking(supervisor: "Supervisor", location: str) -> None:
-    """If the backups could not be listed, try again in the background, and restart the replica's
-    processes with the answer."""
+    """If the backups could not be listed, try again in the background, and ask the supervisor to
+    restart the replica with the answer. The thread must start no process: that would die with it."""
 
     def look() -> None:
         directory = supervisor.config.directory
