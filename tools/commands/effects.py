@@ -201,11 +201,7 @@ def _list(
         counts = [_find_class(counts, name)]
         listing = partial(effect_requests.ListEffectsOf, counts[0].message_id)
     rows, total = (list[EffectRow](), 0) if only_given_up else first_rows(client, listing, limit)
-    kept, kept_total = list[EffectRow](), sum(count.given_up for count in counts)
-    for count in counts:
-        if count.given_up and len(kept) < limit:
-            request = partial(effect_requests.ListGivenUp, count.message_id)
-            kept += first_rows(client, request, limit - len(kept))[0]
+    kept, kept_total = _first_given_up(client, counts, limit)
     warnings = [backlog_warning(count) for count in counts if count.outlasts_period]
     left_out = total + kept_total - len(rows) - len(kept)
     if as_json:
@@ -227,6 +223,22 @@ def _list(
     for warning in warnings:
         print(warning)
     return left_out
+
+
+def _first_given_up(
+    client: BlockingClient, counts: list[EffectCount], limit: int
+) -> tuple[list[EffectRow], int]:
+    """As `first_rows`, class by class. A list's own length counts, since `counts` is older."""
+    rows: list[EffectRow] = []
+    total = 0
+    for count in counts:
+        length = count.given_up
+        if length and len(rows) < limit:
+            request = partial(effect_requests.ListGivenUp, count.message_id)
+            first, length = first_rows(client, request, limit - len(rows))
+            rows += first
+        total += length
+    return rows, total
 
 
 def _waits_for(row: EffectRow) -> str:

@@ -165,22 +165,28 @@ def _is_debt(row: JobRow, listed: JobRows) -> bool:
 
 
 def _list(client: BlockingClient, id: int | None, limit: int | None) -> JobRows:
-    rows: list[JobRow] = []
+    """Jobs that start or end meanwhile move the others. So the pages overlap by half, and a job that
+    is on several is listed once."""
+    rows: dict[int, JobRow] = {}
     debts: list[int] = []
     waits: dict[int, str] = {}
     cautions: dict[int, list[str]] = {}
     given_up: list[int] = []
+    skip = 0
     while True:
-        page = client.query(NO_KEY, ListJobs(len(rows), id))
-        rows += page.rows
+        page = client.query(NO_KEY, ListJobs(skip, id))
+        for row in page.rows:
+            rows.setdefault(row.progress.id, row)
         debts += page.debts
         waits |= page.waits
         cautions |= page.cautions
         given_up += page.given_up
-        if len(rows) >= min(limit or page.total, page.total):
-            return JobRows(
-                rows[:limit], page.total, page.awaited_hold, debts, waits, cautions, given_up
-            )
+        is_last = skip + len(page.rows) >= page.total
+        if is_last or (limit and len(rows) >= limit):
+            listed = [*rows.values()][:limit]
+            total = len(rows) if is_last else page.total
+            return JobRows(listed, total, page.awaited_hold, debts, waits, cautions, given_up)
+        skip += len(page.rows) // 2
 
 
 def _missed_actors(client: BlockingClient, id: int) -> Iterator[tuple[str, str]]:
