@@ -5,7 +5,9 @@
 
 #define EMPTY 0u
 #define REMOVED UINT32_MAX
+#define GOLDEN_RATIO 0x9e3779b97f4a7c15
 enum { RECORDS_MIN = 4, RECORDS_MAX = 1 << 30, SMALL_PAGE_BYTES = 4096, HUGE_PAGE_BYTES = 2 << 20, INDEX_BATCH = 32 };
+enum { LEAD_MAX = 2048 };
 _Static_assert(sizeof(struct record) == 32, "a record never crosses a cache line");
 
 /* The index that a table will have once it has doubled or been compacted. Positions are the same in both indexes:
@@ -37,7 +39,7 @@ static uint64_t mix(uint64_t left, uint64_t right)
 static uint64_t hash_words(const uint64_t words[3])
 {
     uint64_t mixed = mix(mix(words[0] ^ secret[0], words[1] ^ secret[1]) ^ secret[2], words[2] ^ secret[3]);
-    return mix(mixed, 0x9e3779b97f4a7c15);
+    return mix(mixed, GOLDEN_RATIO);
 }
 
 static uint64_t hash_of(const union stored_key *key)
@@ -266,11 +268,26 @@ static int double_arrays(struct hash_table *table)
 /* Would this many records leave no room for half as many again? */
 static int is_crowded(size_t capacity, size_t records) { return capacity <= records + records / 2; }
 
-/* Is at most one part in `parts` left of the positions, or of the cells that may be used? */
-static int is_nearly_full(const struct hash_table *table, uint32_t parts)
+/* Are at most `room` positions left, or of the cells that may be used? */
+static int is_nearly_full(const struct hash_table *table, uint32_t room)
 {
-    uint32_t limit = capacity_of(table) - capacity_of(table) / parts;
+    uint32_t limit = capacity_of(table) - room;
     return table->end >= limit || table->used_cells >= limit;
+}
+
+/* By how many insertions a table grows and touches new memory early. A virtual machine can take 10 ms to supply a huge
+ * page, and tables that are filled together, like the five that list an effect, would all ask for one in the same step. */
+static uint32_t lead_of(const struct hash_table *table)
+{
+    return is_large(table) ? (uint32_t)(mix((uintptr_t)table, GOLDEN_RATIO) % LEAD_MAX) : 0;
+}
+
+/* Take the page fault now, if a huge page begins at this unused position. */
+static void touch_position(struct hash_table *table, uint32_t position)
+{
+    uintptr_t address = (uintptr_t)table->records + (size_t)position * sizeof(struct record);
+    if (address % HUGE_PAGE_BYTES == 0 && position < capacity_of(table))
+        ((volatile struct record *)address)->value = 0;
 }
 
 /* The capacity of the next index; 0: the table is rebuilt in one step. */
@@ -527,18 +544,20 @@ int hash_table_add_rows(struct hash_table *table, uint32_t row_bytes) { return r
 int hash_table_append(struct hash_table *table, const struct key *key, uint64_t value)
 {
     struct record record = {value, key->stored};
-    int is_full = table->end == capacity_of(table) || table->used_cells == capacity_of(table);
+    uint32_t lead = lead_of(table);
     if (!own_key(&record.key))
         return 0;
-    if (is_full && !make_room(table)) {
+    if (is_nearly_full(table, lead) && !make_room(table)) {
         make_hole(&record);
         return 0;
     }
+    if (lead)
+        touch_position(table, table->end + lead);
     table->records[table->end] = record;
     index_record(table, key->hash, table->end++);
     table->count++;
     table->changes++;
-    if (table->growth || (is_nearly_full(table, 8) && start_growth(table))) {
+    if (table->growth || (is_nearly_full(table, capacity_of(table) / 8 + lead) && start_growth(table))) {
         table->growth->steps_due++;
         advance_growth(table);
     }
@@ -587,7 +606,7 @@ void hash_table_release_positions(struct hash_table *table, int is_commit)
         advance_growth(table);
     if (table->has_kept_holes)
         (void)rebuild(table, table->row_bytes);
-    else if (table->cells && is_commit && is_nearly_full(table, 16))
+    else if (table->cells && is_commit && is_nearly_full(table, capacity_of(table) / 16))
         (void)make_room(table);
 }
 

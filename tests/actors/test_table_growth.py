@@ -122,7 +122,7 @@ def reply(fold, command):
 @pytest.mark.sampled
 @pytest.mark.parametrize("seed", [0, *in_long(1)])
 def test_transactions_and_snapshots_match_a_dict_while_a_table_doubles(seed):
-    """The next index is built from 57,344 records on, and takes over by 65,536."""
+    """The next index is built from at most 57,344 records on, and takes over by 65,536."""
     rng, newest = Random(seed), 55_000
     folds = with_dict, with_table = [Folded(app_of(kind), strict=False) for kind in (dict, Table)]
     for first in range(0, newest, 1000):
@@ -147,7 +147,7 @@ def test_transactions_and_snapshots_match_a_dict_while_a_table_doubles(seed):
 
 @pytest.mark.sampled
 def test_transactions_and_snapshots_match_a_dict_while_a_table_is_compacted():
-    """With 50,000 rows there are 131,072 positions, and compaction begins at 7/8 of them."""
+    """With 50,000 rows there are 131,072 positions, and compaction begins near 7/8 of them."""
     rng, newest = Random(0), 66_000
     folds = with_dict, with_table = [Folded(app_of(kind), strict=False) for kind in (dict, Table)]
     present = list(range(newest))
