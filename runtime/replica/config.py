@@ -279,8 +279,9 @@ class ReplicaConfig:
     """Run the common case of consensus in C (runtime/consensus/fast_path/switch.py)."""
     wall_offset_s: float = 0.0
     """Added to every reading of the wall clock, for tests and rehearsals."""
-    debug_logs: bool = False
-    """Show what handlers log at any level, unless the app configures logging."""
+    under_dev: bool = False
+    """`leftfold dev` runs it. It shows what handlers log at any level, unless the app configures
+    logging, and its workers send webhooks to loopback."""
     lazy_rings: bool = False
     """Allocate each page of a ring when it is first used, instead of reserving all at the start."""
 

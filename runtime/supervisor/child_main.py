@@ -417,7 +417,7 @@ def _run_logic(context: ProcessContext) -> int:
         speaks=lambda: config.follower_logs or role.value == leader,
     )
     logs.install()
-    if config.debug_logs:
+    if config.under_dev:
         show_all_levels()
     scopes = HandlerScopes(position.call)
     scopes.install()

@@ -545,6 +545,7 @@ class Supervisor:
             "stuck": self.stalls.stuck,
             "gateway_spins": self.gateway_spins,
             "migration": self.stalls.migration,
+            "under_dev": self.config.under_dev,
         }
 
     @contextlib.contextmanager

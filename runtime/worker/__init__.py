@@ -18,7 +18,8 @@ trials.py           runs an effect that may kill workers in a second process
 webhook.py          the function of the effect that comes with leftfold
 plain_http.py       its HTTP client
 fast_http.py        the same, but faster, if aiohttp is installed
-transcripts.py      finds the status in a response that those refuse
+destinations.py     the addresses to which those may connect
+transcripts.py      finds the status in a response that the clients refuse
 webhook_secrets.py  the keys that sign a webhook, by its receiver
 
 A worker is stateless: a pending effect is stored as a timer of its actor. The worker's requests have

@@ -3,7 +3,7 @@
 httpx still reads the environment, chooses the proxy for each URL, and builds the request. Each transport
 that it creates, direct or for one proxy, gets a twin that takes the same route. Whatever is unusual
 stays with httpx's own: a proxy that speaks TLS or SOCKS, and a request that the two might frame or
-judge differently. If httpx stops calling the methods that are overridden here, it is only slower.
+judge differently.
 Both are needed: httpx takes over ten times the CPU time at 100 requests at once, and aiohttp has no SOCKS.
 
 Each response is copied into the current transcript (transcripts.py). No error quotes a URL or a header.
@@ -13,18 +13,20 @@ import asyncio
 import re
 import ssl
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from functools import cached_property, partial
 from typing import Any
 
 import aiohttp
 import httpx
+from aiohttp.abc import ResolveResult
 from aiohttp.client_proto import ResponseHandler
 from aiohttp.connector import Connection
 from aiohttp.http import HttpProcessingError
 from attrs import define, field
 from yarl import URL
 
+from .destinations import Destinations
 from .plain_http import PlainClient
 from .transcripts import Transcript, current_transcript
 
@@ -54,12 +56,13 @@ class _NoCookies(httpx.Cookies):
 class FastClient(PlainClient):
     """It must be used by one event loop, and keeps no cookies."""
 
-    def __init__(self, **options: Any) -> None:
-        super().__init__(**options)
+    def __init__(self, destinations: Destinations, **options: Any) -> None:
+        super().__init__(destinations, **options)
         self._cookies = _NoCookies()
 
     def _init_transport(self, *arguments: Any, **options: Any) -> httpx.AsyncBaseTransport:
-        return _Transport(super()._init_transport(*arguments, **options), self._tls)
+        usual = super()._init_transport(*arguments, **options)
+        return _Transport(usual, self._tls, destinations=self._destinations)
 
     def _init_proxy_transport(
         self, proxy: httpx.Proxy, *arguments: Any, **options: Any
@@ -82,11 +85,12 @@ class FastClient(PlainClient):
 
 @define(eq=False)
 class _Transport(httpx.AsyncBaseTransport):
-    """One route: through this proxy, or direct."""
+    """One route: through this proxy, or direct to these destinations."""
 
     usual: httpx.AsyncBaseTransport
     tls: ssl.SSLContext
     proxy: URL | None = None
+    destinations: Destinations | None = None
     _session: aiohttp.ClientSession | None = field(default=None, init=False)
     _kept_hosts: set[bytes] = field(factory=set[bytes], init=False)
     _kept_since_s: float = field(default=0.0, init=False)
@@ -119,7 +123,7 @@ class _Transport(httpx.AsyncBaseTransport):
 
     def _new_session(self) -> aiohttp.ClientSession:
         return aiohttp.ClientSession(
-            connector=_Connector(self.tls),
+            connector=_Connector(self.tls, self.destinations),
             request_class=_Request,
             timeout=aiohttp.ClientTimeout(),
             cookie_jar=aiohttp.DummyCookieJar(),
@@ -139,11 +143,22 @@ class _Transport(httpx.AsyncBaseTransport):
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Its connections keep transcripts."""
+    """Its connections keep transcripts. One for a proxy has no destinations to keep to."""
 
-    def __init__(self, tls: ssl.SSLContext) -> None:
+    def __init__(self, tls: ssl.SSLContext, destinations: Destinations | None) -> None:
         super().__init__(limit=0, ssl=tls, keepalive_timeout=KEEP_ALIVE_S)  # pyright: ignore[reportUnknownMemberType]
         self._factory = partial(_Protocol, loop=asyncio.get_running_loop())
+        self._destinations = destinations
+
+    async def _resolve_host(
+        self, host: str, port: int, traces: Sequence[Any] | None = None
+    ) -> list[ResolveResult]:
+        """A resolver of our own would not do: aiohttp asks none about an IP address."""
+        found = await super()._resolve_host(host, port, traces)
+        if self._destinations is None:
+            return found
+        usable = self._destinations.among(host, [each["host"] for each in found])
+        return [each for each in found if each["host"] in usable]
 
     def _update_proxy_auth_header_and_build_proxy_req(
         self, req: aiohttp.ClientRequest

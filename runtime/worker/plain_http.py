@@ -1,35 +1,51 @@
-"""An httpx client that copies each response into the current transcript (transcripts.py).
+"""An httpx client that copies each response into the current transcript (transcripts.py), and
+connects only to its destinations (destinations.py) and to proxies.
 
-httpx has no option for this, so its pools get another network backend. A connection is not used again
+httpx has no option for either, so its pools get another network backend. A connection is not used again
 after a response with surplus bytes, which httpx would take for the start of the next one.
 """
 
+import asyncio
+import socket
 import ssl
+from contextlib import suppress
 from typing import Any, cast
 
 import httpcore
 import httpx
 from attrs import define, field, frozen
 
+from .destinations import Destinations
 from .transcripts import current_transcript
 
 WITHOUT_BODY = frozenset((httpx.codes.NO_CONTENT, httpx.codes.NOT_MODIFIED))
+NEXT_ADDRESS_S = 2.0
+"""If a host has further addresses, one that is silent for this long is passed over."""
 
 
 class PlainClient(httpx.AsyncClient):
     """It sends every request by itself."""
 
+    def __init__(self, destinations: Destinations, **options: Any) -> None:
+        self._destinations = destinations
+        super().__init__(**options)
+
     def _init_transport(self, *arguments: Any, **options: Any) -> httpx.AsyncBaseTransport:
-        return _transcribing(super()._init_transport(*arguments, **options))
+        usual = super()._init_transport(*arguments, **options)
+        return _with_backend(usual, _DirectBackend(self._destinations))
 
     def _init_proxy_transport(
         self, proxy: httpx.Proxy, *arguments: Any, **options: Any
     ) -> httpx.AsyncBaseTransport:
-        return _transcribing(super()._init_proxy_transport(proxy, *arguments, **options))
+        return _with_backend(
+            super()._init_proxy_transport(proxy, *arguments, **options), _Backend()
+        )
 
 
-def _transcribing(transport: httpx.AsyncBaseTransport) -> httpx.AsyncBaseTransport:
-    cast(Any, transport)._pool._network_backend = _Backend()
+def _with_backend(
+    transport: httpx.AsyncBaseTransport, backend: httpcore.AsyncNetworkBackend
+) -> httpx.AsyncBaseTransport:
+    cast(Any, transport)._pool._network_backend = backend
     return _Transport(transport)
 
 
@@ -64,6 +80,27 @@ class _Backend(httpcore.AsyncNetworkBackend):
     async def connect_tcp(self, *arguments: Any, **options: Any) -> httpcore.AsyncNetworkStream:
         usual = cast(httpcore.AsyncNetworkBackend, httpcore.AnyIOBackend())
         return _Stream(await usual.connect_tcp(*arguments, **options))
+
+
+@frozen
+class _DirectBackend(_Backend):
+    """Looks up the host itself, so that the address that is judged is the one that is used."""
+
+    destinations: Destinations
+
+    async def connect_tcp(
+        self, host: str, port: int, *_: Any, **__: Any
+    ) -> httpcore.AsyncNetworkStream:
+        loop = asyncio.get_running_loop()
+        try:
+            found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        except OSError as error:
+            raise httpcore.ConnectError(error) from None
+        *earlier, last = self.destinations.among(host, [str(address[0]) for *_, address in found])
+        for address in earlier:
+            with suppress(httpcore.ConnectError, httpcore.ConnectTimeout):
+                return await super().connect_tcp(address, port, timeout=NEXT_ADDRESS_S)
+        return await super().connect_tcp(last, port)
 
 
 @define(eq=False)

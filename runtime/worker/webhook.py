@@ -2,8 +2,9 @@
 
 Each attempt has the effect's key in `Idempotency-Key`. With a secret it is signed as Standard Webhooks
 specifies, so that the receiver can check it with one of their libraries. Secrets are the worker's,
-and never get into the log. Redirects are not followed. Once a status has arrived, it alone decides
-whether there is another attempt, whatever follows it (transcripts.py).
+and never get into the log. Redirects are not followed, and private addresses are refused
+(destinations.py). Once a status has arrived, it alone decides whether there is another attempt,
+whatever follows it (transcripts.py).
 """
 
 from __future__ import annotations
@@ -12,6 +13,7 @@ import asyncio
 import base64
 import hmac
 import time
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC
 from email.utils import parsedate_to_datetime
@@ -26,6 +28,7 @@ from ...actors.effect import RECEIVER_SCOPE, PermanentError, RetryAfter, options
 from ...actors.webhook import Response, Webhook
 from ..errors import OperatorError
 from ..protocol.release import VERSION
+from .destinations import Destinations
 from .transcripts import Transcript, current_transcript
 from .webhook_secrets import Secrets
 
@@ -41,8 +44,9 @@ PAUSE_MIN_S = 1.0
 """A 429 pauses its receiver for at least this long."""
 
 
-def new_client() -> httpx.AsyncClient:
-    """An HTTP client without limits: the lease bounds the time, and the worker the connections."""
+def new_client(allowed: Iterable[str] = ()) -> httpx.AsyncClient:
+    """An HTTP client for public addresses, and for these hosts and networks. It has no limits: the
+    lease bounds the time, and the worker the connections."""
     if not hasattr(httpx, "AsyncClient"):
         raise OperatorError(
             f"Webhooks need an async client, which httpx {httpx.__version__} lacks: install "
@@ -54,7 +58,7 @@ def new_client() -> httpx.AsyncClient:
         from .plain_http import PlainClient as Client
     limits, hooks = httpx.Limits(max_connections=None), {"response": [_drop_location]}
     try:
-        return Client(timeout=None, limits=limits, event_hooks=hooks)
+        return Client(Destinations(allowed), timeout=None, limits=limits, event_hooks=hooks)
     except ImportError:
         raise OperatorError(
             "The environment names a SOCKS proxy for webhooks: install 'httpx[socks]'."

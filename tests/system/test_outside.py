@@ -149,7 +149,7 @@ def test_a_worker_runs_a_function_from_a_module_of_its_own(tmp_path):
 
 
 @pytest.mark.campaign
-def test_the_webhook_of_the_manual_is_repeated_with_its_key(tmp_path):
+def test_the_webhook_of_the_manual_is_repeated_with_its_key_once_it_is_allowed(tmp_path):
     keys = []
 
     class Receiver(http.server.BaseHTTPRequestHandler):
@@ -164,20 +164,17 @@ def test_the_webhook_of_the_manual_is_repeated_with_its_key(tmp_path):
         http.server.HTTPServer(("127.0.0.1", 0), Receiver) as server,
         replica(tmp_path / "data", "alarms:app", app_directory=str(tmp_path)) as running,
         BlockingClient(port=running.port) as client,
-        leftfold(
-            tmp_path / "worker.log",
-            "work",
-            "alarms:app",
-            "--connect",
-            f"127.0.0.1:{running.port}",
-            cwd=tmp_path,
-            LEFTFOLD_WEBHOOK_SECRET="secret",
-            no_proxy="127.0.0.1",
-        ) as worker,
     ):
         threading.Thread(target=server.serve_forever, daemon=True).start()
         client.ask("a", alarms.Alarm.ring(f"http://127.0.0.1:{server.server_port}/"))
-        wait_until(lambda: worker.check() and not overview(client).effects, "it is answered")
+        log, work = tmp_path / "worker.log", ("work", "alarms:app", "--dir", tmp_path / "data")
+        options = {"cwd": tmp_path, "LEFTFOLD_WEBHOOK_SECRET": "secret", "no_proxy": "127.0.0.1"}
+        with leftfold(log, *work, **options) as worker:
+            remedy = "--webhook-allow 127.0.0.1"
+            wait_until(lambda: worker.check() and remedy in log.read_text(), "it is refused")
+        assert not keys
+        with leftfold(log, *work, LEFTFOLD_WEBHOOK_ALLOW="a.test, 127.0.0.1", **options) as worker:
+            wait_until(lambda: worker.check() and not overview(client).effects, "it is answered")
         server.shutdown()
 
         assert state_of(("127.0.0.1", running.port), "Alarm", "a") == {"status": 204}

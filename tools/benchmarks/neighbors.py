@@ -132,8 +132,8 @@ async def _leftfold(root: Path, client_source: str, _: str) -> AsyncGenerator[St
                 }
                 succeeded(await client.ask_many([calls[task]] * count))
 
-            connect = f"--connect={LOOPBACK}:{replica.port}"
-            yield send, ["leftfold.tools", "work", "tenants_app:app", "tasks", connect]
+            options = f"--connect={LOOPBACK}:{replica.port}", f"--webhook-allow={LOOPBACK}"
+            yield send, ["leftfold.tools", "work", "tenants_app:app", "tasks", *options]
     finally:
         replica.kill()
 

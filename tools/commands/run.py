@@ -65,7 +65,7 @@ if TYPE_CHECKING:
 
 GIB = 1024 * MIB
 TIB = 1024 * GIB
-HIDDEN_OPTIONS = ("end_with", "listed", "lazy_rings", "debug_logs")
+HIDDEN_OPTIONS = ("end_with", "listed", "lazy_rings", "under_dev")
 """Other commands pass these, and no variable sets them."""
 GENERAL = Parameter(group=Group("General", sort_key=1))
 CLIENTS = Parameter(group=Group("Serving", sort_key=2))
@@ -140,7 +140,7 @@ def run(
     fast_path: Annotated[bool, Parameter(negative="--no-fast-path"), DEBUG] = True,
     listed: Annotated[bool, Parameter(show=False, negative="--unlisted")] = True,
     lazy_rings: Annotated[bool, Parameter(show=False)] = False,
-    debug_logs: Annotated[bool, Parameter(show=False)] = False,
+    under_dev: Annotated[bool, Parameter(show=False)] = False,
 ) -> int:
     """Run a replica of an app in the foreground, until Ctrl-C.
 
@@ -311,8 +311,8 @@ def run(
         With --accept-build: list the replies that differ, unless the caller has done so.
     lazy_rings
         Allocate the memory of the rings as it is used, which makes a start quicker.
-    debug_logs
-        Show what handlers log at any level, unless the app configures logging.
+    under_dev
+        `leftfold dev` runs this replica.
     """
     if end_with is not None:
         die_with_parent(end_with)
@@ -410,7 +410,7 @@ def run(
         raft_trace=raft_trace,
         fast_path=fast_path,
         lazy_rings=lazy_rings,
-        debug_logs=debug_logs,
+        under_dev=under_dev,
         tls_certificate=renewable_path(options.tls_certificate),
         tls_key=renewable_path(options.tls_key),
         tls_authority=renewable_path(options.tls_authority),

@@ -32,6 +32,8 @@ from ..terminal.spellings import Directory
 
 SPARE_THREADS = 32
 """`asyncio.to_thread` and lookups of host names have a thread for each slot, and this many more."""
+LOOPBACK = ("127.0.0.0/8", "::1")
+"""Webhooks may reach these only during development: a server has private services there too."""
 
 
 def work(
@@ -44,6 +46,7 @@ def work(
     concurrency_per_host: Annotated[int | None, between(1, 10_000)] = None,
     grace_s: Annotated[int | None, between(1, 1_000_000)] = None,
     webhook_secrets: Path | None = None,
+    webhook_allow: Annotated[tuple[str, ...], Parameter(env_var="LEFTFOLD_WEBHOOK_ALLOW")] = (),
     json: bool = False,
     trials_fd: Annotated[int | None, between(3, 1 << 20), Parameter(show=False)] = None,
 ) -> int:
@@ -73,6 +76,9 @@ def work(
     webhook_secrets
         A file of signing secrets, reloaded when it changes. Each line has a URL prefix and its
         secrets.
+    webhook_allow
+        Let webhooks reach this host name, IP address or network, although it is not public. Repeat
+        it, or separate several with commas, as in LEFTFOLD_WEBHOOK_ALLOW.
     json
         Print each line of output as a JSON object.
     """
@@ -88,11 +94,15 @@ def work(
             "method."
         )
     functions = marked_functions(loaded, modules or (app.partition(":")[0],))
-    connect = find_cluster(directory, connect).awaited_address_list()
+    target = find_cluster(directory, connect)
+    connect = target.awaited_address_list()
+    allowed = [each for value in webhook_allow for each in value.split(",") if each]
+    if target.is_for_development:
+        allowed += LOOPBACK
     resources, service = AsyncExitStack(), Service(connect, as_json=json)
     for id, cls in effects.items():
         if cls is Webhook and id not in functions:
-            functions[id] = _webhook_function(resources, webhook_secrets, service)
+            functions[id] = _webhook_function(resources, webhook_secrets, allowed, service)
     others = ", ".join(cls.__name__ for id, cls in effects.items() if id not in functions)
     if not functions:
         raise OperatorError(
@@ -102,6 +112,7 @@ def work(
     arguments = [app, *modules, f"--connect={connect}", *(["--json"] if json else [])]
     if webhook_secrets is not None:
         arguments.append(f"--webhook-secrets={webhook_secrets}")
+    arguments += [f"--webhook-allow={each}" for each in allowed]
     loaded_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
     names = [effects[id].__name__ for id in functions]
     trials = Trials(partial(_start_for_trials, arguments, folder, loaded_bytes), names)
@@ -158,7 +169,9 @@ async def _run(
         await worker.run()
 
 
-def _webhook_function(resources: AsyncExitStack, file: Path | None, service: Service) -> Function:
+def _webhook_function(
+    resources: AsyncExitStack, file: Path | None, allowed: list[str], service: Service
+) -> Function:
     try:
         from ...runtime.worker import webhook
         from ...runtime.worker.webhook_secrets import SECRET_VARIABLE, Secrets, signing_keys
@@ -166,7 +179,7 @@ def _webhook_function(resources: AsyncExitStack, file: Path | None, service: Ser
         raise OperatorError(
             f"{error.name} is not installed: install leftfold with its extra [webhooks]."
         ) from None
-    client = webhook.new_client()
+    client = webhook.new_client(allowed)
     if not webhook.has_aiohttp():
         advice = "install leftfold with its extra [webhooks]"
         service.report("warning", f"Webhooks are slow without a recent aiohttp: {advice}.")

@@ -64,6 +64,11 @@ def is_running(directory: Path) -> bool:
     return is_leftfold(record["pids"]["supervisor"])
 
 
+def is_under_dev(directory: Path) -> bool:
+    """Whether a directory's replica was last started by `leftfold dev`."""
+    return _status_of(directory).get("under_dev", False)
+
+
 def address_of(directory: Path) -> Address | None:
     """The client address of a directory's replica; None unless it is running and ready."""
     if _status_of(directory).get("state") != "ready" or not is_running(directory):

@@ -22,7 +22,7 @@ from ...runtime.replica.host_address import address_text, is_unspecified, parse_
 from ...runtime.replica.identity import IDENTITY_NAME
 from ...runtime.replica.settings_file import SettingsFile
 from . import local_cluster, status_file
-from .admin_client import Address, is_running, recorded_address
+from .admin_client import Address, is_running, is_under_dev, recorded_address
 from .local_cluster import CLUSTER_NAME, Layout, LocalReplica, leader_of
 from .own_credentials import use_credentials_of
 from .run_settings import configured_location
@@ -51,6 +51,13 @@ class Target:
         if self.connect or _runs_in(self.directory):
             return False
         return self.is_given or _has_data(self.directory)
+
+    @property
+    def is_for_development(self) -> bool:
+        """Whether the cluster is known by its directory, and `leftfold dev` or `up` runs there."""
+        if self.connect or not _runs_in(self.directory):
+            return False
+        return is_under_dev(self.directory) or _layout_in(self.directory) is not None
 
     def addresses(self, *, changes: bool = False) -> list[Address]:
         """Where the cluster serves now. A command that `changes` something always names them."""

@@ -324,6 +324,7 @@ def test_a_pool_with_an_idle_thread_is_not_blamed():
 
 def test_an_httpx_without_an_async_client_is_named(monkeypatch):
     """Such as the previews of 1.0."""
+    importlib.import_module("leftfold.runtime.worker.transcripts")  # It needs the real httpx.
     httpx = types.ModuleType("httpx")
     httpx.__version__, httpx.URL = "1.0.dev6", str
     monkeypatch.setitem(sys.modules, "httpx", httpx)

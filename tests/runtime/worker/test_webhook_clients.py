@@ -9,6 +9,8 @@ import contextlib
 import gzip
 import os
 import random
+import select
+import socket
 import ssl
 import struct
 import sys
@@ -21,9 +23,11 @@ from leftfold import PermanentError, RetryAfter
 from leftfold.actors.webhook import Response, Webhook
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.worker import fast_http, webhook
+from leftfold.runtime.worker.destinations import PrivateAddressError
 from leftfold.runtime.worker.webhook_secrets import Secrets
 from leftfold.tools.commands.certificates import certificates as write_certificates
 
+ALLOWED = ("127.0.0.1",)
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok"
 REFUSED = b"HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n"
 
@@ -92,13 +96,13 @@ class Mock:
                 await asyncio.sleep(0)
 
 
-async def send(*effects):
+async def send(*effects, allowed=ALLOWED):
     """The response to the last of these, or its error."""
-    async with webhook.new_client() as client, asyncio.timeout(20):
+    async with webhook.new_client(allowed) as client, asyncio.timeout(20):
         for effect in effects:
             try:
                 outcome = await webhook.WebhookSender(client, Secrets()).send(effect, "key")
-            except (httpx.TransportError, PermanentError, RetryAfter) as error:
+            except (httpx.TransportError, PermanentError, PrivateAddressError, RetryAfter) as error:
                 outcome = error
         return outcome
 
@@ -189,7 +193,7 @@ def test_a_wrongly_framed_body_harms_neither_its_webhook_nor_the_next(answer, re
 
 def test_a_head_that_stalls_after_its_status_ends_within_the_lease(monkeypatch):
     async def main():
-        async with mock, webhook.new_client() as client:
+        async with mock, webhook.new_client(ALLOWED) as client:
             sender = webhook.WebhookSender(client, Secrets())
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(2 * webhook.BODY_END_S + 1):
@@ -241,7 +245,7 @@ def sloppy_response(rng, status):
 @pytest.mark.parametrize("seed", [*in_campaign(0), *in_long(*range(1, 6))])
 def test_the_status_decides_in_generated_responses(seed):
     async def main():
-        async with webhook.new_client() as client:
+        async with webhook.new_client(ALLOWED) as client:
             for _ in range(rounds(2_000)):
                 status = rng.choice([200, 200, 204, 304, 307, 404, 429, 503])
                 await check(webhook.WebhookSender(client, Secrets()), status)
@@ -312,6 +316,80 @@ def test_only_a_trusted_certificate_for_the_host_is_accepted(tls, monkeypatch):
 
     assert isinstance(error, httpx.ConnectError) and not mock.requests
     assert "secret" not in str(error)
+
+
+def resolve_to(monkeypatch, *answers):
+    """Each lookup of a name gets the next list of addresses. Returns the names that were looked up."""
+
+    def look_up(host, port, *arguments, **options):
+        if host not in ("hooks.test", b"hooks.test"):
+            return usual(host, port, flags=socket.AI_NUMERICHOST, type=socket.SOCK_STREAM)
+        lookups.append(host)
+        addresses = answers[len(lookups) - 1]
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (each, port)) for each in addresses]
+
+    usual, lookups = socket.getaddrinfo, []
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    return lookups
+
+
+@pytest.mark.parametrize(
+    ("host", "allowed", "arrives"),
+    [
+        ("127.0.0.1", [], False),
+        ("[::ffff:127.0.0.1]", [], False),
+        ("hooks.test", [], False),
+        ("127.0.0.1", ["hooks.test"], False),
+        ("HOOKS.test", ["hooks.TEST"], True),
+        ("hooks.test", ["127.0.0.0/8"], True),
+    ],
+)
+def test_a_private_address_is_connected_to_only_if_allowed(host, allowed, arrives, monkeypatch):
+    async def main():
+        async with mock:
+            url = f"http://{mock.address.replace('127.0.0.1', host)}/"
+            return await send(Webhook(url), allowed=allowed)
+
+    resolve_to(monkeypatch, ["127.0.0.1"])
+    mock = Mock()
+    outcome = asyncio.run(main())
+
+    if arrives:
+        assert outcome == Response(200, b"ok")
+    else:
+        assert isinstance(outcome, PrivateAddressError) and not mock.connections
+
+
+def test_the_allowed_addresses_of_one_lookup_are_tried_in_turn(monkeypatch):
+    async def main():
+        async with mock:
+            port = int(mock.address.partition(":")[2])
+            with socket.create_server(("127.0.0.2", port)) as private, socket.socket() as closed:
+                closed.bind(("127.0.0.3", port))
+                effect = Webhook(f"http://hooks.test:{port}/")
+                assert await send(effect, allowed=["127.0.0.1", "127.0.0.3"]) == Response(
+                    200, b"ok"
+                )
+                assert not select.select([private], [], [], 0)[0]
+
+    lookups = resolve_to(monkeypatch, ["127.0.0.2", "127.0.0.3", "127.0.0.1"], ["127.0.0.2"])
+    mock = Mock()
+    asyncio.run(main())
+
+    assert len(lookups) == 1
+
+
+@pytest.mark.parametrize(("scheme", "connections"), [("https", 1), ("http", 0)])
+def test_a_private_proxy_is_used_but_is_no_destination(scheme, connections, monkeypatch):
+    async def main():
+        async with proxy:
+            monkeypatch.setenv("HTTPS_PROXY", f"http://{proxy.address}")
+            return await send(Webhook(f"{scheme}://{proxy.address}/"), allowed=[])
+
+    proxy = Mock(REFUSED)
+
+    assert isinstance(asyncio.run(main()), httpx.ProxyError if connections else PrivateAddressError)
+    assert proxy.connections == connections
 
 
 @pytest.mark.parametrize(

@@ -1,19 +1,14 @@
 """The app of the guide to tenants shows no tenant's secrets to anybody else."""
 
-import asyncio
 import json
-import os
 from contextlib import closing
 from http import HTTPStatus
 from http.client import HTTPConnection
 
-import httpx
 import pytest
 from documentation.browsers_guide import lamps
 from documentation.manual import PAGE, steps_of
 from processes.replica import DEADLINE_S
-
-from leftfold.runtime.worker.webhook import new_client
 
 LOGIN = """
 from leftfold import Guest
@@ -85,25 +80,3 @@ def test_guests_other_tenants_and_removed_members_are_refused_everything(tmp_pat
         code = done("ann", "/ask/Org/acme/invite")
         done("ann", "/ask/Org/acme/remove", user="user:ann")
         assert send(server, "ann", f"/ask/Invitation/{code}/accept")[0] == HTTPStatus.CONFLICT
-
-
-@pytest.mark.campaign
-def test_a_webhook_goes_through_the_proxy_even_to_loopback(monkeypatch):
-    async def refuse(reader, writer):
-        requests.append(await reader.readuntil(b"\r\n\r\n"))
-        writer.write(b"HTTP/1.1 403 Forbidden\r\n\r\n")
-        writer.close()
-
-    async def call():
-        async with await asyncio.start_server(refuse, "127.0.0.1", 0) as proxy:
-            address = f"127.0.0.1:{proxy.sockets[0].getsockname()[1]}"
-            monkeypatch.setenv("HTTPS_PROXY", f"http://{address}")
-            async with new_client() as client, asyncio.timeout(DEADLINE_S):
-                await client.post(f"https://{address}/hook")
-
-    requests = []
-    for name in [name for name in os.environ if name.lower().endswith("_proxy")]:
-        monkeypatch.delenv(name)
-    with pytest.raises(httpx.ProxyError):
-        asyncio.run(call())
-    assert requests[0].startswith(b"CONNECT 127.0.0.1:")

@@ -190,7 +190,7 @@ def test_config_shows_every_option_with_its_source_and_no_token(
         (0, "default"),
     ]
     flags = {name.replace("_", "-") for name in inspect.signature(run).parameters}
-    hidden = {"end-with", "listed", "lazy-rings", "debug-logs"}
+    hidden = {"end-with", "listed", "lazy-rings", "under-dev"}
     assert flags - options.keys() == {"directory", "config", "alone", *hidden}
 
 

@@ -1,5 +1,6 @@
 """`leftfold dev`: a save shows which replies change; a broken save changes nothing."""
 
+import http.server
 import json
 import os
 import re
@@ -19,6 +20,7 @@ import pytest
 from faults.network import network
 from processes.console_server import RunningConsole
 from processes.replica import DEADLINE_S, shm_leftovers, wait_until
+from services.external_services import leftfold, page_module
 
 from leftfold.actors.schema.compatibility import Incompatibility
 from leftfold.runtime.client.blocking_client import BlockingClient
@@ -270,6 +272,31 @@ def test_all_clashes_are_reported_at_once(root: Path, monkeypatch, capsys):
     assert said.count(f"Cannot listen on 127.0.0.1:{port}: it is in use.") == 3
     assert all(each in said for each in ("with --dir", "with --port", "with --web", "under [fix]"))
     assert "when you save" not in said
+
+
+@pytest.mark.long
+def test_its_workers_send_webhooks_to_loopback_without_a_flag(root: Path):
+    class Receiver(http.server.BaseHTTPRequestHandler):
+        def do_POST(self):
+            bodies.append(self.rfile.read(int(self.headers["Content-Length"])))
+            self.send_response(204)
+            self.end_headers()
+
+    bodies = []
+    with (
+        page_module("effects", "alarms", root) as alarms,
+        http.server.HTTPServer(("127.0.0.1", 0), Receiver) as server,
+    ):
+        (root / "bank.py").write_text((root / "alarms.py").read_text())
+        with Dev(root, "--no-console") as dev:
+            dev.wait_for("Ready on")
+            with BlockingClient(port=dev.port) as client:
+                client.ask("a", alarms.Alarm.ring(f"http://127.0.0.1:{server.server_port}/"))
+            server.timeout = DEADLINE_S
+            with leftfold(root.with_suffix(".log"), "work", "bank:app", cwd=root, no_proxy="*"):
+                server.handle_request()
+
+    assert bodies == [b'{"ringing": true}']
 
 
 @pytest.mark.long

@@ -201,3 +201,16 @@ def test_a_worker_with_the_replicas_variables_may_start_before_it(ports, monkeyp
 
     open_identity(Path("variable"), APP)  # The replica has begun, but does not listen yet.
     assert choice("work charging:app", "_address_list") == address
+
+
+@pytest.mark.parametrize("is_running", [True, False])
+def test_only_a_running_dev_or_up_is_for_development(ports, is_running):
+    for name in SINGLE, LOCAL, "flag":
+        create(name, ports[name], is_running=is_running)
+    record = Path("flag/replica.json")
+    record.write_text(json.dumps(json.loads(record.read_text()) | {"under_dev": True}))
+
+    assert not Target(Path(SINGLE)).is_for_development
+    for name in LOCAL, "flag":
+        assert Target(Path(name)).is_for_development == is_running
+        assert not Target(Path(name), "127.0.0.1:1").is_for_development

@@ -35,5 +35,5 @@ def dev_replica(
         accept_build=True,
         listed=False,  # `dev` reports the replies that differ.
         lazy_rings=True,
-        debug_logs=True,
+        under_dev=True,
     )

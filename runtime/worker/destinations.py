@@ -1,0 +1,81 @@
+"""The addresses to which a webhook may connect: public ones, and those that the operator allows. No I/O.
+
+A customer may have chosen the URL, and a name can resolve to anything. So each client asks after its
+lookup, and connects only to an address that it got back (plain_http.py, fast_http.py). A proxy does its
+own lookups, so what is sent through one is left to it.
+"""
+
+from collections.abc import Iterable
+from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
+
+from ..errors import OperatorError
+from ..replica.host_address import NAME
+
+WITH_IPV4_INSIDE = (ip_network("::ffff:0:0/96"), ip_network("64:ff9b::/96"))
+"""IPv4-mapped addresses, and those of NAT64. They lead to the IPv4 address in their last 32 bits."""
+ALSO_PRIVATE = (
+    ip_network("168.63.129.16/32"),  # Azure's services for a virtual machine
+    ip_network("192.0.0.0/24"),  # protocol assignments
+    ip_network("2002::/16"),  # 6to4
+    ip_network("fec0::/10"),  # site-local
+)
+"""At least some releases of Python call these global."""
+
+
+class PrivateAddressError(Exception):
+    """The attempt is retried, so the operator has time to allow the host. It is no OSError, which
+    the HTTP libraries would reword."""
+
+
+class Destinations:
+    """Everything public, and the host names, addresses and networks of `--webhook-allow`."""
+
+    def __init__(self, allowed: Iterable[str] = ()) -> None:
+        """Raises OperatorError."""
+        self._names: set[str] = set()
+        self._networks: list[IPv4Network | IPv6Network] = []
+        for text in allowed:
+            if NAME.fullmatch(text):
+                self._names.add(text.lower())
+            else:
+                self._networks.append(_network_of(text))
+
+    def among(self, host: str, addresses: list[str]) -> list[str]:
+        """Those of a host's addresses that may be used. Raises PrivateAddressError if none may."""
+        if host.lower() in self._names:
+            return addresses
+        if usable := [text for text in addresses if self._includes(text)]:
+            return usable
+        # The app may show this to the customer, so it names no address of the host.
+        raise PrivateAddressError(
+            f"{host} is not on the public internet. If it is a receiver of yours, start the worker "
+            f"with --webhook-allow {host}"
+        )
+
+    def _includes(self, text: str) -> bool:
+        address = ip_address(text)
+        if _is_in(address, WITH_IPV4_INSIDE):
+            address = IPv4Address(address.packed[-4:])
+        return _is_public(address) or _is_in(address, self._networks)
+
+
+def _is_public(address: IPv4Address | IPv6Address) -> bool:
+    if address.is_multicast or address.is_reserved or _is_in(address, ALSO_PRIVATE):
+        return False
+    return address.is_global
+
+
+def _is_in(
+    address: IPv4Address | IPv6Address, networks: Iterable[IPv4Network | IPv6Network]
+) -> bool:
+    return any(address in network for network in networks)
+
+
+def _network_of(text: str) -> IPv4Network | IPv6Network:
+    try:
+        return ip_network(text)
+    except ValueError:
+        raise OperatorError(
+            "--webhook-allow takes a host name, an IP address or a network, such as "
+            f"billing.internal or 10.0.5.0/24, not {text!r}."
+        ) from None
