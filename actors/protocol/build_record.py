@@ -112,6 +112,24 @@ class BuildRecord:
         """Whether this is one of its names. A later leftfold may put another one first."""
         return bool(name) and name in self.names.split("\n")
 
+    def differs_only_in_data(self, other: "BuildRecord") -> bool:
+        """Whether a switch between the two is a release of data files. One that also changes the
+        cluster version is not, since another leftfold may find other files beside the same code."""
+        if not Rules(self.rules).data_releases_undone or self.rules != other.rules:
+            return False
+        own, others = self._data_name, other._data_name
+        return self.name == other.name and bool(own and others) and own != others
+
+    def name_beside(self, other: "BuildRecord | None") -> str:
+        """The name that tells this build from the other one."""
+        return self._data_name if other and self.differs_only_in_data(other) else self.name
+
+    @property
+    def _data_name(self) -> str:
+        """The name that covers its data files; empty if it has none."""
+        names = self.names.split("\n")
+        return next((name for name in names if name.startswith(f"{self.name}+")), "")
+
 
 def entropy_bytes_under(rules: int) -> int:
     """How much entropy follows the history id in an entry of this cluster version."""

@@ -184,4 +184,4 @@ class BuildChanges:
                 {"notice": f"From entry {index} on, build {build.name} of the app is active."}
             )
         elif Build.read(replaced.names).data != Build.read(build.names).data:
-            self.report({"notice": f"From entry {index} on, the app reads its new data files."})
+            self.report({"notice": f"From entry {index} on, the app reads other data files."})

@@ -233,7 +233,7 @@ def _switch(
         with waiting("converting the state, while clients wait"):
             _wait_until_applied(leader, index)
         _, members = find_leader(addresses)
-    if members["build"] == before["build"]:
+    if _code_and_data(members) == _code_and_data(before):
         reason = reason or ask(leader, CONTROL_STATUS).get("build_refusal")
         reason = reason or "the replicas' output says why"
         if error_texts.would_drop_values(reason):
@@ -290,7 +290,12 @@ def _prepare(
 
 def _has_other_build(members: dict[str, Any], before: dict[str, Any]) -> bool:
     """A new leader that is still applying the log may name an earlier build."""
-    return members["build"] != before["build"] and not members.get("is_switching")
+    return _code_and_data(members) != _code_and_data(before) and not members.get("is_switching")
+
+
+def _code_and_data(members: dict[str, Any]) -> tuple[str, str]:
+    """A build keeps its name when only its data files change."""
+    return members["build"], members.get("build_data", "")
 
 
 def _preparing(members: dict[str, Any]) -> list[dict[str, Any]]:

@@ -128,8 +128,9 @@ def _request_in(machine: Upgradable, kind: int, body: BuildBody) -> Request | No
     state = machine.state
     record, build, withdrawn = body.record, body.text, ""
     if body.is_rollback and machine.build is not None:
-        build, withdrawn = state.previous_build, machine.build.name
+        build = state.previous_build
         record = BuildRecord.read(build)
+        withdrawn = machine.build.name_beside(record)
     if record is None or build == state.build:
         return None
     if kind == EntryKind.TERM_START and record.is_called(state.withdrawn_build):
@@ -348,7 +349,8 @@ class Activation:
             rules=request.rules,
             is_same_build=self._is_same_build(),
         )
-        if not switch.is_same_build:
+        has_other_data = self.old_record and request.record.differs_only_in_data(self.old_record)
+        if has_other_data or not switch.is_same_build:
             # A rollback cannot itself be rolled back.
             state.previous_build = b"" if request.withdrawn else switch.old_build
             state.withdrawn_build = request.withdrawn

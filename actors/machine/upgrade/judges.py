@@ -63,7 +63,10 @@ def transfer_for(
 def goes_back(record: BuildRecord, state: State) -> bool:
     """Whether this build is the one that was active before."""
     previous = BuildRecord.read(state.previous_build)
-    return previous is not None and (record == previous or record.is_called(previous.name))
+    if previous is None:
+        return False
+    name = previous.name_beside(BuildRecord.read(state.build))
+    return record == previous or record.is_called(name)
 
 
 def compares_values(state: State, rules: Rules) -> bool:

@@ -115,7 +115,7 @@ class AdminRequests:
             "leader": self.raft.leader_id,
             "build": str(Build.read(active.names) or offered),
             "digest": digest,
-            "offers": str(offered),
+            "offers": self._name_of(offered),
             "build_refusal": active.refusal,
             "build_dropped": active.dropped,
             "build_warnings": active.warnings,
@@ -274,7 +274,7 @@ class AdminRequests:
                     "match": match,
                     "applied": applied.get(id),
                     "state": self._state(progress),
-                    "offers": str(offers[id].build) if id in offers else "",
+                    "offers": self._name_of(offers[id].build) if id in offers else "",
                     "preparation": self.preparations.status(id),
                     **asdict(releases.get(id, Release())),
                     **self._measurements(id),
@@ -308,6 +308,11 @@ class AdminRequests:
             "refused_build": active.refused,
             "rules": active.rules,
         }
+
+    def _name_of(self, offered: Build) -> str:
+        """After a rollback of only its data files, a build's usual name is that of the active one."""
+        withdrawn = self.upgrades.active.withdrawn
+        return withdrawn if withdrawn and withdrawn == offered.data else str(offered)
 
     def _measurements(self, id: int) -> dict[str, Any]:
         """A member's link, disk and priority. Each value is None while it is unknown."""

@@ -302,6 +302,47 @@ def test_an_operator_rolls_a_build_back_and_forward(
     assert shm_leftovers(directory) == []
 
 
+PRICED = (
+    FIRST.replace("+= command.cents", "+= PRICE")
+    + """
+from pathlib import Path
+PRICE = int(Path(__file__).with_name("price.txt").read_text())
+"""
+)
+
+
+@pytest.mark.sampled
+def test_a_rollback_undoes_a_release_of_only_a_data_file(
+    sources: dict[str, Path], tmp_path: Path
+) -> None:
+    directory = tmp_path / "data"
+    sell = load_app(NAME, sources["first"]).messages[2]
+    folder = write_sources(tmp_path / "priced", PRICED)
+    keys = (f"till {number}" for number in range(100))
+
+    def started_with(price: int) -> Any:
+        (folder / "price.txt").write_text(str(price))
+        return replica(directory, NAME, app_directory=str(folder))
+
+    def price_at(running: Any) -> int:
+        with BlockingClient("127.0.0.1", running.port) as client:
+            return client.ask(next(keys), sell(1)).cents
+
+    with replica(directory, NAME, app_directory=str(sources["first"])) as running:
+        assert price_at(running) == 1
+    with started_with(20) as running:
+        assert price_at(running) == 20
+    with started_with(300) as running:
+        assert price_at(running) == 300
+        assert "is rolled back" in upgrade(tmp_path, "--dir", directory, "--back").stdout
+        assert price_at(running) == 20
+        running.kill("supervisor")
+    with started_with(300) as running:
+        assert price_at(running) == 20
+        upgrade(tmp_path, "--dir", directory, "--now")
+        assert price_at(running) == 300
+
+
 @pytest.mark.sampled
 def test_a_refused_rollback_names_its_cause(sources: dict[str, Path], tmp_path: Path) -> None:
     directory = tmp_path / "data"
