@@ -259,6 +259,12 @@ class App:
         actors = (actor.versions for actor in self.actor_types.values())
         return any(versions.steps for versions in (*actors, *messages))
 
+    @property
+    def has_computed_fields(self) -> bool:
+        """Whether any of its records has both a hook and a field with `init=False`."""
+        classes = (*(actor.cls for actor in self.actor_types.values()), *self.messages.values())
+        return any("__has_computed__" in vars(cls) for cls in classes)
+
     def is_strict_under(self, rules: Rules) -> bool:
         """Whether its release under these rules is judged by what it declares."""
         return rules.all_releases_strict or (self.strict_releases and rules.strict_releases)

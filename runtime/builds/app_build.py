@@ -25,7 +25,7 @@ def build_of(app: App, module: str | None = None, code: Code | None = None) -> B
     """The build of an app. `module` is the module of the `App` object, if its code is part of the
     build. Afterwards `code` holds the modules that were hashed, if any."""
     build = _build_by_name(app, module, code or Code())
-    if app.has_upcasters or app.migrations or app.stray_migrations():
+    if app.has_upcasters or app.has_computed_fields or app.migrations or app.stray_migrations():
         build = build.with_screening()
     return build.with_entropy() if app.needs_entropy else build
 

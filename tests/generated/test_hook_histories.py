@@ -4,7 +4,7 @@ Each release renames such a field or the record's class, or adds a field. Some r
 and some are rolled back. The record is both in an actor and in a pending timer.
 
 An added field is filled only while it is None, as docs/reference/field-types.md advises. An
-unconditional assignment is still undone in a timer, and in a class that the same release renames.
+unconditional assignment is refused for a timer, and for a class that the same release renames.
 """
 
 from random import Random

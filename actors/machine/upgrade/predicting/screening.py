@@ -24,9 +24,12 @@ from ..converting.findings import converting
 from ..inspecting import upcaster_trials
 from ..inspecting.code_reading import applied_by, described, repeated_migration
 from ..inspecting.upcaster_comparisons import wrong_comparisons
+from ..judges import goes_back
+from ..judging.build_pair import BuildPair
 from ..judging.declarations import Declarations
 from .conversion_check import reordered_conversions
 from .refusal_reasons import RefusalReasons
+from .skipped_hooks import skipped_hook_mistakes
 
 
 def objection_to(machine: Upgradable, record: BuildRecord) -> str:
@@ -59,6 +62,9 @@ def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None =
             found += _skipped_releases(saved, schema, new, new.migrations_after(state.ids))
         mistakes += (each.sentence for each in found)
         mistakes += (sentence[0].lower() + sentence[1:] for sentence in new.stray_migrations())
+        if new.has_computed_fields and not goes_back(record, state):
+            builds = BuildPair(old, new, rules, is_rollback=False, compares_values=True)
+            mistakes += skipped_hook_mistakes(builds, state)
     return mistakes
 
 

@@ -1,21 +1,31 @@
-"""A release warns exactly where a new field keeps its default, although a hook assigns it."""
+"""A release is refused exactly where a new field keeps its default, although a hook assigns it."""
 
 import warnings
 
 import pytest
-from samples.accounts import account, started
+from samples.accounts import account, act, started, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
+
+from leftfold.runtime.builds.app_build import build_of
+from leftfold.testing import ReleaseWarning, UpgradeRefused
 
 # ruff: noqa: F811 (tests take that fixture)
 FIELD = """
     left: int | None = field(init=False, default=None)
     def __post_init__(self):
         {}
+    def fill(self):
+        fill(self)
+
+def fill(order):
+    order.left = order.quantity
 """
 HOOKS = (
     "self.left = self.quantity",
     "object.__setattr__(self, 'left', self.quantity)",
+    "self.fill()",
     "if self.left is None: self.left = self.quantity",
+    "if self.left is None: self.fill()",
 )
 ACTIONS = {
     "actor": "self.order = Order(100)",
@@ -29,22 +39,50 @@ def source_of(cls, addition=""):
     return record + account(f"order: {cls} | None = None", timer)
 
 
-@pytest.mark.parametrize("options", ["", "strict_releases=True"])
 @pytest.mark.parametrize("hook", HOOKS)
 @pytest.mark.parametrize("cls", ["Order", "Renamed"])
 @pytest.mark.parametrize("holder", ACTIONS)
-def test_a_new_field_is_filled_or_the_release_warns(release, holder, cls, hook, options):
-    old = release(source_of("Order"), options=options)
-    new = release(source_of(cls, FIELD.format(hook)), options=options)
+def test_a_new_field_is_filled_or_the_release_is_refused(release, holder, cls, hook):
+    old = release(source_of("Order"))
+    new = release(source_of(cls, FIELD.format(hook)))
     fold = started(old, a=ACTIONS[holder])
 
-    with warnings.catch_warnings(record=True, action="always") as caught:
-        fold.upgrade(new.app)
-    fold.advance(seconds=1)
-
-    if fold.actor(new.Account, "a").order.left == 100:
-        assert not caught
+    if "is None" in hook or (holder, cls) == ("actor", "Order"):
+        with warnings.catch_warnings(action="error"):
+            fold.upgrade(new.app)
+        fold.advance(seconds=1)
+        assert fold.actor(new.Account, "a").order.left == 100
     else:
-        expected = f"{holder}s, the new field {cls}.left gets its default"
-        assert any(expected in str(warning.message) for warning in caught)
-        assert "is None" not in hook
+        with pytest.raises(UpgradeRefused, match=f"{holder}s, the new field {cls}.left gets its"):
+            fold.upgrade(new.app)
+
+
+def test_an_upcaster_may_set_the_field(release):
+    source = source_of("Renamed", FIELD.format(HOOKS[0]))
+    source = source.replace("Actor[str]", "Actor[str], version=1")
+    new = release(source + upcaster("fields['order']['left'] = 7"))
+    fold = started(release(source_of("Order")), a=ACTIONS["actor"])
+
+    with pytest.warns(ReleaseWarning, match="Unless an upcaster sets it"):
+        fold.upgrade(new.app)
+
+    assert fold.actor(new.Account, "a").order.left == 7
+
+
+def test_a_return_to_the_previous_code_only_warns(release):
+    old, new = release(source_of("Order", FIELD.format(HOOKS[0]))), release(source_of("Order"))
+    fold = started(old, a="pass")
+    fold.upgrade(new.app)
+    act(fold, new, "a", ACTIONS["timer"])
+
+    fold._activate(fold.machine.state.previous_build, "upgrade")
+
+    (warning,) = fold.machine.release.warnings
+    assert "Order.left gets its default" in warning
+
+
+@pytest.mark.parametrize("addition", ["", FIELD.format(HOOKS[0])])
+def test_a_leader_screens_a_build_that_has_such_a_field(release, addition):
+    app = release(source_of("Order", addition), options="build='named'").app
+
+    assert build_of(app).needs_screening == bool(addition)
