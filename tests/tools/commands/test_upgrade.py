@@ -123,7 +123,7 @@ def test_different_replies_are_reported_by_command_and_by_actor(
 def test_the_caller_function_is_tried_but_is_no_part_of_the_build(
     log: WrittenLog, tmp_path: Path, login: str
 ) -> None:
-    source = FIRST.replace("key=str", 'key=str, allow="users"')
+    source = FIRST.replace("key=str", 'key=str, allow="anyone"')
     project = write_sources(tmp_path / "project", source.replace("[Till]", "[Till], web=[Sell]"))
     build = check(log, project, code=0)["new_build"]
     (project / "login.py").write_text(login)
