@@ -13,6 +13,16 @@ LAST_EVENT = 0xFFFF_FFFF
 """No event of a command has a greater number."""
 
 
+class AnsweredPosition(tuple[int, int, int]):
+    """The position of an answer that this process has received, so a restored cluster accepts it
+    without a cluster's id. Once it has been saved, it is a plain tuple."""
+
+    __slots__ = ()
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return tuple, (tuple(self),)
+
+
 class ClientError(LeftfoldError):
     """The base class of a client's errors. `applied` and `may_retry` say what is safe to do next.
 
@@ -59,7 +69,7 @@ class RequestFailed(ClientError):
     def position(self) -> Position:
         """The log position at which the request failed. A query's position is the end of the last
         entry that it saw. Subscribe after this position to get the events emitted since then."""
-        return self.index, self.ordinal, LAST_EVENT
+        return AnsweredPosition((self.index, self.ordinal, LAST_EVENT))
 
 
 class RequestRefused(RequestFailed):

@@ -9,7 +9,7 @@ subscription is stopped, and started again when its queue is empty (I10).
 
 A restored cluster uses positions again (protocol/restore_point.py). So the reader also gets EventsLost
 if it starts at another cluster's position that the two logs do not share, or at a plain tuple that is
-beyond the leader's log.
+beyond the leader's log. A plain tuple after the restore point may be from either log, and is refused.
 
 A subscription from now on has no position until the cluster has answered. Until then the session
 sends no request (`starting`): a request could overtake the subscription, and its events would be
@@ -23,6 +23,7 @@ from typing import Any, Protocol
 from attrs import define, field
 
 from ...actors.access.private_events import may_receive
+from ...actors.protocol.client_errors import AnsweredPosition
 from ...actors.system_messages.system_requests import Ids
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import BEFORE_ALL, END_OF_INDEX, OLDEST_RETAINED, Position
@@ -385,10 +386,27 @@ class Subscriptions:
                 self._fail_beyond(subscription, shared)
                 return
             subscription.unconfirmed = None
+        elif position and (refusal := self._ambiguity_of(position)):
+            self._fail(subscription, refusal)
+            return
         if subscription.named is None:
             self._subscribe(subscription)
         else:
             self._look_up(subscription, subscription.named.names)
+
+    def _ambiguity_of(self, position: Position) -> ValueError | None:
+        """It is no EventsLost: a reader that accepts the gap would repeat events at each start."""
+        point = restore_point(self.cluster_id)
+        if not point or position[0] <= point.last_index or isinstance(position, AnsweredPosition):
+            return None
+        if_new = position_in(self.cluster_id, position)
+        if_old = position_in(self.cluster_id, (point.last_index, END_OF_INDEX, END_OF_INDEX))
+        return ValueError(
+            f"this cluster was restored, and the plain tuple {position} does not say whether it was "
+            f"read after the restore. If so, pass ClusterPosition.parse({if_new.text!r}). If not, "
+            f"the events after entry {point.last_index} may never have happened here: pass "
+            f"ClusterPosition.parse({if_old.text!r}). From now on, save `event.position.text`."
+        )
 
     def _look_up(self, subscription: Subscription, names: list[str]) -> None:
         """A burst of subscriptions shares one query. None joins a query that has been sent, whose

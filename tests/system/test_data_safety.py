@@ -13,7 +13,7 @@ from processes.replica import DEADLINE_S, RunningReplica, replica, wait_until
 from processes.web_server import web_server
 from samples.app_sources import write
 
-from leftfold import BlockingClient, ClusterPosition, EventsLost
+from leftfold import BlockingClient, ClusterPosition, EventsLost, NoSuchActor
 from leftfold.runtime.builds.load_app import load_app
 from leftfold.runtime.replica.topology import LOGIC
 from leftfold.shm import Counters
@@ -21,7 +21,7 @@ from leftfold.shm import Counters
 pytestmark = pytest.mark.campaign
 APP = "till:app"
 TILL = """
-from leftfold import Actor, App, command, event, migration
+from leftfold import Actor, App, command, event, migration, query
 
 @event(web=True, needs_key=False)
 class Paid:
@@ -31,6 +31,10 @@ class Till(Actor[str], allow="anyone"):
     @command
     def pay(self, number: int) -> None:
         self.context.emit(Paid(number))
+
+    @query
+    def is_open(self) -> bool:
+        return True
 
 app = App(actors=[Till])
 """
@@ -105,11 +109,16 @@ def test_a_subscriber_learns_that_a_restore_has_lost_its_position(tmp_path, sour
                 return [next(events).message.number for _ in range(count)]
 
         pay(running, till, [100])
-        with pytest.raises(EventsLost, match="restored from a backup") as bare:
-            numbers_after(tuple(lost), 1)
-        assert numbers_after(bare.value.floor, 1) == [100]
+        with pytest.raises(NoSuchActor) as missing:
+            client.at(till, "b").is_open()
+        later = pay(running, till, range(101, 150))
+        assert later[-1] > lost and numbers_after(missing.value.position, 1) == [101]
 
-        assert pay(running, till, range(101, 150))[-1] > lost
+        for plain in tuple(lost), tuple(later[-2]):
+            with pytest.raises(ValueError, match="plain tuple") as refused:
+                numbers_after(plain, 1)
+        if_new, if_old = map(ClusterPosition.parse, re.findall("'(.*?)'", str(refused.value)))
+        assert (numbers_after(if_new, 1), numbers_after(if_old, 1)) == ([149], [100])
         for saved in (lost, ClusterPosition.parse(lost.text), pickle.loads(pickle.dumps(lost))):
             with pytest.raises(EventsLost) as raised:
                 numbers_after(saved, 1)

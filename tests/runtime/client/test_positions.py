@@ -1,10 +1,11 @@
 """Positions that know their cluster, and how far the logs of two clusters are the same."""
 
 import json
+import pickle
 
 import pytest
 
-from leftfold import ClusterPosition
+from leftfold import ClusterPosition, RequestFailed
 from leftfold.runtime.client.positions import position_in
 from leftfold.runtime.protocol.restore_point import last_shared_index, restored_cluster_id
 
@@ -17,6 +18,12 @@ def test_a_position_is_still_a_tuple():
     assert (str(position), json.dumps(position)) == ("(7, 0, 1)", "[7, 0, 1]")
     parsed = ClusterPosition.parse(f"{position.text}\n")
     assert (parsed, parsed.cluster_id) == (position, ORIGIN)
+
+
+def test_the_position_of_an_error_is_saved_as_a_plain_tuple():
+    position = RequestFailed("no", 7, 0).position
+    saved = pickle.loads(pickle.dumps(position))
+    assert (type(saved), saved, hash(saved)) == (tuple, position, hash(position))
 
 
 @pytest.mark.parametrize("text", ["", "7.0.1", "abcd:7.0.1", f"{ORIGIN.hex()}:7.0.{1 << 32}"])
