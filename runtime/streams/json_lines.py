@@ -11,6 +11,7 @@ In a new or emptied directory, the file is refilled. The marker .FILE.exported t
 what `olddir` leaves. It is hidden, so that neither logrotate nor a reader of FILE* touches it.
 """
 
+import errno
 import fcntl
 import os
 from collections.abc import Sequence
@@ -22,7 +23,7 @@ import msgspec
 
 from ...actors.machine_state.streams import SinkEnd
 from ..errors import OperatorError
-from ..replica.durable_files import open_private, sync_directory
+from ..replica.durable_files import open_private, replace, sync_directory
 from .records import Record
 from .rotated_files import LINE_BYTES_MAX, LINE_START, Rotation, end_of, read_rotation
 from .stream import EndUnknown, Rotated, SinkMoved, Unacceptable
@@ -33,7 +34,8 @@ FIRST_LINE = "user.leftfold.first_line"
 
 
 class FirstLine(msgspec.Struct):
-    """The last write to an empty file. It is kept in an extended attribute, which survives truncation."""
+    """The last write to an empty file. It is kept in an extended attribute, which survives
+    truncation, or in the marker if the file system has none."""
 
     after: SinkEnd | None
     written_ns: int
@@ -127,19 +129,33 @@ class JsonLines:
         it, and logrotate cannot have deleted one that did while it keeps an older one."""
         first = self._first_line
         with suppress(OSError, ValueError):
-            first = msgspec.json.decode(
-                os.getxattr(self._file.fileno(), FIRST_LINE), type=FirstLine
-            )
+            first = msgspec.json.decode(self._read_note(), type=FirstLine)
         if first is None or rotation.unreadable or rotation.oldest_ns is None:
             return None
         return first if rotation.oldest_ns <= first.written_ns else None
 
+    def _read_note(self) -> bytes:
+        if self._has_attributes():
+            return os.getxattr(self._file.fileno(), FIRST_LINE)
+        return self._marker.read_bytes()
+
     def _note_first_line(self) -> None:
         file = self._file.fileno()
         self._first_line = FirstLine(self._end, os.fstat(file).st_mtime_ns)
-        with suppress(OSError):  # Not all file systems have extended attributes.
-            os.setxattr(file, FIRST_LINE, msgspec.json.encode(self._first_line))
+        note = msgspec.json.encode(self._first_line)
+        with suppress(OSError):
+            if self._has_attributes():
+                os.setxattr(file, FIRST_LINE, note)
+            else:
+                replace(self._marker, note)
         self._mark_exported()
+
+    def _has_attributes(self) -> bool:
+        try:
+            os.getxattr(self._file.fileno(), FIRST_LINE)
+        except OSError as error:
+            return error.errno != errno.ENOTSUP
+        return True
 
     def _mark_exported(self) -> None:
         with suppress(FileExistsError, PermissionError):
@@ -169,6 +185,12 @@ class JsonLines:
                 "or `rotate 0`"
             )
         if rotation.end is None:
+            keeps_notes = self._has_attributes() or os.access(self._path.parent, os.W_OK)
+            if not keeps_notes and self._first_line is None:
+                raise EndUnknown(
+                    "its rotated files are empty too. Put the last one with events back, and give "
+                    "logrotate `notifempty`, or let the exporter write to the directory"
+                )
             self._end = known
         return self._end
 

@@ -1,7 +1,7 @@
 """A PostgreSQL table, as a sink: one row for each event, with its position as the primary key.
 
 A batch is one transaction, which takes a lock among exporters, checks the last row, and copies.
-Readers never wait. PostgreSQL keeps no NUL in text or JSON, so each is written as U+FFFD.
+Readers never wait. PostgreSQL keeps no NUL in text or JSON, so that is escaped (`_escaped`).
 
 Earlier releases created the table without `audience`. That column is added when the first private
 event needs it, which is the one time that readers wait, for at most a second. While another session
@@ -55,7 +55,9 @@ RECORD_ERRORS = ("22", "23", "54", "P0")
 """The SQLSTATE classes that blame a row: its data, a constraint, a size limit, a trigger."""
 UNDEFINED_TABLE = "42P01"
 """The next connection creates the table again."""
-ESCAPE = re.compile(rb"\\(?:\\|u0000)")
+NUL = "\ufffd0000"
+JSON_ESCAPE = re.compile(r"\\(?:\\|u0000)")
+LIKE_AN_ESCAPE = re.compile("\ufffd(?=0000|fffd)")
 
 
 class Table:
@@ -218,11 +220,19 @@ class Table:
 def _row(record: Record) -> tuple[object, ...]:
     key = record.key
     key = base64.b64encode(key).decode() if isinstance(key, bytes) else str(key)
-    fields = ESCAPE.sub(lambda match: match[0].replace(b"0000", b"fffd"), record.value).decode()
-    key = key.replace("\0", "\ufffd")
-    return *record.position, record.time_ns, record.actor, key, record.message, fields
+    fields = _escaped(record.value.decode())
+    fields = JSON_ESCAPE.sub(lambda match: match[0].replace(r"\u0000", NUL), fields)
+    return *record.position, record.time_ns, record.actor, _escaped(key), record.message, fields
 
 
 def _audience(record: Record) -> list[str] | None:
     callers = record.audience
-    return None if callers is None else [caller.replace("\0", "\ufffd") for caller in callers]
+    return None if callers is None else [*map(_escaped, callers)]
+
+
+def _escaped(text: str) -> str:
+    """NUL becomes U+FFFD and its code, as in the mirror's tables. U+FFFD itself gets its code only
+    where it would look like an escape, so different texts stay different."""
+    if "\ufffd" in text:
+        text = LIKE_AN_ESCAPE.sub("\ufffdfffd", text)
+    return text.replace("\0", NUL)

@@ -3,6 +3,7 @@ no duplicate, or stop with an error that says why."""
 
 import asyncio
 import contextlib
+import errno
 import functools
 import gzip
 import json
@@ -15,7 +16,7 @@ from datetime import timedelta
 from importlib import import_module
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
+from unittest.mock import AsyncMock, Mock
 
 import arrivals
 import pytest
@@ -277,11 +278,11 @@ def test_a_file_truncated_at_any_byte_is_completed(link):
 
 @on("postgresql")
 def test_special_characters_in_a_key_do_not_block_a_table(link):
-    link.emit(1, "a\0\t\\u0000'😀")
+    link.emit(1, "a\0\t\\u0000'😀 \ufffd \ufffd0000")
     run(link.exporter(lambda event: event.key))
 
     (line,) = link.lines()
-    assert line["key"] == line["fields"] == "a\ufffd\t\\u0000'😀"
+    assert line["key"] == line["fields"] == "a\ufffd0000\t\\u0000'😀 \ufffd \ufffdfffd0000"
     assert link.server.call(f"SELECT extract(year FROM time) FROM {link.name}") == [(2023,)]
 
 
@@ -309,7 +310,7 @@ def test_a_table_keeps_the_audience_of_private_events(link):
     events = Announcements(link)
     events.export(None, ["b\0", 'a,"x"'], [])
 
-    assert events.audiences() == [None, ['a,"x"', "b\ufffd"], []]
+    assert events.audiences() == [None, ['a,"x"', "b\ufffd0000"], []]
     assert not events.warnings
 
 
@@ -829,12 +830,22 @@ def test_an_export_stops_unless_it_knows_what_was_saved(link, spoil, cause, refi
     assert link.exported() == ([1, 2, 3] if refills else [3])
 
 
+def remove_extended_attributes(monkeypatch):
+    for name in "getxattr", "setxattr":
+        monkeypatch.setattr(os, name, Mock(side_effect=OSError(errno.ENOTSUP, "not supported")))
+
+
 @on("file")
+@pytest.mark.parametrize("has_attributes", [False, True])
 @pytest.mark.parametrize("was_copied", [False, True])
-def test_a_restarted_export_knows_whether_copytruncate_lost_its_only_lines(link, was_copied):
+def test_a_restarted_export_knows_whether_copytruncate_lost_its_only_lines(
+    link, was_copied, has_attributes, monkeypatch
+):
     link.emit(3)
     run(link.exporter())
     rotate_away(link.path, later_s=-1)
+    if not has_attributes:
+        remove_extended_attributes(monkeypatch)
     link.emit(1)
     run(link.exporter())
     os.truncate(link.path, 0)
@@ -844,6 +855,17 @@ def test_a_restarted_export_knows_whether_copytruncate_lost_its_only_lines(link,
     run(link.exporter())
 
     assert link.exported() == ([5] if was_copied else [4, 5]) and link.cluster.logged == []
+
+
+@on("file")
+def test_an_export_that_could_note_nothing_stops_beside_empty_rotated_files(link, monkeypatch):
+    remove_extended_attributes(monkeypatch)
+    link.emit(1)
+    run(link.exporter())
+    rotate_away(link.path)
+    monkeypatch.setattr(os, "access", lambda *_: False)  # Root may write to any directory.
+    with pytest.raises(OperatorError, match="notifempty"):
+        run(link.exporter())
 
 
 @on("file")
