@@ -13,19 +13,20 @@ SCALARS = frozenset((type(None), bool, int, float, str))
 """They have no fields to rename or to hide."""
 
 
-def encode_part(value: object, message: type | None) -> bytes:
+def encode_part(value: object, message: type | None, *, is_finite: bool = False) -> bytes:
     """The JSON of a value that was made from a message of this class. Records show only fields."""
     if message is not None and may_hold_open_records(message):
         return msgspec.json.encode(to_plain(value))
-    return encode_json(value)
+    return encode_json(value, is_finite=is_finite)
 
 
-def encode_for_clients(value: object, message: type | None) -> bytes:
-    """The JSON of a message of this class, or of the value that this box carries."""
+def encode_for_clients(value: object, message: type | None, *, is_finite: bool = False) -> bytes:
+    """The JSON of a message of this class, or of the value that this box carries. For `is_finite`,
+    see `encode_json`."""
     if type(value) in SCALARS:
-        return encode_json(value, is_untyped=True)
+        return encode_json(value, is_untyped=True, is_finite=is_finite)
     if message is None or (renamer := renamer_for(message)) is None:
-        return encode_part(value, message)
+        return encode_part(value, message, is_finite=is_finite)
     if "__boxed__" in vars(message):
         plain = renamer.renamed({"value": to_plain(value)}, all_names)["value"]
     else:

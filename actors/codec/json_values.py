@@ -6,6 +6,7 @@ of a supported type never raises:
 
     a dict whose keys are not all text or numbers, or look alike    an array of [key, value] pairs
     an integer longer than parsers accept                           a string, in hexadecimal
+    NaN and the infinities                                          "nan", "inf" and "-inf"
     a lone surrogate                                                its escape sequence, as text
 
 Nothing is changed, and no code of the application runs. json_input.py reads this JSON.
@@ -27,6 +28,7 @@ import msgspec
 from .. import _native
 from ..table import Table
 from .field_types import SCALARS
+from .integers import encode_64_bits
 from .message_codec import CLASSES_MAX
 from .records import field_names, is_record
 from .set_order import in_order
@@ -44,6 +46,9 @@ _NUMBER_AS_KEY = re.compile(rb',"(?:-?[0-9][-0-9.e]*|nan|-?inf)":')
 """Finds any key that may repeat an earlier one, as 1 does after "1"."""
 _TOO_LOW_TO_READ = re.compile(rb"-[0-9]{%d}" % INTEGER_CHARACTERS_MAX)
 """msgspec counts the sign when it reads an integer, but not when it writes one."""
+_FLOAT_HEAD = 0xCB
+_NOT_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
+"""The start of NaN or an infinity in msgpack."""
 
 
 @attrs.frozen
@@ -52,11 +57,11 @@ class JsonFormat:
 
     bytes_text: Callable[[bytes], str]
     is_for_state: bool
-    """State is shown with its fields in declaration order and its non-finite floats as strings. A
-    quarantined actor may hold anything, so cycles are cut off and a foreign value is only named.
+    """State is shown with its fields in declaration order. A quarantined actor may hold anything,
+    so cycles are cut off and a foreign value is only named.
 
-    Otherwise a value is as msgspec writes it, with null for a non-finite float. Until then, such
-    floats, tuples and numeric keys stay what they are, for the tools that print Python's notation.
+    Otherwise a value is as msgspec writes it. Until then, tuples and numeric keys stay what they are,
+    for the tools that print Python's notation.
     """
     as_pairs: frozenset[int] = frozenset()
     """The ids of further dicts to write as pairs (state_json.py)."""
@@ -66,16 +71,22 @@ STATE: Final = JsonFormat(bytes.hex, is_for_state=True)
 MESSAGES: Final = JsonFormat(lambda data: b64encode(data).decode(), is_for_state=False)
 
 
-def encode_json(value: object, format: JsonFormat = MESSAGES, *, is_untyped: bool = False) -> bytes:
+def encode_json(
+    value: object,
+    format: JsonFormat = MESSAGES,
+    *,
+    is_untyped: bool = False,
+    is_finite: bool = False,
+) -> bytes:
     """The JSON of a value, or of dicts and lists that hold values. One that `is_untyped` holds no
-    sets and no records, which saves the search for them."""
+    sets and no records, and one that `is_finite` no NaN or infinity. Each saves a search."""
     if format is MESSAGES:
         try:  # msgspec writes the common case many times faster, with the same result.
             text = _encode(value) if is_untyped else _native.with_sorted_sets(_with_tags, value)
         except (TypeError, ValueError):
             pass
         else:
-            if _is_readable(text):
+            if _is_readable(text) and (is_finite or not may_hide_floats(text, value)):
                 return text
     return _encode(to_plain(value, format))
 
@@ -86,6 +97,21 @@ def _is_readable(text: bytes) -> bool:
         return False
     # A round trip drops a repeated key, and takes a fraction of the time of `to_plain`.
     return not _NUMBER_AS_KEY.search(text) or _encode(msgspec.json.decode(text)) == text
+
+
+def may_hide_floats(text: bytes, value: object) -> bool:
+    """Whether a null in msgspec's JSON of this value may stand for NaN or an infinity."""
+    if text.find(b"null") < 0:
+        return False
+    try:
+        return not is_surely_finite(encode_64_bits(value))
+    except OverflowError:
+        return True
+
+
+def is_surely_finite(body: bytes) -> bool:
+    """Whether no bytes of this msgpack look like NaN or an infinity."""
+    return _FLOAT_HEAD not in body or not _NOT_FINITE.search(body)
 
 
 def to_plain(value: object, format: JsonFormat = MESSAGES) -> Any:
@@ -111,7 +137,7 @@ def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> An
     if cls is bool or value is None:
         return value
     if cls is float:
-        return str(value) if format.is_for_state and not math.isfinite(value) else value
+        return value if math.isfinite(value) else str(value)
     if cls is bytes:
         return format.bytes_text(value)
     if cls in _TEXTS:

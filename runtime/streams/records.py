@@ -28,7 +28,7 @@ from ...actors.codec.client_json import encode_for_clients, encode_part
 from ...actors.codec.former_names import all_names, renamer_for
 from ...actors.codec.integers import decode_untyped
 from ...actors.codec.json_input import NESTING
-from ...actors.codec.json_values import encode_json
+from ...actors.codec.json_values import encode_json, is_surely_finite
 from ...actors.codec.parser_limits import with_digit_limit
 from ...actors.codec.unknown_fields import unknown_field
 from ...actors.fields.arguments import built_from_json
@@ -182,7 +182,7 @@ class EventRecords:
             plain = decode_untyped(body)
             if renamer := renamer_for(app.messages[id]):
                 plain = renamer.renamed(plain, all_names)
-            return encode_json(plain, is_untyped=True)
+            return encode_json(plain, is_untyped=True, is_finite=is_surely_finite(body))
         except NEEDS_CLASS:
             cls = app.messages[id]
             return encode_for_clients(as_declared(app.decode(id, body), cls), cls)

@@ -156,7 +156,7 @@ def _json(kind: info.Type, value: object) -> str:
 def _json_by_msgspec(value: object) -> str:
     """As `_json`, but several times faster, for a type that `_is_as_in_messages`."""
     try:
-        return _storable(encode_json(value).decode())
+        return _storable(encode_json(value, is_finite=True).decode())
     except TypeError:
         raise Misfit from None
 

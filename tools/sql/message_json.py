@@ -15,8 +15,13 @@ import attrs
 import msgspec
 
 from ...actors import App, _native
-from ...actors.codec.integers import decoder, encode_64_bits
-from ...actors.codec.json_values import INTEGER_CHARACTERS_MAX, STATE, encode_json, to_plain
+from ...actors.codec.integers import decoder
+from ...actors.codec.json_values import (
+    INTEGER_CHARACTERS_MAX,
+    encode_json,
+    may_hide_floats,
+    to_plain,
+)
 from ...actors.codec.unions import UNTOUCHED, TaggedUnion
 from ...actors.message import is_boxed, message_names
 from ...actors.post import POST, decode_post
@@ -27,17 +32,12 @@ NUMBER_AS_KEY = re.compile(rb'"(?:-?[0-9][-0-9.e]*|nan|-?inf)":')
 DIGITS_AS_ZEROS = bytes.maketrans(b"123456789", b"000000000")
 NUMBER_ENDINGS = b'0":', b'"nan":', b'inf":'
 """A search for these, after that translation, is several times faster than the pattern."""
-NOT_FINITE = re.compile(rb"\xcb[\x7f\xff][\xf0-\xff]")
-"""The start of such a float in msgpack."""
 _encode = msgspec.json.Encoder().encode
 
 
 def json_of(value: object) -> bytes | None:
-    """A float that is not finite becomes a string, which a cast reads, where messages have null."""
-    if value is None:
-        return None
-    encoded = encode_json(value)
-    return encode_json(value, STATE) if b"null" in encoded else encoded
+    """None stays None, which is SQL's NULL."""
+    return None if value is None else encode_json(value)
 
 
 def json_column(
@@ -82,15 +82,15 @@ def _all_at_once(
     texts: list[bytes] = _native.with_sorted_sets(list, map(_encode, values))
     whole = b"\n".join(texts).translate(DIGITS_AS_ZEROS)
     has_number_keys = any(ending in whole for ending in NUMBER_ENDINGS)
-    may_hide_floats = b"null" in whole and NOT_FINITE.search(encode_64_bits(values))
+    has_hidden_floats = may_hide_floats(whole, values)
     is_long = max(map(len, texts)) > INTEGER_CHARACTERS_MAX
-    if not (has_number_keys or may_hide_floats or is_long or b"null" in texts):
+    if not (has_number_keys or has_hidden_floats or is_long or b"null" in texts):
         return texts
     return [
         one_by_one(body)
         if text == b"null"
         or len(text) > INTEGER_CHARACTERS_MAX
-        or (may_hide_floats and b"null" in text)
+        or (has_hidden_floats and b"null" in text)
         or (has_number_keys and NUMBER_AS_KEY.search(text))
         else text
         for text, body in zip(texts, bodies, strict=True)

@@ -5,14 +5,13 @@ an unreadable row is refused before any is applied, and the file may be a pipe. 
 import like any other, and a dead letter holds its row as a message that can be corrected and retried.
 """
 
-import math
 import os
 import tempfile
 import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import IO, Any, BinaryIO, cast
+from typing import IO, Any, BinaryIO
 
 import msgspec
 from attrs import define, field
@@ -258,7 +257,7 @@ class TableMessages:
             typed = first_fitting(readings, argument.type, name, built_from_plain)
             if is_extreme_for(typed, [(self.route.message, name)]):
                 raise Rejected(f"{name} takes no NaN, infinity or extreme Decimal: {REMEDY}")
-            return _with_floats_spelled(to_argument(typed, argument.type))
+            return to_argument(typed, argument.type)
 
         return [*self._each(batch, at, value)]
 
@@ -281,18 +280,6 @@ def _may_be_empty_text(info: inspect.Type) -> bool:
     if isinstance(info, inspect.EnumType):
         return any(member.value == "" for member in info.cls)
     return isinstance(info, inspect.StrType | inspect.BytesType)
-
-
-def _with_floats_spelled(plain: object) -> object:
-    """NaN and the infinities become the strings that messages have. msgspec would write null."""
-    if isinstance(plain, float):
-        return plain if math.isfinite(plain) else str(plain)
-    if isinstance(plain, list | tuple):
-        return [*map(_with_floats_spelled, cast(Sequence[object], plain))]
-    if isinstance(plain, dict):
-        items = cast(dict[object, object], plain).items()
-        return {key: _with_floats_spelled(item) for key, item in items}
-    return plain
 
 
 def _converted(cells: Column, info: inspect.Type) -> list[object] | None:

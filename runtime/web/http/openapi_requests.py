@@ -14,9 +14,10 @@ Schema = dict[str, Any]
 SUFFIX = "-InRequest"
 """No class has a hyphen in its name."""
 NON_FINITE = (
-    "In a response, null stands for NaN or an infinity. A request needs a finite number; a field "
-    'that is declared Unbounded also takes "nan", "inf" and "-inf".'
+    'A response has "nan", "inf" or "-inf" for a number that is not finite. A request may have '
+    "those only in a field that is declared Unbounded."
 )
+ANY_FLOAT: Schema = {"type": ["number", "string"], "pattern": "^(nan|-?inf)$"}
 ANY_DECIMAL = r"^[+-]?(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][+-]?[0-9]+)?|Infinity|s?NaN[0-9]*)$"
 PLAIN_DECIMAL = r"[0-9]{1,101}(\.[0-9]{0,100})?|\.[0-9]{1,100}"
 SCIENTIFIC_DECIMAL = r"([0-9]{1,50}(\.[0-9]{0,50})?|\.[0-9]{1,50})[eE][+-]?0*[1-4]?[0-9]"
@@ -49,8 +50,9 @@ def describe_numbers(
     exempt = set(map(id, _reachable(unbounded, components)))
     for schema in _reachable([*components.values()], components):
         if schema.get("type") == "number":
-            schema["type"] = "number" if is_request else ["number", "null"]
             schema["description"] = NON_FINITE
+            if not is_request:
+                schema.update(ANY_FLOAT)
         elif schema.get("format") == "decimal":
             schema["type"] = ["string", "number"] if is_request else "string"
             is_bounded = is_request and id(schema) not in exempt

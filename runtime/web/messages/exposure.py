@@ -6,6 +6,7 @@ value held. It has neither the text of an internal exception nor the audience of
 
 import re
 from contextlib import suppress
+from functools import lru_cache
 from itertools import product
 from typing import Any
 
@@ -14,9 +15,12 @@ from attrs import define, field
 
 from ....actors.app import App
 from ....actors.codec.client_json import encode_for_clients
+from ....actors.codec.field_types import scalar_class
 from ....actors.codec.integers import encode_only_fields, encode_sorted
-from ....actors.codec.message_codec import codec_for
+from ....actors.codec.json_input import type_info
+from ....actors.codec.message_codec import CLASSES_MAX, codec_for
 from ....actors.codec.records import may_hold_open_records
+from ....actors.fields.constraints import all_members
 from ....actors.message import is_boxed
 from ....actors.protocol.rejection import details_in, without_details
 from ....actors.protocol.slot_layout import EVENT, SlotType, Status
@@ -55,6 +59,12 @@ def _current_names(schema: dict[str, Any]) -> dict[tuple[str, str], tuple[str, s
             for names in product(actor_names, message_names):
                 current[names] = actor, message["name"]
     return current
+
+
+@lru_cache(CLASSES_MAX)
+def _has_no_floats(message: type | None) -> bool:
+    """Then each null in its JSON is a None, which spares `encode_json` a search."""
+    return all(scalar_class(member.info) is not float for member in all_members(type_info(message)))
 
 
 @define(eq=False)
@@ -111,9 +121,9 @@ class Exposure:
 
     def json_of(self, id: int, version: int, body: bytes) -> bytes:
         """A reply or an event for HTTP clients. Raises Unreadable."""
-        value = self.decode(id, version, body)
+        value, message = self.decode(id, version, body), self.app.messages.get(id)
         try:
-            return encode_for_clients(value, self.app.messages.get(id))
+            return encode_for_clients(value, message, is_finite=_has_no_floats(message))
         except Exception as error:  # A hook or a default may have left any value in a field.
             raise Unreadable(self.name_of(id)) from error
 

@@ -56,11 +56,9 @@ def without_duplicates(pairs):
 
 @each_sample
 def test_what_is_written_is_read_back_exactly(sample):
-    # Messages write a non-finite float as null, so a sender uses the strings of the other format.
-    format = STATE if sample.name == "float" else MESSAGES
     for hint, value in nestings(sample):
         cls = message_of(hint)
-        text = encode_json(cls(value), format)
+        text = encode_json(cls(value))
         assert integers.encode(decode_json(text, cls)) == integers.encode(cls(value)), hint
         assert unknown_field(json.loads(text), cls) is None
 
@@ -69,7 +67,7 @@ def test_what_is_written_is_read_back_exactly(sample):
     ("value", "state", "messages"),
     [
         (b"\xff\xfe", "fffe", "//4="),
-        (-math.inf, "-inf", None),
+        ([None, -math.inf, 2**70], [None, "-inf", 2**70], [None, "-inf", 2**70]),
         ({(1, 2): b"\xff"}, [[[1, 2], "ff"]], [[[1, 2], "/w=="]]),
         ({None: 1}, [[None, 1]], [[None, 1]]),
         ({True: 1}, {"True": 1}, {"True": 1}),
@@ -85,11 +83,12 @@ def test_the_two_formats(value, state, messages):
     assert json.loads(encode_json(value)) == messages
 
 
-def test_numbers_as_keys_need_no_conversion_in_python(monkeypatch):
+def test_none_and_numbers_as_keys_need_no_conversion_in_python(monkeypatch):
     monkeypatch.delattr(json_values, "to_plain")
 
     text = encode_json([{1: 0.1, 2: 1e22}, {1: "é", 2: 2**70}])
 
+    assert encode_json([None, 0.1]) == b"[null,0.1]"
     assert text.decode() == f'[{{"1":0.1,"2":1e22}},{{"1":"é","2":{2**70}}}]'
 
 

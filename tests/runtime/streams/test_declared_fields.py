@@ -88,6 +88,21 @@ def test_what_a_hook_puts_into_an_event_is_exported_as_declared(release, tmp_pat
         assert [json.loads(line)["fields"] for line in path.read_text().splitlines()] == shown
 
 
+@pytest.mark.parametrize("hint", ["list[float | None]", "list[User | Robot | float | None]"])
+def test_nan_and_the_infinities_are_not_taken_for_none(release, tmp_path, hint):
+    module = release(SOURCE.format(hint=hint, value="[None, *map(float, ['nan', '-inf', 1])]"))
+    cluster = FoldedCluster(module.app)
+    cluster.fold.at(module.Account, "a").take()
+    event, expected = cluster.fold.events[-1], {"owner": [None, "nan", "-inf", 1.0]}
+
+    shown = Exposure(module.app).json_of(event.message_id, event.version, event.body)
+    assert json.loads(shown) == expected
+    for name, format in {"plain": None, "formatted": lambda event: event.message}.items():
+        path, records = tmp_path / name, EventRecords(module.app, format)
+        asyncio.run(Exporter(cluster, JsonLines(str(path), ""), records, name, once=True).run())
+        assert json.loads(path.read_text().splitlines()[-1])["fields"] == expected
+
+
 @pytest.mark.campaign
 def test_a_format_function_gets_lists_and_named_tuples(release, tmp_path):
     module = release(SOURCE.format(hint="list[Pair]", value="[Pair(Admin('ann'), 1)]"))

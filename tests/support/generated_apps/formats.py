@@ -11,8 +11,6 @@ from .findings import Wrong
 @frozen
 class Format:
     bytes_as: tuple = ("hex",)
-    has_non_finite: bool = True
-    """Whether NaN and the infinities are spelled out. Otherwise they are null."""
     is_text: bool = False
     """Whether a number or a nested value may be a string that holds it, as in a CSV cell."""
     is_sql: bool = False
@@ -26,15 +24,14 @@ class Format:
 
     def for_names(self):
         """The format of a dict's keys where they are the names of a JSON object."""
-        return evolve(self, is_text=True, has_non_finite=True)
+        return evolve(self, is_text=True)
 
 
 STATE = Format()
-MESSAGES = Format(bytes_as=("base64",), has_non_finite=False)
+MESSAGES = Format(bytes_as=("base64",))
 JSONB = evolve(MESSAGES, is_jsonb=True)
 SQL = Format(bytes_as=("hex", "escaped"), is_text=True, is_sql=True)
 MIRROR = Format(is_sql=True, is_jsonb=True, has_nul=True)
-SQL_MESSAGES = Format(bytes_as=("base64",))
 JAVASCRIPT = Format(is_javascript=True)
 
 

@@ -43,8 +43,6 @@ def _int_is_shown(value, shown, format):
 
 def _float_is_shown(value, shown, format):
     if not math.isfinite(value):
-        if not format.has_non_finite:
-            return shown is None
         return isinstance(shown, str | float) and repr(float(shown)) == repr(value)
     if not _is_number(shown):
         return False
@@ -52,8 +50,8 @@ def _float_is_shown(value, shown, format):
 
 
 def _str_is_shown(value, shown, format):
-    loses_nul = format.is_jsonb and not format.has_nul
-    return shown == (value.replace("\0", "\ufffd") if loses_nul else value)
+    escapes_nul = format.is_jsonb and not format.has_nul
+    return shown == (value.replace("\0", "\ufffd0000") if escapes_nul else value)
 
 
 def _escaped(data):

@@ -115,7 +115,7 @@ def test_extreme_decimals_need_an_unbounded_field():
         (Line | Basket, {"$type": "Line"}, {"$type": "Line", "tip": 1}),
         (Basket, {"lines": [{}]}, {"lines": [{"tip": 1}]}),
         (Basket, {"lines": [{"price": "1"}]}, {"lines": [{"price": "NaN"}]}),
-        (dict[str, Line], {"a": {"grams": 1.5}}, {"a": {"grams": None}}),
+        (dict[str, Line], {"a": {"grams": 1.5}}, {"a": {"grams": "inf"}}),
         (Annotated[Line, Unbounded], {"price": "NaN"}, {"tip": 1}),
         (Range, ["0", "Infinity"], ["-Infinity", "0"]),
         (Limits, {"high": "Infinity"}, {"high": "1", "tip": 1}),

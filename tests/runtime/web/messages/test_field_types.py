@@ -35,7 +35,7 @@ from leftfold import (
     query,
 )
 from leftfold.actors.codec.integers import encode
-from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json
+from leftfold.actors.codec.json_values import encode_json
 from leftfold.actors.protocol.slot_layout import RawEvent
 from leftfold.actors.schema.extreme_numbers import extreme_number
 from leftfold.runtime.streams.records import EventRecords, MessageReader
@@ -81,8 +81,7 @@ def case(at: int) -> tuple[App, Any]:
 
 
 def as_sent(at: int) -> Any:
-    """Messages write a non-finite float as null, so a sender uses the strings of STATE."""
-    return json.loads(encode_json(case(at)[1], STATE if SAMPLES[at].name == "float" else MESSAGES))
+    return json.loads(encode_json(case(at)[1]))
 
 
 def parameters_of(name: str, value: Any, is_list: bool) -> list[tuple[str, str]]:
@@ -113,10 +112,10 @@ def test_a_query_string_can_hold_every_value(at):
 def test_openapi_describes_what_is_sent(at):
     document = json.loads(encode_json(openapi(Exposure(case(at)[0]), WebConfig(app="store:app"))))
     validator = jsonschema.Draft202012Validator(document | {"$ref": "#/components/schemas/Put"})
-    # OpenAPI's numbers cover neither non-finite floats nor integers of thousands of digits.
+    # OpenAPI's numbers do not cover integers of thousands of digits.
     text, numbers = json.dumps(as_sent(at)), count(100)
-    if SAMPLES[at].name in ("int", "float"):
-        text = re.sub(r'"(nan|-?inf|-?0x\w+)"(?!:)', lambda _: str(next(numbers)), text)
+    if SAMPLES[at].name == "int":
+        text = re.sub(r'"-?0x\w+"(?!:)', lambda _: str(next(numbers)), text)
     validator.validate(json.loads(text))
     assert not validator.is_valid(json.loads(text) | {"f0": [[[]]]})
 
@@ -138,12 +137,21 @@ def test_openapi_describes_the_keys_and_numbers_that_a_request_may_have(key, val
     assert price.is_valid(1.5) and price.is_valid("1.5")
 
 
-def test_openapi_allows_the_null_of_a_non_finite_float():
+def test_a_reply_spells_an_infinity_wherever_it_is():
+    (floats,) = (sample for sample in SAMPLES if sample.hint is float)
+    for hint, value in nestings(floats):
+        app, Put, _ = app_of({"given": hint})
+        id, body = app.encode(Put(value))
+        assert b"null" not in Exposure(app).json_of(id, 0, body), hint
+
+
+def test_openapi_allows_the_text_of_a_non_finite_float():
     app, Put, _ = app_of({"ratios": dict[str, list[float]]})
     document = json.loads(encode_json(openapi(Exposure(app), WebConfig(app="store:app"))))
     validator = jsonschema.Draft202012Validator(document | {"$ref": "#/components/schemas/Put"})
 
-    validator.validate(json.loads(encode_json(Put({"a": [math.nan, 1.5]}))))
+    validator.validate(json.loads(encode_json(Put({"a": [math.nan, -math.inf, 1.5]}))))
+    assert not any(validator.is_valid({"ratios": {"a": [other]}}) for other in (None, "1.5"))
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from attrs import evolve, frozen
 
 from ..field_types import NONE, Union, without_none
 from ..findings import Wrong, expect, pair_in_any_order
-from ..formats import SQL, SQL_MESSAGES, parse_json
+from ..formats import MESSAGES, SQL, parse_json
 from ..programs import leftfold
 from ..routes import ANSWER
 from ..web_clients import key_text
@@ -191,14 +191,14 @@ def _log_table(world, name):
 @reader("sql commands", "sql", in_process=0.1, replicas=0.5)
 def _commands(world):
     def check(run, row):
-        run.type.check(run.message, row["fields"], SQL_MESSAGES)
+        run.type.check(run.message, row["fields"], MESSAGES)
         expect(f"status of a command by {run.via}", row["status"], run.status)
         expect(f"caller of a command by {run.via}", row["caller"], run.caller)
         if run.actor is not None:
             actor = world.model.versions[run.version][run.actor]
             expect("actor", (row["actor"], row["key"]), (actor.name, key_text(run.key)))
         if run.status == "OK":
-            run.reply_type.check(run.reply, row["reply"], SQL_MESSAGES)
+            run.reply_type.check(run.reply, row["reply"], MESSAGES)
         elif run.reason is not None:
             expect("reason", row["error"], run.reason)
             if run.status == "FORBIDDEN" or row["message"].endswith(ANSWER):
@@ -225,5 +225,5 @@ def _events(world):
         [(event.actor.name, key_text(event.key), event.type.name) for event in events],
     )
     for event, row in zip(events, rows, strict=True):
-        event.type.check(event.message, row["fields"], SQL_MESSAGES)
+        event.type.check(event.message, row["fields"], MESSAGES)
         expect("audience", row.get("audience"), event.audience)
