@@ -27,6 +27,8 @@ from .pythons import ROOT, find_python, supported_versions
 EXTRAS = ("age", "s3", "prometheus", "web", "webhooks")
 COMPILED = "posix-ipc"
 """The dependency that publishes no wheels for the newest Pythons."""
+WITH_MARKER, ITS_DEPENDENCIES = "xopen", ("isal", "zlib-ng")
+"""It also needs backports.zstd before 3.14. pip would look for that on every version, and fail."""
 
 
 def main(folder: Path) -> None:
@@ -119,7 +121,10 @@ def fetch_dependencies(tools: Path, wheel: Path, machine: str) -> None:
         ]
         needed = requirements(version)
         (compiled,) = (line for line in needed if line.startswith(COMPILED))
-        run(*download, *(line for line in needed if line != compiled))
+        (with_marker,) = (line for line in needed if line.startswith(WITH_MARKER))
+        others = (line for line in needed if line not in (compiled, with_marker))
+        run(*download, *others, *ITS_DEPENDENCIES)
+        run(*download, "--no-deps", with_marker)
         if subprocess.run([*download, compiled], capture_output=True, check=False).returncode:
             compile_dependency(tools, compiled, version, machine, wheel.parent)
 
