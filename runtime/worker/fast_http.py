@@ -27,7 +27,7 @@ from attrs import define, field
 from yarl import URL
 
 from .destinations import Destinations
-from .plain_http import PlainClient
+from .plain_http import PlainClient, require_private_name
 from .transcripts import Transcript, current_transcript
 
 KEEP_ALIVE_S = 5.0
@@ -57,6 +57,7 @@ class FastClient(PlainClient):
     """It must be used by one event loop, and keeps no cookies."""
 
     def __init__(self, destinations: Destinations, **options: Any) -> None:
+        require_private_name("aiohttp", aiohttp.TCPConnector, "_resolve_host")
         super().__init__(destinations, **options)
         self._cookies = _NoCookies()
 

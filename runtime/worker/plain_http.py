@@ -15,6 +15,7 @@ import httpcore
 import httpx
 from attrs import define, field, frozen
 
+from ..errors import OperatorError
 from .destinations import Destinations
 from .transcripts import current_transcript
 
@@ -27,6 +28,7 @@ class PlainClient(httpx.AsyncClient):
     """It sends every request by itself."""
 
     def __init__(self, destinations: Destinations, **options: Any) -> None:
+        require_private_name("httpx", httpx.AsyncClient, "_init_transport")
         self._destinations = destinations
         super().__init__(**options)
 
@@ -42,10 +44,21 @@ class PlainClient(httpx.AsyncClient):
         )
 
 
+def require_private_name(library: str, owner: object, name: str) -> None:
+    """Raises OperatorError if a library has renamed what we replace, since nothing would be checked."""
+    if not hasattr(owner, name):
+        raise OperatorError(
+            f"This release of {library} lacks `{name}`, with which leftfold keeps webhooks away from "
+            f"private addresses: install an earlier {library}, or a later leftfold."
+        )
+
+
 def _with_backend(
     transport: httpx.AsyncBaseTransport, backend: httpcore.AsyncNetworkBackend
 ) -> httpx.AsyncBaseTransport:
-    cast(Any, transport)._pool._network_backend = backend
+    pool = getattr(transport, "_pool", None)
+    require_private_name("httpcore", pool, "_network_backend")
+    cast(Any, pool)._network_backend = backend
     return _Transport(transport)
 
 

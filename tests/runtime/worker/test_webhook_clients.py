@@ -15,6 +15,8 @@ import ssl
 import struct
 import sys
 
+import aiohttp
+import httpcore
 import httpx
 import pytest
 from campaign_length import in_campaign, in_long, rounds
@@ -486,6 +488,29 @@ def test_a_worker_does_not_start_with_a_proxy_that_it_cannot_use(protocol, remed
     with pytest.raises(OperatorError, match=remedy) as raised:
         webhook.new_client()
     assert "secret" not in str(raised.value)
+
+
+def test_a_worker_does_not_start_if_httpx_has_renamed_what_checks_addresses(monkeypatch):
+    def pool_with_other_names(self, **options):
+        self._backend = None
+
+    with monkeypatch.context() as patch:
+        patch.delattr(httpx.AsyncClient, "_init_transport")
+        with pytest.raises(OperatorError, match="away from private addresses"):
+            webhook.new_client()
+    monkeypatch.setattr(httpcore.AsyncConnectionPool, "__init__", pool_with_other_names)
+    with pytest.raises(OperatorError, match="away from private addresses"):
+        webhook.new_client()
+
+
+def test_a_worker_does_not_start_if_aiohttp_has_renamed_what_checks_addresses(library, monkeypatch):
+    monkeypatch.delattr(aiohttp.TCPConnector, "_resolve_host")
+
+    if library == "aiohttp":
+        with pytest.raises(OperatorError, match="This release of aiohttp"):
+            webhook.new_client()
+    else:
+        assert not isinstance(webhook.new_client(), fast_http.FastClient)
 
 
 def test_connections_are_kept_for_only_so_many_hosts(library, monkeypatch):
