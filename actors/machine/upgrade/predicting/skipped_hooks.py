@@ -7,6 +7,7 @@ message, and in a class that was renamed, it cannot tell such a value from a new
 import dis
 from collections.abc import Iterator
 from inspect import getattr_static
+from itertools import takewhile
 from types import FunctionType
 from typing import NamedTuple
 
@@ -18,8 +19,11 @@ from ..judging.class_traits import classes_with_code
 from ..judging.inventory import PARTS
 from ..judging.stored_classes import StoredClass
 
-WRITES = ("STORE_ATTR", "LOAD_CONST")
+USES = ("LOAD_ATTR", "STORE_ATTR", "LOAD_CONST")
 """A frozen class passes the field's name to `object.__setattr__`."""
+SETTERS = ("setattr", "__setattr__")
+SETTER_DISTANCE_MAX = 3
+"""In instructions, from such a function to the field's name."""
 
 
 class SkippedField(NamedTuple):
@@ -28,8 +32,8 @@ class SkippedField(NamedTuple):
     holder: str
     owner: str
     name: str
-    is_upcast: bool
-    """Whether those objects pass an upcaster, which may set it."""
+    is_doubtful: bool
+    """Whether an upcaster may set it, or the hook may name it for another purpose."""
 
     def __str__(self) -> str:
         return (
@@ -41,31 +45,34 @@ class SkippedField(NamedTuple):
 
 def skipped_hook_mistakes(builds: BuildPair, state: State) -> list[str]:
     """The reasons to refuse this release, given the state before it."""
-    return [f"in {field}" for field in _skipped_fields(builds, state) if not field.is_upcast]
+    fields = _skipped_fields(builds, state) or []
+    return [f"in {field}" for field in fields if not field.is_doubtful]
 
 
 def skipped_hook_warnings(builds: BuildPair, state: State) -> list[str]:
     """The warnings for a release that was not refused, or for a rollback."""
+    if (fields := _skipped_fields(builds, state)) is None:
+        return ["leftfold could not check whether hooks will fill this release's new fields."]
+    return [f"In {field}." for field in fields]
+
+
+def _skipped_fields(builds: BuildPair, state: State) -> list[SkippedField] | None:
+    """None if the search fails. It runs none of the app's code."""
     try:
-        return [f"In {field}." for field in _skipped_fields(builds, state)]
+        return sorted({*_in_messages(builds, state), *_in_renamed_classes(builds, state)})
     except MemoryError:
         raise
-    except Exception:  # noqa: BLE001 (a report must not end the activation)
-        return ["leftfold could not check whether hooks will fill this release's new fields."]
-
-
-def _skipped_fields(builds: BuildPair, state: State) -> list[SkippedField]:
-    """This runs none of the app's code."""
-    return sorted({*_in_messages(builds, state), *_in_renamed_classes(builds, state)})
+    except Exception:  # noqa: BLE001 (a guess must not end the process)
+        return None
 
 
 def _in_messages(builds: BuildPair, state: State) -> Iterator[SkippedField]:
     for id in builds.changed["message"] & classes_with_code(builds.new)["message"]:
         change = builds.message_change(id)
         for old, new in change.class_pairs:
-            for name in _added_fields(old, new):
+            for name, is_doubtful in _added_fields(old, new, change.declared.is_upcast):
                 for holder in _holders_of(id, builds, state):
-                    yield SkippedField(holder, new.name, name, change.declared.is_upcast)
+                    yield SkippedField(holder, new.name, name, is_doubtful)
 
 
 def _holders_of(id: int, builds: BuildPair, state: State) -> Iterator[str]:
@@ -83,19 +90,26 @@ def _in_renamed_classes(builds: BuildPair, state: State) -> Iterator[SkippedFiel
         change = builds.actor_change(id)
         for old, new in change.class_pairs:
             if old.name != new.name:
-                for name in _added_fields(old, new):
-                    yield SkippedField(holder, new.name, name, change.declared.is_upcast)
+                for name, is_doubtful in _added_fields(old, new, change.declared.is_upcast):
+                    yield SkippedField(holder, new.name, name, is_doubtful)
 
 
-def _added_fields(old: StoredClass, new: StoredClass) -> list[str]:
-    """The new fields with `init=False` that the hook assigns before it reads them."""
+def _added_fields(
+    old: StoredClass, new: StoredClass, is_upcast: bool
+) -> Iterator[tuple[str, bool]]:
+    """The new fields with `init=False` that the hook seems to assign before it reads them, each
+    with its `is_doubtful`."""
     stored = {name for field in old.body["fields"] for name in names_of(field)}
     added = [field["name"] for field in new.body["fields"] if stored.isdisjoint(names_of(field))]
     hook = hook_of(new.cls) if added and "hooks" in new.body else None
     if hook is None or not isinstance(hook.function, FunctionType):
-        return []
+        return
     code = [*_instructions_of(hook.function, new.cls, set())]
-    return [name for name in added if name in hook.computed and _writes_first(code, name)]
+    for name in hook.computed.keys() & added:
+        uses = (at for at, each in enumerate(code) if each.opname in USES and each.argval == name)
+        first = next(uses, None)
+        if first is not None and code[first].opname != "LOAD_ATTR":
+            yield name, is_upcast or not _is_assignment(code, first)
 
 
 def _instructions_of(
@@ -110,10 +124,16 @@ def _instructions_of(
             helper = function.__globals__.get(each.argval)
         elif each.opname in ("LOAD_ATTR", "LOAD_METHOD"):
             helper = getattr_static(cls, each.argval, None)
-        if isinstance(helper, FunctionType) and helper not in seen:
+        # `isinstance` would wake a lazy object, such as Django's settings.
+        if type(helper) is FunctionType and helper not in seen:
             yield from _instructions_of(helper, cls, seen)
 
 
-def _writes_first(code: list[dis.Instruction], name: str) -> bool:
-    uses = (each.opname for each in code if each.argval == name)
-    return next((use for use in uses if use in (*WRITES, "LOAD_ATTR")), None) in WRITES
+def _is_assignment(code: list[dis.Instruction], at: int) -> bool:
+    """Whether this use of a field assigns it a value that does not depend on the field."""
+    if code[at].opname == "STORE_ATTR":
+        return True
+    before = code[:at][-SETTER_DISTANCE_MAX:]
+    rest_of_call = takewhile(lambda each: each.opname != "POP_TOP", code[at + 1 :])
+    is_read = any(each.argval == code[at].argval for each in rest_of_call)
+    return any(each.argval in SETTERS for each in before) and not is_read

@@ -6,6 +6,7 @@ import pytest
 from samples.accounts import account, act, started, upcaster
 from samples.releases import release  # noqa: F401 (a fixture)
 
+from leftfold.actors.machine.upgrade.predicting import skipped_hooks
 from leftfold.runtime.builds.app_build import build_of
 from leftfold.testing import ReleaseWarning, UpgradeRefused
 
@@ -55,6 +56,34 @@ def test_a_new_field_is_filled_or_the_release_is_refused(release, holder, cls, h
     else:
         with pytest.raises(UpgradeRefused, match=f"{holder}s, the new field {cls}.left gets its"):
             fold.upgrade(new.app)
+
+
+@pytest.mark.parametrize(
+    "hook",
+    [
+        "object.__setattr__(self, 'left', self.left or self.quantity)",
+        "if getattr(self, 'left') is None: self.fill()",
+        "if self.quantity < 0: raise ValueError('left')\n        if self.left is None: self.fill()",
+    ],
+)
+def test_a_hook_that_merely_names_the_field_first_is_not_refused(release, hook):
+    new = release(source_of("Order", FIELD.format(hook)))
+    fold = started(release(source_of("Order")), a=ACTIONS["timer"])
+
+    with warnings.catch_warnings(action="ignore"):
+        fold.upgrade(new.app)
+    fold.advance(seconds=1)
+
+    assert fold.actor(new.Account, "a").order.left == 100
+
+
+def test_a_check_that_fails_only_warns(release, monkeypatch):
+    monkeypatch.setattr(skipped_hooks, "_instructions_of", None)
+    new = release(source_of("Order", FIELD.format(HOOKS[-1])))
+    fold = started(release(source_of("Order")), a=ACTIONS["timer"])
+
+    with pytest.warns(ReleaseWarning, match="could not check"):
+        fold.upgrade(new.app)
 
 
 def test_an_upcaster_may_set_the_field(release):
