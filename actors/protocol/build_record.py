@@ -110,25 +110,24 @@ class BuildRecord:
 
     def is_called(self, name: str) -> bool:
         """Whether this is one of its names. A later leftfold may put another one first."""
-        return bool(name) and name in self.names.split("\n")
+        return bool(name) and (name in self.names.split("\n") or name == self.data_name)
 
     def differs_only_in_data(self, other: "BuildRecord") -> bool:
         """Whether a switch between the two is a release of data files. One that also changes the
         cluster version is not, since another leftfold may find other files beside the same code."""
         if not Rules(self.rules).data_releases_undone or self.rules != other.rules:
             return False
-        own, others = self._data_name, other._data_name
-        return self.name == other.name and bool(own and others) and own != others
+        return self.name == other.name and self.data_name != other.data_name
 
     def name_beside(self, other: "BuildRecord | None") -> str:
         """The name that tells this build from the other one."""
-        return self._data_name if other and self.differs_only_in_data(other) else self.name
+        return self.data_name if other and self.differs_only_in_data(other) else self.name
 
     @property
-    def _data_name(self) -> str:
-        """The name that covers its data files; empty if it has none."""
-        names = self.names.split("\n")
-        return next((name for name in names if name.startswith(f"{self.name}+")), "")
+    def data_name(self) -> str:
+        """The name that covers its data files, or says that it has none."""
+        with_hash = (name for name in self.names.split("\n") if name.startswith(f"{self.name}+"))
+        return next(with_hash, f"{self.name} without data files")
 
 
 def entropy_bytes_under(rules: int) -> int:

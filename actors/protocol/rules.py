@@ -495,8 +495,8 @@ class Rules:
     """Every rollback keeps the cluster version. Before, one to a build that had last run under
     version 11 or earlier returned to that version."""
     data_releases_undone = Rule(16)
-    """A change of only the data files can be rolled back. Before, a rollback passed over it, and
-    returned to the code before the latest release of code."""
+    """A change of only the data files can be rolled back, and its refusal is remembered. Before, a
+    rollback passed over it, and returned to the code before the latest release of code."""
     all_releases_strict = Rule(16)
     """Every build is judged by what it declares (machine/upgrade/judging/), and one whose upcaster
     retypes a number is refused if stored messages have that change too. Before, only a build with

@@ -31,7 +31,7 @@ from ...actors._native import STACK_CALLS_MIN
 from ...actors.app import App
 from ...actors.protocol.build_parts import NAMES_BYTES, PART_BYTES_MAX, PARTS_MAX, part_bytes_for
 from ...actors.protocol.build_record import BuildRecord
-from ...actors.protocol.rules import FIRST, NEWEST, define_classes_alike
+from ...actors.protocol.rules import FIRST, NEWEST, Rules, define_classes_alike
 from ...actors.settings import AppSettings, use_settings
 from ..errors import BuildUnavailable, OperatorError
 from ..protocol.build_names import Build
@@ -219,7 +219,7 @@ class BuildLoader:
 
     def _offered_can_run(self, logged: Build, archive: SourceArchive, version: int) -> bool:
         return (
-            Build.read(self.offered.names).can_run(logged)
+            _has_code_and_data(Build.read(self.offered.names), logged, archive)
             and archive.tracebacks in ({}, self._tracebacks)
             and define_classes_alike(version, NEWEST)
         )
@@ -280,19 +280,27 @@ class BuildLoader:
 
     def _write(self, finder: ArchiveFinder) -> None:
         """Give a build its directory. Raises ImportError."""
+        stand_ins = self._stand_ins_for(finder.build, finder.archive)
         try:
             if self.scratch is not None:
                 with suppress(OSError):  # The replica's disk may be full.
                     self.scratch.mkdir(exist_ok=True)
-                    finder.write(
-                        Path(tempfile.mkdtemp(dir=self.scratch.absolute())), self._current_files
-                    )
+                    finder.write(Path(tempfile.mkdtemp(dir=self.scratch.absolute())), stand_ins)
                     return
             self.scratch = Path(tempfile.mkdtemp(prefix="leftfold-builds-"))
             weakref.finalize(self, shutil.rmtree, self.scratch, ignore_errors=True)
-            finder.write(Path(tempfile.mkdtemp(dir=self.scratch)), self._current_files)
+            finder.write(Path(tempfile.mkdtemp(dir=self.scratch)), stand_ins)
         except OSError as error:
             raise ImportError(f"its files cannot be written: {error}") from error
+
+    def _stand_ins_for(self, logged: Build, archive: SourceArchive) -> dict[str, Path]:
+        """The files on disk that a logged build sees unless it has its own. If it has the offered
+        code, then it would have stored that code's data files, had they existed."""
+        is_same_code = logged.strictly_matches(Build.read(self.offered.names))
+        if not (is_same_code and _names_all_data(archive)):
+            return self._current_files
+        stored = self.local_files.wanted.keys() - self.omitted
+        return {name: path for name, path in self._current_files.items() if name not in stored}
 
     def _enter(self, finder: "ArchiveFinder") -> None:
         """Remove the offered build's modules, and make `import` ask this finder first."""
@@ -374,6 +382,15 @@ def _unless_passed(trial: Callable[[], str], inputs: bytes, note: Path | None) -
     return failure
 
 
+def _has_code_and_data(build: Build, logged: Build, archive: SourceArchive) -> bool:
+    return build.can_run(logged) and (build.data == logged.data or not _names_all_data(archive))
+
+
+def _names_all_data(archive: SourceArchive) -> bool:
+    """The first releases of leftfold stored no data files, so an old build may have had any."""
+    return Rules(archive.extras.written_for).data_releases_undone
+
+
 @define(eq=False)
 class ImportedBuild:
     """A build that was imported from its sources."""
@@ -390,7 +407,7 @@ class ImportedBuild:
         """Whether this is the code that a log has named, down to its tracebacks, and its classes
         mean what they do under that cluster version."""
         return (
-            self.build.can_run(logged)
+            _has_code_and_data(self.build, logged, archive)
             and archive.tracebacks == self.finder.archive.tracebacks
             and define_classes_alike(version, self.finder.rules)
         )

@@ -164,7 +164,7 @@ class BuildChanges:
         self, machine: Machine, active: BuildRecord, entry: slots.EntryHeader, body: memoryview
     ) -> None:
         proposed = BuildRecord.read(bytes(body))
-        is_proposed_here = proposed is not None and proposed.name == machine.refused_name
+        is_proposed_here = proposed is not None and proposed.is_called(machine.refused_name)
         if entry.kind == EntryKind.TERM_START and not is_proposed_here:
             return  # An earlier entry has reported the refusal.
         reason = machine.refused_build.removesuffix(".")

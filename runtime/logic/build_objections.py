@@ -1,8 +1,8 @@
 """What a replica's own files say against the build that it offers.
 
 A restore often undoes a bad release whose code is still installed. So the first start of a restored
-directory refuses any other code. The log records that refusal, and the build then waits for an operator
-on every replica, as after a rollback.
+directory refuses any other code or data files. The log records that refusal, and the build then waits
+for an operator on every replica, as after a rollback.
 
 A saved schema beside the code tells screening which release each conversion came from.
 """
@@ -38,7 +38,7 @@ class LocalFiles:
         if not marker.exists():
             return False
         can_keep = active is not None and bool(active.sources)
-        decided = (machine.state.withdrawn_build, active.name if active else "")
+        decided = (machine.state.withdrawn_build, active.name_beside(offered) if active else "")
         if can_keep and not any(map(offered.is_called, decided)):
             return True
         marker.unlink()

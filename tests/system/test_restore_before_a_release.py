@@ -75,3 +75,36 @@ def test_the_runbook_undoes_a_bad_migration(tmp_path):
         address = "--connect", f"127.0.0.1:{running.port}"
         run("upgrade", "--now", *address)
         assert "erased" in run("call", "User", "ann", "show", *address)
+
+
+@pytest.mark.sampled
+def test_a_restored_directory_keeps_its_data_files(tmp_path):
+    prefix = tmp_path / "prefix.txt"
+    source = GOOD.replace("return self.phone", "return PREFIX + self.phone")
+    reading = (
+        'from pathlib import Path\nPREFIX = Path(__file__).with_name("prefix.txt").read_text()'
+    )
+    (tmp_path / "people.py").write_text(reading + source)
+
+    def run(*arguments):
+        result = leftfold(*arguments, cwd=tmp_path)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
+
+    def started(name):
+        return replica(tmp_path / name, "people:app", app_directory=str(tmp_path))
+
+    prefix.write_text("good")
+    with started("data"):
+        run("call", "User", "ann", "save", "phone=1", "--dir", "data")
+        run("backup", "data", "good.tar")
+    prefix.write_text("bad")
+    run("restore", "good.tar", "restored")
+
+    show = "call", "User", "ann", "show", "--dir", "restored"
+    with started("restored"):
+        assert "good1" in run(*show)
+    with started("restored"):
+        assert "good1" in run(*show)
+        run("upgrade", "--now", "--dir", "restored")
+        assert "bad1" in run(*show)

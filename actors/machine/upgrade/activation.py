@@ -152,12 +152,15 @@ def _note_refusal(
     machine: Upgradable, record: BuildRecord, reason: str, *, is_rollout: bool
 ) -> None:
     """Report a refusal. A build that was being rolled out waits for an operator from now on."""
-    machine.refused_name = record.name
+    active = machine.build
+    # A leader's refusal has no cluster version of its own.
+    name = evolve(record, rules=machine.active_rules.version).name_beside(active)
+    machine.refused_name = name
     machine.refused_build = reason[:REFUSAL_MAX]
-    is_other_code = machine.build is not None and not record.is_called(machine.build.name)
-    if is_rollout and is_other_code and Rules(record.rules).refusals_remembered:
+    is_other = active is not None and (name != record.name or not record.is_called(active.name))
+    if is_rollout and is_other and Rules(record.rules).refusals_remembered:
         state = machine.state
-        state.withdrawn_build = record.name
+        state.withdrawn_build = name
         if machine.active_rules.refusals_remembered:  # An older snapshot has no place for it.
             state.build_refusal = ABORTED if reason == ABORTED else REFUSED_EARLIER
 

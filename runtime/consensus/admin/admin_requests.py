@@ -13,7 +13,7 @@ from typing import Any
 
 from attrs import asdict, define, field, frozen
 
-from ....actors.protocol.build_record import dropping_actors, dropping_values
+from ....actors.protocol.build_record import BuildRecord, dropping_actors, dropping_values
 from ....raft import Change, Progress, Raft, Refused, Role
 from ...errors import OperatorError
 from ...protocol import slots
@@ -310,9 +310,10 @@ class AdminRequests:
         }
 
     def _name_of(self, offered: Build) -> str:
-        """After a rollback of only its data files, a build's usual name is that of the active one."""
-        withdrawn = self.upgrades.active.withdrawn
-        return withdrawn if withdrawn and withdrawn == offered.data else str(offered)
+        """If only its data files were rolled back or refused, its usual name is the active one's."""
+        active = self.upgrades.active
+        name = BuildRecord(offered.text, active.rules).data_name
+        return name if name in (active.withdrawn, active.refused) else str(offered)
 
     def _measurements(self, id: int) -> dict[str, Any]:
         """A member's link, disk and priority. Each value is None while it is unknown."""

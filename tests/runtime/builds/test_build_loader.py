@@ -359,6 +359,23 @@ def test_a_build_reads_its_own_version_of_its_data_files(how: str, tmp_path) -> 
 
 
 @pytest.mark.campaign
+@pytest.mark.parametrize("count", [0, 1])
+def test_a_build_does_not_see_a_data_file_that_was_added_later(count: int, tmp_path) -> None:
+    reading = READING.format("len([*Path(__file__).parent.glob('*.json')])")
+    files = {
+        "bank.py": bank("self.cents += 1 + rate()", "from shop.rates import rate"),
+        "shop/__init__.py": "",
+        "shop/rates.py": reading,
+        **{f"shop/{number}.json": "{}" for number in range(count)},
+    }
+    old = offered(tmp_path / "old", files)
+    loader = started(tmp_path / "new", {**files, "shop/added.json": "{}"})
+
+    seen = [deposit(loader.load(build)) - 1 for build in (old, loader.offered, old)]
+    assert seen == [count, count + 1, count]
+
+
+@pytest.mark.campaign
 def test_a_file_read_at_import_is_stored_whatever_its_name(tmp_path, monkeypatch) -> None:
     files = {
         "bank.py": bank(

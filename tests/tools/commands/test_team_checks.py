@@ -274,7 +274,7 @@ ACTIVE = {"build": "old", "members": [{"id": 1, "kind": "voter", "offers": "new"
         ({"build": "new", "is_switching": True}, "still applying", False),
         ({"build": "new", "build_data": "new+1"}, "other data files", False),
         ({"withdrawn_build": "new"}, "rolled back", True),
-        ({"build": "new", "withdrawn_build": "new+2"}, "data files were rolled back", True),
+        ({"build": "new", "withdrawn_build": "new+2"}, "data files were refused or", True),
         ({"preparation_failure": "no"}, "refused", True),
         ({"members": [*ACTIVE["members"], {"id": 2, "kind": "voter", "offers": "x"}]}, "2", False),
     ],

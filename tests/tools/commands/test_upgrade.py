@@ -306,22 +306,28 @@ PRICED = (
     FIRST.replace("+= command.cents", "+= PRICE")
     + """
 from pathlib import Path
-PRICE = int(Path(__file__).with_name("price.txt").read_text())
+FILE = Path(__file__).with_name("price.txt")
+PRICE = int(FILE.read_text()) if FILE.exists() else 5
 """
 )
 
 
 @pytest.mark.sampled
+@pytest.mark.parametrize(("old", "new"), [(20, 300), (5, 300), (20, 5)])
 def test_a_rollback_undoes_a_release_of_only_a_data_file(
-    sources: dict[str, Path], tmp_path: Path
+    sources: dict[str, Path], tmp_path: Path, old: int, new: int
 ) -> None:
+    """The price is 5 where the file is missing."""
     directory = tmp_path / "data"
     sell = load_app(NAME, sources["first"]).messages[2]
     folder = write_sources(tmp_path / "priced", PRICED)
     keys = (f"till {number}" for number in range(100))
 
     def started_with(price: int) -> Any:
-        (folder / "price.txt").write_text(str(price))
+        if price == 5:
+            (folder / "price.txt").unlink(missing_ok=True)
+        else:
+            (folder / "price.txt").write_text(str(price))
         return replica(directory, NAME, app_directory=str(folder))
 
     def price_at(running: Any) -> int:
@@ -330,17 +336,17 @@ def test_a_rollback_undoes_a_release_of_only_a_data_file(
 
     with replica(directory, NAME, app_directory=str(sources["first"])) as running:
         assert price_at(running) == 1
-    with started_with(20) as running:
-        assert price_at(running) == 20
-    with started_with(300) as running:
-        assert price_at(running) == 300
+    with started_with(old) as running:
+        assert price_at(running) == old
+    with started_with(new) as running:
+        assert price_at(running) == new
         assert "is rolled back" in upgrade(tmp_path, "--dir", directory, "--back").stdout
-        assert price_at(running) == 20
+        assert price_at(running) == old
         running.kill("supervisor")
-    with started_with(300) as running:
-        assert price_at(running) == 20
+    with started_with(new) as running:
+        assert price_at(running) == old
         upgrade(tmp_path, "--dir", directory, "--now")
-        assert price_at(running) == 300
+        assert price_at(running) == new
 
 
 @pytest.mark.sampled

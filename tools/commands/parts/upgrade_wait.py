@@ -63,7 +63,8 @@ def obstacle_to(build: Build, members: dict[str, Any]) -> tuple[str, bool]:
     if members.get("is_switching"):
         return "the leader is still applying the log, so raise --timeout", False
     if build.data and members.get("withdrawn_build") == build.data:
-        return "its data files were rolled back, and `leftfold upgrade --now` restores them", True
+        remedy = "`leftfold upgrade --now` tries them again"
+        return f"its data files were refused or rolled back, and {remedy}", True
     if members["build"] == name:
         if build.data and members.get("build_data", "") not in ("", build.data):
             return "its code is, but with other data files", False
