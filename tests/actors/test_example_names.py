@@ -1,6 +1,7 @@
 """The example apps live in actors/examples/, under the module names that releases have stored."""
 
 import re
+import shutil
 import subprocess
 import sys
 from importlib import import_module
@@ -38,6 +39,15 @@ def test_the_index_lists_every_app():
     listed = re.findall(r"^(\w+)(?:\.py|/)  ", examples.__doc__, re.MULTILINE)
 
     assert sorted(listed) == sorted(name for name in FILES if "." not in name)
+
+
+@pytest.mark.campaign
+def test_a_copy_of_each_example_passes_the_checks_of_an_app(tmp_path):
+    """Those checks skip leftfold's own modules."""
+    shutil.copytree(FOLDER, tmp_path, dirs_exist_ok=True)
+    imports = "import " + ", ".join(name for name in FILES if "." not in name)
+
+    subprocess.run([sys.executable, "-c", imports], cwd=tmp_path, check=True)
 
 
 def test_the_framework_has_no_aliases():

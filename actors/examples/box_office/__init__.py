@@ -187,8 +187,4 @@ def each_seat_is_free_or_in_one_order() -> None:
         assert 0 <= show.free == show.seats - taken[show.key]
 
 
-app = App(
-    actors=[Show, Order],
-    name="box_office",
-    wait_for_timers_s=60,  # After an outage, expired holds end before anybody pays or looks for seats.
-)
+app = App(actors=[Show, Order], name="box_office")

@@ -26,7 +26,7 @@ class Seat:
     stake: int = 0
 
 
-@event(web=True, needs_key=False)
+@event(web=True, allow="anyone", needs_key=False)
 class Won:
     winners: list[str]
     pot: int
@@ -216,8 +216,4 @@ def reason(hands: dict[str, list[str]]) -> str:
     return f"{describe(best)} each, then {' over '.join(RANK_NAMES[rank] for rank in ranks)}"
 
 
-app = App(
-    actors=[Wallet, CardTable],
-    name="showdown",
-    wait_for_timers_s=60,  # After an outage, no player bets whose time has run out.
-)
+app = App(actors=[Wallet, CardTable], name="showdown")
