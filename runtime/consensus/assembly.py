@@ -404,6 +404,7 @@ class Assembly:
             self.startup.identity,
             self.recovered.last,
             self.raft,
+            self.journal,
             self.feed,
             self.peers,
             self.peers.repair,

@@ -39,6 +39,8 @@ class JournalWrites:
     the replica has no peers."""
     writes: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
     """(bytes handed over, sequence) of the writes that the journal has not confirmed."""
+    repair_end_bytes: int = field(default=0, init=False)
+    """The bytes handed over up to the end of a repair, until the journal confirms them; else 0."""
 
     _packed_entry: Entry | None = field(default=None, init=False)
     """The last entry that was packed. `_packed` is its slot, which logic is given a little
@@ -83,6 +85,13 @@ class JournalWrites:
         self.write(b"".join(parts))
         self.writes.append((self.handed_bytes, persist.sequence))
 
+    def confirm_repair(self) -> None:
+        """Find out when the journal has removed its record of the damage. It confirms only writes,
+        and an idle cluster has none, so this repeats the hard state."""
+        assert self.repeated, "only peers can repair a log"
+        self.write(self.repeated)
+        self.repair_end_bytes = self.handed_bytes
+
     def write(self, run: bytes) -> None:
         """Submit a run of slots, queuing whatever does not fit."""
         self.handed_bytes += len(run)
@@ -126,6 +135,8 @@ class JournalWrites:
     def durable(self, through_bytes: int) -> int:
         """Note that the journal has made this many bytes durable. Returns the last write that they
         cover, or 0."""
+        if self.repair_end_bytes <= through_bytes:
+            self.repair_end_bytes = 0
         sequence = 0
         while self.writes and self.writes[0][0] <= through_bytes:
             _, sequence = self.writes.popleft()

@@ -468,9 +468,7 @@ class Consensus:
             if ready.send_now:
                 self.peers.send_all(ready.send_now)
             if ready.repaired:  # Before `persist`: see raft/ready.py.
-                self.journal.write(slots.pack_repaired())
-                if self.had_damage:
-                    self.report({"notice": REPAIRED_NOTICE})
+                self._end_repair()
             if ready.persist is not None:
                 if ready.persist.truncate_from is not None:
                     self.feed.replaced_from(ready.persist.truncate_from)
@@ -488,6 +486,15 @@ class Consensus:
         if done:
             self.counters.counters["commit_index"].set(self.raft.commit)
         return done
+
+    def _end_repair(self) -> None:
+        self.journal.write(slots.pack_repaired())
+        if self.had_damage:
+            self.report({"notice": REPAIRED_NOTICE})
+        # After a crash, a founder's vote proves that it has lost nothing (raft/repair.py).
+        is_founder = not self.had_damage and self.raft.voted_for != 0
+        if not is_founder:
+            self.journal.confirm_repair()
 
     def _pass_to_logic(self, ready: Ready) -> None:
         if ready.restore is not None:

@@ -6,6 +6,9 @@ cover that. A follower has to ask (leader_commit.py). The digests that check tho
 ones, so it then also applies what has been committed in the meantime. It does that only once: a member
 with a slower disk never draws level while clients write.
 
+A follower that had lost entries also waits until its disk records the end of the repair. Otherwise a
+crash would put it under repair again, when the operator may already have wiped the next disk.
+
 A follower whose disk is full cannot catch up before snapshots have made room, and only a replica that
 serves takes them. So it serves what it has, but is not ready until it has caught up.
 """
@@ -19,6 +22,7 @@ from ...raft import Raft, Role
 from ..protocol.replay_verdict import Finding
 from ..replica.identity import Identity
 from ..replica.running_command import INDEX, RunningCommand
+from .journal_writes import JournalWrites
 from .logic_feed import LogicFeed
 from .peer_messages import PeerMessages
 from .state_repair import StateRepair
@@ -45,6 +49,7 @@ class Readiness:
     recovered_last: int
     """The end of the log at the start."""
     raft: Raft
+    journal: JournalWrites
     feed: LogicFeed
     peers: PeerMessages
     repair: StateRepair
@@ -85,9 +90,8 @@ class Readiness:
     def _follows(self) -> bool:
         raft = self.raft
         is_added = not self.identity.joining or raft.id in raft.membership.members
-        return (
-            raft.role is Role.FOLLOWER and raft.leader_id != 0 and is_added and not raft.is_damaged
-        )
+        is_intact = not raft.is_damaged and not self.journal.repair_end_bytes
+        return raft.role is Role.FOLLOWER and raft.leader_id != 0 and is_added and is_intact
 
     # Reports to the supervisor
 

@@ -2,7 +2,8 @@
 that at every start; these are the starts at which it is hardest to know."""
 
 import pytest
-from simulated_cluster import MS, loaded, tallies
+from counting import Add, Read
+from simulated_cluster import MS, Cluster, loaded, tallies
 
 
 def ready_at(replica):
@@ -105,3 +106,25 @@ def test_a_follower_with_a_slower_disk_becomes_ready_while_clients_write():
         slow.start()
         cluster.run_until(lambda: slow.is_ready, "it is ready", within_s=3)
         assert slow.applied < cluster.checks.committed
+
+
+@pytest.mark.parametrize("loss", ["damage_journal", "empty_disk"])
+def test_a_repaired_replica_that_was_ready_still_votes_after_a_power_cut(loss):
+    """The operator has gone on to the next disk. Two replicas under repair could elect nobody."""
+    with Cluster("counting:app") as cluster:
+        for _ in range(20):
+            cluster.ask("a", Add(1))
+        cluster.converge()
+        first, second = cluster.followers()
+        getattr(first, loss)()
+        first.disk.sync_ns = 100 * MS
+        first.start()
+        cluster.wait_until_ready(first)
+
+        for replica in cluster:
+            replica.cut_power()
+        second.empty_disk()
+        for replica in cluster:
+            replica.start()
+        cluster.converge()
+        assert cluster.query("a", Read()).value == 20

@@ -111,6 +111,7 @@ class FollowerLoop:
             and not peers.disk_low
             and not peers.is_asked  # Python must forward the question to logic.
             and not journal.waiting
+            and not journal.repair_end_bytes  # Python must see the confirmation.
             and bool(journal.repeated)
             and len(journal.writes) <= CARRIED_MAX
             and not feed.unfed_bytes

@@ -23,4 +23,4 @@ def test_the_end_of_the_repair_reaches_the_journal_before_the_entry(tmp_path):
     written = [kind for kind, _, _ in rings.take("persist")]
     rings.end()
 
-    assert written == [slots.REPAIRED, slots.ENTRY, slots.HARD_STATE]
+    assert written == [slots.REPAIRED, slots.HARD_STATE, slots.ENTRY, slots.HARD_STATE]
