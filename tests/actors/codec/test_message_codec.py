@@ -1,6 +1,7 @@
 """The C codec matches msgspec in bytes and types for plain messages, or falls back to msgspec."""
 
 import gc
+import math
 import random
 import sys
 from itertools import pairwise
@@ -154,7 +155,10 @@ def test_every_value_is_encoded_and_decoded_like_msgspec(**values: Any) -> None:
         or (written is None and any(type(v) is int and v >= 1 << 63 for v in values.values()))
     )
     decoded = codec(Everything).decode(expected)
-    assert decoded is not None and identical(decoded, msgspec_decode(Everything, expected))
+    if math.isfinite(original.real):
+        assert decoded is not None and identical(decoded, msgspec_decode(Everything, expected))
+    else:
+        assert decoded is None  # Python decides whether the type allows it.
 
 
 @settings(max_examples=500, deadline=None)

@@ -948,7 +948,7 @@ def test_export_and_import_survive_losing_the_nats_stream_leader(tmp_path):
             )
         link = Link(servers["a"])
         address = ",".join(server.url for server in servers.values())
-        link.stream = lambda: stream_at(address, link.name)
+        link.stream = lambda readable=False: stream_at(address, link.name, readable=readable)
         target = Link(servers["a"])
         target.stream = link.stream
         link.emit(3)
