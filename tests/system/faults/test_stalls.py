@@ -172,27 +172,24 @@ def test_a_skip_of_a_command_in_the_snapshot_is_refused(tmp_path: Path) -> None:
         assert client.query("a", Look()).n == 1
 
 
-CONVERTING = """
-    @upcast(from_version=0)
-    @staticmethod
-    def from_first(fields: Fields) -> Fields:
-        behave(HOW)
-        return fields
+MIGRATING = """
+@migration
+def migrate() -> None:
+    behave(HOW)
 
-    @handler
-"""
+
+app = App("""
 
 
 @pytest.mark.sampled
 @pytest.mark.parametrize("remedy", ["--skip", "--retry"])
 def test_an_upgrade_that_crashes_is_skipped_or_retried(remedy: str, tmp_path: Path) -> None:
-    """A library crashes in the upcaster. The remedy is to go back to the old code, or to install
+    """A library crashes in the migration. The remedy is to go back to the old code, or to install
     the library's next release."""
     data, source = tmp_path / "replica", (APPS / "stalling.py").read_text()
-    source = source.replace("key=str)", "key=str, version=1)").replace(
-        "\n    @handler\n", CONVERTING, 1
+    source = source.replace("app = App(", MIGRATING).replace(
+        "import App,", "import migration, App,"
     )
-    source = source.replace("import App,", "import Fields, upcast, App,")
     site = tmp_path / "site-packages"
     header = f"import sys\nsys.path.append({str(site)!r})\nfrom moods import HOW\n"
     new = write(tmp_path / "new", {"stalling.py": header + source})

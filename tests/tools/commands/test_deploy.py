@@ -148,7 +148,7 @@ def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
 )
 def test_the_web_section_is_carried_over_without_its_secret(platform, config, host, static):
     Path("leftfold.toml").write_text(
-        '[web]\nport = 8080\ncaller = "bank:who"\nstatic = "site"\ntoken = "local"\n'
+        '[web]\nport = 8080\ncaller = "bank:who"\nstatic = "site"\ntoken-file = "local"\n'
         'origin = ["https://bank.example"]\n'
     )
 
