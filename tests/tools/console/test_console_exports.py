@@ -23,8 +23,8 @@ pytestmark = pytest.mark.campaign
 APP = """
 from datetime import timedelta
 from decimal import Decimal
-from typing import Any
-from leftfold import Actor, App, Effect, GaveUp, Returned, UsualAudience
+from typing import Annotated, Any
+from leftfold import Actor, App, Effect, GaveUp, Returned, Unbounded, UsualAudience
 from leftfold import command, effect, event, invariant, on_result, returned, timer
 
 @event
@@ -41,7 +41,9 @@ class Meter(Actor[str]):
     last: dict[str, float] = {}
 
     @command
-    def read(self, value: float, cost: Decimal, to: list[str] | None) -> float:
+    def read(
+        self, value: Annotated[float, Unbounded], cost: Annotated[Decimal, Unbounded], to: list[str] | None
+    ) -> float:
         self.last["value"] = value
         self.context.emit(Read([value], frozenset("abcdef"), cost), to=UsualAudience if to is None else to)
         self.context.start(Report(value))

@@ -10,8 +10,8 @@ from random import Random
 from types import SimpleNamespace
 
 import pytest
+from bookcases import Shelf, app
 from processes.console_server import console, save_log
-from shelves import Shelf, app
 
 from leftfold import Folded
 from leftfold.tools.console import checkpoints
@@ -204,7 +204,7 @@ def test_the_grid_orders_tuples_by_part_and_counts_follow_deletions(tmp_path: Pa
     for number in (10, 9, 2, 11):
         fold.at(Shelf, ("a", number)).fill(number % 2)
     fold.at(Shelf, ("a", 9)).remove()
-    with console(save_log(fold, "shelves:app", tmp_path / "data")) as running:
+    with console(save_log(fold, "bookcases:app", tmp_path / "data")) as running:
         assert running.indexed()["steps"] == 5
 
         def numbers(**options):
