@@ -9,7 +9,7 @@ import pytest
 
 from leftfold.runtime.replica.identity import open_identity
 from leftfold.tools import cli
-from leftfold.tools.commands import upgrade
+from leftfold.tools.commands import mirror, upgrade
 from leftfold.tools.history import cluster_log
 from leftfold.tools.replicas import admin_client, find_cluster
 from leftfold.tools.replicas.find_cluster import Target
@@ -89,6 +89,7 @@ def choice(line, method):
         patch.setattr(Target, method, stop)
         patch.setattr(upgrade, "open_history", stop_at_the_log)
         patch.setattr(cluster_log, "open_history", stop_at_the_log)
+        patch.setattr(mirror, "load_identity", stop_at_the_log)
         try:
             return cli.call(line.split())
         except Chosen as chosen:
@@ -138,8 +139,9 @@ def test_all_commands_agree(running, stopped, expected, ports, monkeypatch, caps
     for line in READING:
         capsys.readouterr()
         assert choice(line + flag, "announce").parts[0] == (expected if present else SINGLE), line
-        # These two are stopped before they say it, and so is any that compares several logs.
-        if had_choice and expected != LOCAL and not line.startswith(("upgrade", "replay")):
+        # These three are stopped before they say it, and so is any that compares several logs.
+        is_stopped_early = line.startswith(("upgrade", "replay", "mirror"))
+        if had_choice and expected != LOCAL and not is_stopped_early:
             assert f"Using {expected}" in capsys.readouterr().err, line
     means_local = LOCAL in present and expected not in ("flag", "variable")
     for line in SIGNALLING:
