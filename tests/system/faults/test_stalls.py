@@ -172,6 +172,35 @@ def test_a_skip_of_a_command_in_the_snapshot_is_refused(tmp_path: Path) -> None:
         assert client.query("a", Look()).n == 1
 
 
+CONVERTING = """
+    @upcast(from_version=0)
+    @staticmethod
+    def from_first(fields: Fields) -> Fields:
+        behave("crashes")
+        return fields
+
+    @handler
+"""
+
+
+@pytest.mark.sampled
+def test_a_build_whose_upcaster_crashes_is_not_activated(tmp_path: Path) -> None:
+    data, source = tmp_path / "replica", (APPS / "stalling.py").read_text()
+    source = source.replace("key=str)", "key=str, version=1)")
+    source = source.replace("\n    @handler\n", CONVERTING, 1)
+    source = source.replace("import App,", "import Fields, upcast, App,")
+    new = write(tmp_path / "new", {"stalling.py": source})
+    with replica(data, APP) as running, BlockingClient("127.0.0.1", running.port) as client:
+        client.ask("a", Work())
+
+    with (
+        replica(data, APP, app_directory=str(new)) as running,
+        BlockingClient("127.0.0.1", running.port) as client,
+    ):
+        assert client.ask("a", Work()).n == 2
+        assert "one of its upcasters hangs or crashes" in running.output()
+
+
 MIGRATING = """
 @migration
 def migrate() -> None:
