@@ -25,7 +25,7 @@ Once all voters know version 9, a leader whose preparation has failed says so in
 
 import re
 import zlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from functools import lru_cache
 from struct import Struct
@@ -126,8 +126,12 @@ class BuildRecord:
     @property
     def data_name(self) -> str:
         """The name that covers its data files, or says that it has none."""
-        with_hash = (name for name in self.names.split("\n") if name.startswith(f"{self.name}+"))
-        return next(with_hash, f"{self.name} without data files")
+        return name_with_data(self.names.split("\n")) or f"{self.name} without data files"
+
+
+def name_with_data(names: Sequence[str]) -> str:
+    """Which of a build's names covers its data files; empty if it has none."""
+    return next((name for name in names if name.startswith(f"{names[0]}+")), "")
 
 
 def entropy_bytes_under(rules: int) -> int:

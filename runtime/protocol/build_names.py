@@ -13,6 +13,8 @@ import re
 
 from attrs import frozen
 
+from ...actors.protocol.build_record import name_with_data
+
 FIRST = re.compile(r"([0-9a-f]{16}) leftfold-\S+ python-(\d+)\.(\d+)")
 ENTROPY = " with entropy"
 SCREENING = " with screening"
@@ -90,7 +92,7 @@ class Build:
     @property
     def data(self) -> str:
         """The name that covers its data files; empty if it has none."""
-        return next((name for name in self.names if name.startswith(f"{self.names[0]}+")), "")
+        return name_with_data(self.names)
 
     def can_run(self, logged: "Build") -> bool:
         """Whether this is the code that a log has named, with its data files if it names any."""

@@ -3,7 +3,8 @@
 Guarantee: PostgreSQL accepts every text that is made here, and rounds none. A value that it cannot
 hold is a *misfit*, and becomes NULL. Text is never one for its characters: NUL and lone surrogates
 are written as U+FFFD and four hexadecimal digits, and so is U+FFFD itself, which makes that
-reversible.
+reversible. Unlike in an export, it is always escaped, so that no key can pass for a shortened one
+(rows.py).
 """
 
 import re

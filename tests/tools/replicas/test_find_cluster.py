@@ -89,7 +89,9 @@ def choice(line, method):
         patch.setattr(Target, method, stop)
         patch.setattr(upgrade, "open_history", stop_at_the_log)
         patch.setattr(cluster_log, "open_history", stop_at_the_log)
-        patch.setattr(mirror, "load_identity", stop_at_the_log)
+        # The mirror would replace this process with one in the replica's environment.
+        patch.setattr(mirror, "load_identity", lambda directory: None)
+        patch.setattr(mirror, "restart_in_environment_of", lambda identity: None)
         try:
             return cli.call(line.split())
         except Chosen as chosen:
@@ -139,9 +141,8 @@ def test_all_commands_agree(running, stopped, expected, ports, monkeypatch, caps
     for line in READING:
         capsys.readouterr()
         assert choice(line + flag, "announce").parts[0] == (expected if present else SINGLE), line
-        # These three are stopped before they say it, and so is any that compares several logs.
-        is_stopped_early = line.startswith(("upgrade", "replay", "mirror"))
-        if had_choice and expected != LOCAL and not is_stopped_early:
+        # These two are stopped before they say it, and so is any that compares several logs.
+        if had_choice and expected != LOCAL and not line.startswith(("upgrade", "replay")):
             assert f"Using {expected}" in capsys.readouterr().err, line
     means_local = LOCAL in present and expected not in ("flag", "variable")
     for line in SIGNALLING:
