@@ -204,7 +204,7 @@ def run(
         Take a snapshot when the log has grown by this many MiB since the last snapshot.
     snapshot_replay_s
         Also take a snapshot when replaying the log would take more than this many seconds; 0 turns
-        that off. The effective value is at least ten times a snapshot's duration.
+        that off. The effective value is at least ten times a snapshot's CPU time.
     snapshot_at_stop
         Take a snapshot when the replica stops, so that the next start replays nothing.
     disk_max_gib
