@@ -47,6 +47,9 @@ class Release:
     """The duration of each. It stores `credit` in units that are half as large as before."""
     backfills: tuple = ()
     """The numbers of the orders whose jobs its migrations start."""
+    earlier_backfills: tuple = ()
+    """Those of all earlier releases. An obstacle may leave one unfinished, even past a rollback, and
+    only a migration that overtakes it can run then."""
 
     @property
     def meaning(self):
@@ -58,10 +61,11 @@ class Release:
         return not {*self.changes} & {*RISKY}
 
 
-def next_release(base, rng, number):
-    """`number` must differ from that of every other release and order."""
+def next_release(base, earlier_releases, rng, number):
+    """`number` must be higher than that of every other release and order."""
     changes = sorted({*rng.choices(HARMLESS + 2 * RISKY, k=rng.choice((1, 1, 2)))})
-    release = evolve(base, number=number, changes=tuple(changes))
+    earlier = sorted({order for each in earlier_releases for order in each.backfills})
+    release = evolve(base, number=number, changes=tuple(changes), earlier_backfills=tuple(earlier))
     for change in changes:
         release = _changed(release, change, rng)
     return release
@@ -211,7 +215,7 @@ UPCASTER = """
         return fields | {{"credit": 2 * fields["credit"]}}
 """
 MIGRATION = """
-@migration
+@migration(overtakes={earlier})
 def backfill_{order}() -> None:
     Market.at("").pay_out({order}, "BONUS", 0, "all")
 """
@@ -237,9 +241,13 @@ def source_of(release):
         UPCASTER.format(version=version, duration_ns=duration_ns, sellers=release.slow_sellers)
         for version, duration_ns in enumerate(release.upcasters)
     )
-    migrations = [MIGRATION.format(order=order) for order in release.backfills]
+    known = sorted({*release.earlier_backfills, *release.backfills})
+    backfills = [f"backfill_{order}" for order in known]
+    migrations = [
+        MIGRATION.format(order=order, earlier=backfills[: known.index(order)])
+        for order in release.backfills
+    ]
     if release.changes and release.is_harmless:
-        backfills = [f"backfill_{order}" for order in release.backfills]
         migrations.append(NEW_TIMERS.format(number=release.number, backfills=backfills))
     return SOURCE.format(
         number=release.number,

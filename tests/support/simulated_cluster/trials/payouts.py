@@ -379,7 +379,7 @@ class Operator:
 
     def release(self):
         base, _ = self._active()
-        release = next_release(base, self.rng, next(self.numbers))
+        release = next_release(base, self.releases, self.rng, next(self.numbers))
         self.releases.append(release)
         self.note(f"rolls out release {release.number}: {release.changes}")
         refusal = self._switch(release, self.deployment.upgrade)
