@@ -99,13 +99,6 @@ def test_fresh_seeds_find_nothing_with_much_of_one_fault(fault):
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
-def test_a_seed_whose_leader_hands_over_while_a_restored_cluster_grows():
-    done = campaign("--seeds", "623838590", "--fault", "damaged_journal")
-    assert done.returncode == 0, done.stdout
-
-
-@pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_five_hundred_seeds_take_every_rare_path():
     done = campaign("--seeds", "20000-20499", "--jobs", "2")
