@@ -18,7 +18,7 @@ from attrs import define, evolve, field
 
 from ...actors.machine.machine import Machine
 from ...actors.machine.upgrade.converting.build_change import Indexes
-from ...actors.machine.upgrade.converting.preparation import Leftovers, Preparation
+from ...actors.machine.upgrade.converting.preparation import Leftovers, Preparation, is_large
 from ...actors.machine.upgrade.predicting.screening import mistakes_in, with_other_reasons
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
@@ -110,10 +110,16 @@ class Preparer:
                 with self._supervised(machine):
                     mistakes = mistakes_in(machine, self.offered, saved)
                     self._objection = "; ".join(mistakes)  # It stands if the rest is interrupted.
-                    self._objection = with_other_reasons(
-                        machine, self.offered, mistakes, self._begin_slice
-                    )
+                    if mistakes:
+                        self._objection = self._completed(machine, mistakes)
         return self._objection
+
+    def _completed(self, machine: Machine, mistakes: list[str]) -> str:
+        """The objection for these mistakes. Clients wait during the search for other reasons, so
+        that is left out if the state is large."""
+        if is_large(machine.app, machine.state):
+            return "; ".join([*mistakes, "`leftfold upgrade --check` lists any other reasons"])
+        return with_other_reasons(machine, self.offered, mistakes, self._begin_slice)
 
     def answer(self, machine: Machine, rules: int, goal: Goal) -> Progress:
         """Begin to prepare for this cluster version, or go on; with 0, stop."""

@@ -274,6 +274,8 @@ class Stretch:
     place: tuple
     is_slice: bool
     is_switch: bool
+    is_screening: bool
+    """Whether upcasters are being tried on samples, which the supervisor sees as a slice."""
     has_visits: bool
     """Whether a job is running."""
     has_timers: bool
@@ -331,14 +333,16 @@ class LogicProcess(Process):
         place = self.loop.now_ns, running.words[INDEX], running.interruptible_number()
         if not self.stretches or self.stretches[-1].place != place:
             state = self.logic.machine.state
-            has_visits = bool(state.jobs.running)
-            has_timers = (state.timers.next_deadline_ns or NEVER) <= state.time_ns
-            is_slice, is_switch = running.is_preparing(), running.is_changing_build()
-            self.stretches.append(
-                Stretch(
-                    place, is_slice, is_switch, has_visits, has_timers, self._handlers_since_slice
-                )
+            stretch = Stretch(
+                place,
+                is_slice=running.is_preparing(),
+                is_switch=running.is_changing_build(),
+                is_screening=running.is_preparing() and self.logic.machine.preparation is None,
+                has_visits=bool(state.jobs.running),
+                has_timers=(state.timers.next_deadline_ns or NEVER) <= state.time_ns,
+                handlers_before=self._handlers_since_slice,
             )
+            self.stretches.append(stretch)
         return self.stretches[-1]
 
     def _interrupt_if_overdue(self, stretch):

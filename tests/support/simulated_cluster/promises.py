@@ -33,6 +33,8 @@ SLACK_NS = 25 * MS
 """For a few slices of a preparation, or batches of a job, of the intended length."""
 VISITS_PER_WAIT = 500
 """A batch of a job cannot end early, so its visits may all turn out to be slow."""
+TRIALS_PER_SCREENING = 50
+"""Each new upcaster is called about 15 times, whatever the size of the state."""
 TIMERS_NS = 300 * MS
 """The widest entry of timers has twice the room for 100 ms of them, and its pace is rounded."""
 GROWTH_PER_HANDLER_NS = 10 * US
@@ -157,6 +159,8 @@ class Promises:
     # Waits
 
     def _allowed_ns(self, stretch):
+        if stretch.is_screening:
+            return TRIALS_PER_SCREENING * stretch.dearest_ns
         backlog_ns = self.backlog.handlers * stretch.dearest_ns
         if stretch.is_slice:
             growth_ns = stretch.handlers_before * GROWTH_PER_HANDLER_NS

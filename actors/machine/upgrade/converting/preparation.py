@@ -59,6 +59,11 @@ def is_worthwhile(app: App, state: State, build: bytes) -> bool:
     disagree about a quarantined actor, and older rules do not tell which actors change."""
     if state.quarantined or not build_change.is_exact(state, build):
         return False
+    return is_large(app, state)
+
+
+def is_large(app: App, state: State) -> bool:
+    """Whether clients would notice one uninterrupted pass over all actors."""
     sizes = (
         _native.count_values(app.shapes.classes[app.actor_types[id].cls], instance, HUGE_VALUES)
         for id, instances in state.actors.items()
