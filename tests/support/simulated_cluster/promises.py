@@ -34,7 +34,7 @@ SLACK_NS = 25 * MS
 VISITS_PER_WAIT = 500
 """A batch of a job cannot end early, so its visits may all turn out to be slow."""
 TRIALS_PER_SCREENING = 50
-"""Each new upcaster is called about 15 times, whatever the size of the state."""
+"""Each new upcaster without a cache is called about 15 times, whatever the size of the state."""
 TIMERS_NS = 300 * MS
 """The widest entry of timers has twice the room for 100 ms of them, and its pace is rounded."""
 GROWTH_PER_HANDLER_NS = 10 * US
