@@ -378,7 +378,7 @@ class Raft:
         if self.role is LEADER:
             self._tick_leader()
             return
-        if self._objects_to_founding() or (not self._is_elector and not self._may_campaign()):
+        if not self._asks_for_votes():
             self._election_elapsed += 1  # _has_live_leader() needs it.
             return
         if self._is_alone:
@@ -1245,7 +1245,7 @@ class Raft:
         """Take part in the comparison that decides a batch which this replica or the sender dropped."""
         if message.source in self.membership.electors:
             self.log_ends[message.source] = LogEnd(message.last_term, message.last_index)
-        if message.pre_vote and message.last_index and not self._may_campaign():
+        if message.pre_vote and message.last_index and not self._asks_for_votes():
             self._send(RequestVote(self.id, message.source, self.term + 1, 0, 0, pre_vote=True))
         if self._doubt is not None:
             self._doubt.compare(message, self.membership.electors - {self.id})
@@ -1560,6 +1560,11 @@ class Raft:
             self._track_new_peers()
         if membership is not before and self._observer is not None:
             self._observe(EventKind.MEMBERSHIP, first=self.membership_index)
+
+    def _asks_for_votes(self) -> bool:
+        """Does this replica campaign when it misses a leader? If not, it has to show its log in
+        another way (doubt.py)."""
+        return self._may_campaign() and not self._objects_to_founding()
 
     def _may_campaign(self) -> bool:
         """Is this replica a voter, or was it one before a configuration that may not be committed

@@ -4,6 +4,7 @@ their logs. The simulated cluster checks that every new leader has all committed
 import random
 
 import pytest
+from attrs import evolve
 from simulated_raft.cluster import SimulatedCluster
 
 from leftfold.raft import RequestVote
@@ -53,6 +54,21 @@ def test_a_member_under_repair_does_not_hold_up_the_decision():
     cluster.restart(1)
     cluster.restart(3)
     assert cluster.raft(1).is_in_doubt and cluster.raft(3).is_damaged
+    cluster.run_for(cluster.voters, TICKS)
+    assert cluster.leader is not None
+
+
+@pytest.mark.parametrize("may_found", [True, False])
+def test_a_member_with_an_empty_disk_does_not_hold_up_the_decision(may_found):
+    cluster = started(3)
+    cluster.propose(1, b"torn")
+    cluster.wire.clear()
+    cluster.crash(1, torn=0)
+    cluster.empty(3)
+    emptied = cluster.raft(3)
+    emptied.retune(evolve(emptied.config, may_found=may_found))
+    cluster.restart(1)
+    assert cluster.raft(1).is_in_doubt
     cluster.run_for(cluster.voters, TICKS)
     assert cluster.leader is not None
 
