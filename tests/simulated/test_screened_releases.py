@@ -1,7 +1,14 @@
 """A leader refuses a strict build for a mistake in its code, on each route by which one takes effect."""
 
+from random import Random
+
 import pytest
 from simulated_cluster import Cluster, Refused, build_of
+from simulated_cluster.deployment import Deployment
+from simulated_cluster.hardware import Hardware
+from simulated_cluster.weather import Weather
+
+from leftfold.testing import UpgradeRefused
 
 FIRST = """
 from leftfold import Actor, App, command, migration
@@ -60,6 +67,14 @@ def test_a_renamed_migration_runs_again_only_if_its_author_says_so(options, depl
         cluster.run_until(lambda: all(each.machine.app.written is again.app for each in cluster))
         assert cluster.ask(1, first.Tally.add()) == 5
         cluster.converge()
+
+
+def test_the_simulated_operator_takes_an_objection_as_the_verdict():
+    with Cluster(FIRST, hardware=Hardware.draw(Random(0))) as cluster:
+        cluster.ask(1, cluster.build.Tally.add())
+        deployment = Deployment(cluster, Weather(cluster, actions=[], pause_s=1, backlog=None))
+        with pytest.raises(UpgradeRefused, match="same code"):
+            deployment.upgrade(build_of(RENAMED))
 
 
 @pytest.mark.sampled

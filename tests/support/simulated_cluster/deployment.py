@@ -21,6 +21,9 @@ from .loop import SECOND
 STEP_WITHIN_S = 120
 """This is enough for a storm to end, and for the cluster to recover."""
 RETRY_S = 0.2
+OBJECTION = "The new build is refused: "
+"""How a leader answers if screening has found a mistake. It proposes no switch then, so this answer
+is the verdict, and asking again would not change it."""
 
 
 class Deployment:
@@ -162,6 +165,9 @@ class Deployment:
                 self._switch(operation, consent)
             except Refused as refused:
                 self.cluster.note(f"the operator is told: {refused}")
+                if str(refused).startswith(OBJECTION):
+                    self.cluster.reached["refused build"] += 1
+                    raise UpgradeRefused(str(refused)) from None
             except OSError:
                 self._wait_out_lost_request()
         self.cluster.reached["rollback"] += operation == "back"

@@ -36,7 +36,7 @@ from .. import backups
 from ..builds import build_of
 from ..checks import require
 from ..cluster import LIMITS
-from ..deployment import Deployment
+from ..deployment import OBJECTION, Deployment
 from ..loop import MS, SECOND
 from ..promises import unblocked_jobs
 from .trial import REAL_LIMITS, Trial
@@ -406,6 +406,7 @@ class Operator:
             activate(build_of(source_of(release)))
         except UpgradeRefused as refusal:
             self.note(f"is refused: {refusal}")
+            require(OBJECTION not in str(refusal), f"screening objects to correct code: {refusal}")
             return str(refusal)
         self.books.previous_release = before
         if release.meaning != before.meaning:
