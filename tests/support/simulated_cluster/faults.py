@@ -58,6 +58,8 @@ class Chaos:
         self.members = set(self.voters)
         """The voters and the learners, as of the last change that is known to be complete."""
         self.is_changing_members = False
+        self.first_seen_in_term = {}
+        """The first entry of each term that the operator saw at the end of a log."""
 
     def start(self):
         self._tasks.append(self.cluster.spawn(self._run()))
@@ -472,12 +474,16 @@ async def change_members(chaos, change=_change_voters):
 async def learn_members(chaos):
     """Ask the leader whether the change is complete, and start a member that it waits for."""
     cluster = chaos.cluster
+    committed = cluster.checks.committed
     listed = await cluster.request(chaos.leader(), "members", operation="list")
     members = {member["id"] for member in listed["members"]}
     for id in sorted(members - chaos.members):
         if not cluster[id].is_up:
             cluster[id].start()
-    is_current = listed["commit"] == listed["last"] >= cluster.checks.committed
+    # Until a leader has committed in its own term, a change that it lacks may yet take effect. To wait
+    # for its whole log would be too much: under load, there may always be entries in flight.
+    seen = chaos.first_seen_in_term.setdefault(listed["last_term"], listed["last"])
+    is_current = listed["last_term"] == listed["term"] and listed["commit"] >= max(seen, committed)
     if listed["settled"] and is_current and listed["leader"] == listed["id"]:
         cluster.reached["member added"] += len(members - chaos.members)
         cluster.reached["member removed"] += len(chaos.members - members)
