@@ -194,19 +194,22 @@ def functions_run_by(route: Route, code: AppCode) -> list[FunctionType]:
         function = unwrap(function)
         if function in functions or not code.is_own(function):
             continue
+        is_handler = not functions
         functions.append(function)
         waiting += (each for each in values_named_by(function) if isinstance(each, FunctionType))
-        waiting += _own_members(function, route.actor.cls)
+        waiting += _own_members(function, route.actor.cls, is_handler=is_handler)
     return functions
 
 
-def _own_members(function: FunctionType, cls: type) -> Iterator[object]:
-    """The members that it uses through a variable such as `self`, or through `super()`."""
+def _own_members(function: FunctionType, cls: type, *, is_handler: bool) -> Iterator[object]:
+    """The members that it uses through a parameter such as `self`, or through `super()`. Neither a
+    handler's arguments nor the context are the actor, whose methods may have the same names."""
+    positional = function.__code__.co_varnames[: function.__code__.co_argcount]
+    parameters = set(positional[:1] if is_handler else positional) - {"context"}
     for node in _nodes_in(function):
         match node:
-            case ast.Attribute(ast.Name(variable), name):
-                if variable in function.__code__.co_varnames[: function.__code__.co_argcount]:
-                    yield getattr_static(cls, name, None)
+            case ast.Attribute(ast.Name(variable), name) if variable in parameters:
+                yield getattr_static(cls, name, None)
             case ast.Attribute(ast.Call(ast.Name("super")), name):
                 yield from (vars(base).get(name) for base in cls.__mro__[1:])
             case _:

@@ -72,7 +72,24 @@ REFUSED = {
     },
     'returns "owner"': {"options": 'allow=lambda account: ["owner"]'},
 }
+NAMESAKES = """
+    @command
+    def delete(self) -> None:
+        self._announce()
+
+    strip = _announce
+
+    @command(allow="owner")
+    def close(self, reason: str) -> None:
+        reason.strip()
+        self._end(self.context)
+
+    def _end(self, context):
+        context.delete()
+"""
+"""`close` calls methods of a string and of the context, and not the actor's of the same names."""
 ACCEPTED = (
+    {"more": NAMESAKES},
     {},
     {"event": "needs_key=False"},
     {"event": "", "options": 'allow="owner"', "method": 'web=True, allow="users"'},
