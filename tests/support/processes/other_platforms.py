@@ -28,6 +28,7 @@ FOR_TESTS = (
     "mpmath",
     "colorama",
     "annotated-types",
+    "xopen",
 )
 
 
