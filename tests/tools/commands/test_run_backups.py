@@ -7,14 +7,19 @@ from contextlib import ExitStack
 from datetime import UTC, datetime
 
 import pytest
+from attrs import evolve
 from processes.cluster import cluster
 from processes.command import start
 from processes.replica import DEADLINE_S, wait_until
+from samples.journal_samples import entries, write
 
 from leftfold import BlockingClient
 from leftfold.actors import ledger
 from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.journal.journal import Journal
+from leftfold.runtime.protocol.slots import pack_hard_state
 from leftfold.runtime.replica.config import ReplicaConfig
+from leftfold.runtime.replica.identity import mark_begun, new_identity, open_identity
 from leftfold.runtime.replica.start_options import StartOptions, save
 from leftfold.tools.backups.series import StoredBackup
 from leftfold.tools.cli import call
@@ -80,6 +85,19 @@ def test_only_backups_of_the_same_cluster_keep_members_from_founding_it(tmp_path
     assert objection("cd" * 16, 1, 2, 3) == objection("cd" * 16, 1) == ""
     with pytest.raises(OperatorError, match="--start-empty"):
         objection(CLUSTER, 1)
+
+
+@pytest.mark.parametrize("has_entries", [False, True])
+def test_a_member_that_has_only_learned_a_term_still_objects(tmp_path, backups, has_entries):
+    directory, members = tmp_path / "data", {id: f"127.0.0.1:{id}" for id in (1, 2, 3)}
+    fresh = evolve(new_identity(APP), cluster_id=bytes.fromhex(CLUSTER), founders=members)
+    journal = Journal.open(directory / "journal", open_identity(directory, APP, fresh))
+    write(journal, pack_hard_state(5, 0, 0) + entries(1, 2, term=5) * has_entries)
+    journal.close()
+    mark_begun(directory)
+
+    config = guard_founding(ReplicaConfig(directory=directory, app=APP), backups, "")
+    assert bool(config.objection_to_founding) == (not has_entries)
 
 
 @pytest.mark.campaign

@@ -14,13 +14,12 @@ from attrs import evolve
 
 from ....runtime.errors import OperatorError
 from ....runtime.replica.config import ReplicaConfig
-from ....runtime.replica.identity import IDENTITY_NAME, load_identity
+from ....runtime.replica.identity import FRESH_NAME, IDENTITY_NAME, load_identity
 from ....runtime.replica.start_options import NEVER, StartOptions
 from ...backups.remembered_keys import KEYS_NAME, remembered_keys
 from ...replicas.backup_record import RECORD_NAME
 from ...replicas.lasting_path import lasting_path
 from ...terminal.plurals import counted
-from .run_membership import is_member
 
 if TYPE_CHECKING:
     from ....runtime.supervisor.supervisor import Supervisor
@@ -82,7 +81,7 @@ def guard_founding(config: ReplicaConfig, location: str, cluster: str) -> Replic
     directory, members = config.directory, config.members
     if (directory / IDENTITY_NAME).exists():
         identity = load_identity(directory)
-        if not identity.founders or is_member(directory):
+        if not identity.founders or _has_entries(directory):
             return config
         cluster, members = identity.cluster_id.hex(), members or identity.founders
     try:
@@ -106,14 +105,21 @@ def keep_looking(supervisor: "Supervisor", location: str) -> None:
             with contextlib.suppress(OperatorError):
                 objection = _objection(location, load_identity(directory).cluster_id.hex())
                 break
-            if is_member(directory):
+            if _has_entries(directory):
                 return
-        if not is_member(directory):
+        if not _has_entries(directory):
             supervisor.config = evolve(supervisor.config, objection_to_founding=objection)
             supervisor.restart = True
 
     if supervisor.config.objection_to_founding.startswith(UNLISTED):
         threading.Thread(target=look, name="look for backups", daemon=True).start()
+
+
+def _has_entries(directory: Path) -> bool:
+    """A term proves nothing: a replica that waits for the log learns it from any peer."""
+    from ...history.log_reader import open_history
+
+    return not (directory / FRESH_NAME).exists() and open_history(directory).last > 0
 
 
 def _objection(location: str, cluster: str) -> str:
