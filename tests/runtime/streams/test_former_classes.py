@@ -12,6 +12,7 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.exporter import Exporter
 from leftfold.runtime.streams.json_lines import JsonLines
 from leftfold.runtime.streams.records import EventRecords
+from leftfold.testing import UpgradeRefused
 
 # ruff: noqa: F811 (tests take that fixture)
 pytestmark = pytest.mark.filterwarnings("ignore:W206")
@@ -47,11 +48,10 @@ def exported(cluster, module, path, format=None):
     [
         ({}, {"emit": ""}, False),
         ({}, {"actors": "Account"}, False),
-        ({}, {"options": "version=1, oldest=1"}, False),
         ({}, {"actors": "Account"}, True),
         ({"options": "version=1", "upcaster": upcaster("pass")}, {}, True),
     ],
-    ids=["event", "actor", "old version", "new classes", "new version"],
+    ids=["event", "actor", "new classes", "new version"],
 )
 @pytest.mark.filterwarnings("ignore:Sold cannot be read")
 def test_it_writes_what_the_emitting_build_would(release, tmp_path, emitting, later, is_rollback):
@@ -69,6 +69,17 @@ def test_it_writes_what_the_emitting_build_would(release, tmp_path, emitting, la
     else:
         fold.upgrade(later.app)
     assert exported(cluster, later, tmp_path / "late") == expected
+
+
+def test_code_that_cannot_read_a_retained_version_exports_it_but_is_refused(release, tmp_path):
+    old, new = shop(release), shop(release, options="version=1, oldest=1")
+    cluster = FoldedCluster(old.app)
+    cluster.fold.upgrade(old.app)
+    cluster.fold.at(old.Till, 65).sell()
+    [line] = exported(cluster, new, tmp_path / "events")
+    assert (line["key"], line["fields"]) == (65, {"price": "1.50"})
+    with pytest.raises(UpgradeRefused, match="1 retained event"):
+        cluster.fold.upgrade(new.app)
 
 
 @pytest.mark.campaign
