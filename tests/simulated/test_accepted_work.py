@@ -61,20 +61,20 @@ class Ledger(Actor[int]):
         return self.lines
 
 class Report(Actor[int]):
-    is_written: bool = False
+    writes: int = 0
 
     @command
-    def plan(self, after_s: int) -> None:
-        self.context.set_timer(Report.write_late(), after=timedelta(seconds=after_s))
+    def plan(self, period_s: int) -> None:
+        self.context.schedule(Report.tick(), every=timedelta(seconds=period_s), catch_up=False)
 
     @timer
-    def write_late(self) -> None:
+    def tick(self) -> None:
         self.write()
 
     @command
     def write(self) -> None:
         spend(400_000_000)
-        self.is_written = True
+        self.writes += 1
 
     @command
     def write_all(self) -> None:
@@ -82,7 +82,7 @@ class Report(Actor[int]):
 
     @query
     def written(self) -> int:
-        return Report.count(is_written=True)
+        return sum(report.writes for report in Report.find())
 
 app = App(actors=[Show, Ledger, Report])
 """)
@@ -113,10 +113,10 @@ def test_timers_and_an_export_stay_less_than_a_second_behind(tmp_path):
 
 
 @pytest.mark.sampled
-@pytest.mark.parametrize("source", ["timers", "a job"])
-def test_dear_timers_and_jobs_take_about_half_of_the_time(source):
+@pytest.mark.parametrize("source", ["ticks", "a job"])
+def test_dear_ticks_and_jobs_take_about_half_of_the_time(source):
     with Cluster(APP, size=1) as cluster:
-        plans = [(key, APP.Report.plan(1 if source == "timers" else 3600)) for key in range(80)]
+        plans = [(key, APP.Report.plan(1 if source == "ticks" else 3600)) for key in range(80)]
         cluster.complete(cluster.open_client().ask_many(plans))
         if source == "a job":
             cluster.ask(0, APP.Report.write_all())
