@@ -72,7 +72,7 @@ check: build
 	for source in $(shell find shm runtime actors tools -name '*.c'); do \
 		echo "cc $$source"; \
 		$(CC) -std=gnu11 -O3 -Wall -Wextra -Werror -fvisibility=hidden -fsyntax-only $(HEADERS) \
-			-DPy_LIMITED_API=0x030B0000 -I$$python_headers $$source || exit 1; \
+			-I$$python_headers $$source || exit 1; \
 	done
 
 # Regenerates the reference, and builds the manual as a site in build/site. It fails on a broken link.

@@ -35,7 +35,6 @@ FLAGS = ["-std=gnu11", "-Wall", "-Wextra", "-fvisibility=hidden", "-ffp-contract
 # These flags override CFLAGS. A sanitized build chooses its own level, since -O3 takes it minutes.
 if "-fsanitize" not in os.environ.get("CFLAGS", ""):
     FLAGS.append("-O3")
-STABLE_ABI = ("Py_LIMITED_API", "0x030B0000")
 GLIBC_MIN = (2, 26)  # The first with pwritev2.
 PORTABLE = "leftfold.actors._native"
 HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n"
@@ -64,14 +63,12 @@ def refuse(needed: str) -> None:
 
 
 class bdist_wheel(setuptools_bdist_wheel.bdist_wheel):
-    """Tags a wheel for the Python that builds it and later ones. The headers of 3.12 do not count
-    references to None, even for the stable ABI of 3.11, which would then free it."""
+    """setuptools' bdist_wheel, with a clear error on unsupported systems."""
 
     def finalize_options(self) -> None:
-        """Set the tag, unless the system is unsupported: setuptools would raise an exception."""
+        """Refuse an unsupported system, for which setuptools would raise an exception."""
         if reason := unsupported():
             refuse(reason)
-        self.py_limited_api = f"cp3{sys.version_info.minor}"
         super().finalize_options()
 
 
@@ -209,8 +206,6 @@ def find_sources(extensions: list[Extension]) -> None:
             ext.depends += [str(file) for file in files if file.suffix == ".h"]
             ext.include_dirs += includes
             ext.extra_compile_args[:0] = FLAGS
-            ext.define_macros.append(STABLE_ABI)
-            ext.py_limited_api = True
 
 
 def in_include_order(headers: list[Path]) -> list[Path]:

@@ -1,6 +1,6 @@
 /* dict_keys: the keys of a dict or a Table from any position, without iterating up to it.
  *
- * A dict keeps its keys in insertion order. PyDict_Next, which is part of the stable ABI, can start
+ * A dict keeps its keys in insertion order. PyDict_Next can start
  * at any position in that order; a position is empty if its key was removed. When the dict is
  * compacted, its keys move to earlier positions and keep their order. So a scan from the last
  * position to the first misses no key that stays. The same holds for the records of a Table.

@@ -5,8 +5,9 @@
  * reads at most one entry's worth of timers, and is kept until about half of those have changed. So it costs each timer
  * a constant time, and an entry with twice the room fires all that it has let pass.
  */
-#include "entry_source.h"
 #include "timer_table.h"
+
+#include "entry_source.h"
 
 /* A timer whose parent in the heap has been counted. */
 struct candidate {

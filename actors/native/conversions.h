@@ -1,63 +1,8 @@
 /* Helpers around CPython's API. They depend on no other file of the extension module. */
 #pragma once
-#define PY_SSIZE_T_CLEAN
 #include <Python.h>
 
 #include "sessions.h"
-
-#if PY_VERSION_HEX < 0x030C0000
-/* A module that is built on 3.11 also runs on later versions, whose immortal objects have bit 31 of their count set.
- * The interpreter never releases those, so our references to them would add up. From 3.14 on the count has 32 bits:
- * after a billion references it would wrap around, and an object such as b"" would be freed. */
-static inline int is_immortal(const PyObject *object) { return (int32_t)object->ob_refcnt < 0; }
-
-static inline PyObject *add_reference(PyObject *object)
-{
-    if (!is_immortal(object))
-        Py_INCREF(object);
-    return object;
-}
-
-static inline void drop_reference(PyObject *object)
-{
-    if (!is_immortal(object))
-        Py_DECREF(object);
-}
-
-static inline PyObject *add_reference_if_any(PyObject *object) { return object ? add_reference(object) : NULL; }
-
-static inline void drop_reference_if_any(PyObject *object)
-{
-    if (object)
-        drop_reference(object);
-}
-
-#undef Py_INCREF
-#undef Py_XINCREF
-#undef Py_NewRef
-#undef Py_XNewRef
-#undef Py_DECREF
-#undef Py_XDECREF
-#define Py_INCREF(object) ((void)Py_NewRef(object))
-#define Py_XINCREF(object) ((void)Py_XNewRef(object))
-#define Py_NewRef(object) add_reference((PyObject *)(object))
-#define Py_XNewRef(object) add_reference_if_any((PyObject *)(object))
-#define Py_DECREF(object) drop_reference((PyObject *)(object))
-#define Py_XDECREF(object) drop_reference_if_any((PyObject *)(object))
-#endif
-
-/* Python 3.11 has these functions, and 3.12 added them to the stable ABI unchanged. */
-#ifdef _WIN32
-/* The python3.dll of 3.11 lacks them, so windows.c forwards them to the interpreter's own DLL. */
-int find_vectorcalls(void);
-#define PyObject_Vectorcall forward_vectorcall
-#define PyVectorcall_Call forward_call
-PyObject *forward_vectorcall(PyObject *, PyObject *const *, size_t, PyObject *);
-PyObject *forward_call(PyObject *, PyObject *, PyObject *);
-#else
-PyAPI_FUNC(PyObject *) PyObject_Vectorcall(PyObject *, PyObject *const *, size_t, PyObject *);
-PyAPI_FUNC(PyObject *) PyVectorcall_Call(PyObject *, PyObject *, PyObject *);
-#endif
 
 /* By default, each access to a thread-local variable of a shared library is a call. glibc reserves room for the few
  * words of this one next to the program's own. Other C libraries do not, and on ARM any library may use that room up. */

@@ -38,7 +38,7 @@
  * version. So each rule has one definition. Python can also run every command, and a test compares both paths over
  * random logs, byte for byte.
  *
- * This is a plain extension module and not cffi, because it handles Python's objects. It uses the stable ABI of 3.11,
+ * This is a plain extension module and not cffi, because it handles Python's objects. It is built for one Python,
  * is initialized once per process, and does not support subinterpreters.
  */
 #include "client_request.h"
@@ -90,10 +90,6 @@ static int add_type(PyObject *module, PyType_Spec *spec, PyTypeObject **destinat
 
 PyMODINIT_FUNC PyInit__native(void)
 {
-#ifdef _WIN32
-    if (!find_vectorcalls())
-        return NULL;
-#endif
     if (!hash_table_seed())
         return PyErr_SetFromErrno(PyExc_OSError);
     PyObject *module = PyModule_Create(&native_module);

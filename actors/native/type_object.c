@@ -24,8 +24,8 @@ static int are_classes_known(void)
 
 static int is_next_item_known(void)
 {
-    return !has_next_item() || (layout_of(&PyList_Type)->next_item && layout_of(&PyTuple_Type)->next_item &&
-                                !layout_of(&PyDict_Type)->next_item && !layout_of(&PySet_Type)->next_item);
+    return layout_of(&PyList_Type)->next_item && layout_of(&PyTuple_Type)->next_item && !layout_of(&PyDict_Type)->next_item &&
+           !layout_of(&PySet_Type)->next_item;
 }
 
 static int are_dict_iterators_known(void)

@@ -73,10 +73,8 @@ struct type_object {
     destructor finalize;
     PyObject *(*call)(PyObject *class, PyObject *const *arguments, size_t count, PyObject *names); /* PEP 590 */
     void *before_next_item;
-    void *next_item; /* how a loop advances without an iterator; only if `has_next_item` */
+    void *next_item; /* how a loop advances without an iterator */
 };
-
-static inline int has_next_item(void) { return python_minor() >= 15; }
 
 static inline struct type_object *layout_of(PyTypeObject *type)
 {

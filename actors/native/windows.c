@@ -1,8 +1,7 @@
-/* The functions of operating_system.h and conversions.h that call Windows. They have a file of their own, because
- * windows.h defines thousands of short names. */
+/* The functions of operating_system.h that call Windows. They have a file of their own, because windows.h
+ * defines thousands of short names. */
 #ifdef _WIN32
 #define _CRT_RAND_S
-#include "conversions.h"
 #include "operating_system.h"
 
 #define WIN32_LEAN_AND_MEAN
@@ -34,26 +33,4 @@ void *memmem(const void *text, size_t text_bytes, const void *part, size_t part_
             return (void *)start;
     return NULL;
 }
-
-static __typeof__(forward_vectorcall) *vectorcall;
-static __typeof__(forward_call) *call;
-
-int find_vectorcalls(void)
-{
-    HMODULE interpreter;
-    DWORD flags = GET_MODULE_HANDLE_EX_FLAG_FROM_ADDRESS | GET_MODULE_HANDLE_EX_FLAG_UNCHANGED_REFCOUNT;
-    if (GetModuleHandleExW(flags, (LPCWSTR)&PyType_Type, &interpreter) &&
-        (vectorcall = (void *)GetProcAddress(interpreter, "PyObject_Vectorcall")) &&
-        (call = (void *)GetProcAddress(interpreter, "PyVectorcall_Call")))
-        return 1;
-    PyErr_SetFromWindowsErr(0);
-    return 0;
-}
-
-PyObject *forward_vectorcall(PyObject *function, PyObject *const *arguments, size_t count, PyObject *names)
-{
-    return vectorcall(function, arguments, count, names);
-}
-
-PyObject *forward_call(PyObject *function, PyObject *arguments, PyObject *named) { return call(function, arguments, named); }
 #endif

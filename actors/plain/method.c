@@ -7,9 +7,6 @@
 
 #include <structmember.h>
 
-/* Python 3.11 has this flag, and 3.12 added it to the stable ABI unchanged. */
-#define HAS_VECTORCALL (1UL << 11)
-
 enum { ARGUMENTS_MAX = 64, LINES_NOTED_MAX = 1000 };
 
 struct method {
@@ -149,7 +146,7 @@ PyTypeObject *method_type;
 PyType_Spec method_spec = {
     .name = "leftfold.actors._native.Method",
     .basicsize = sizeof(struct method),
-    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE | Py_TPFLAGS_METHOD_DESCRIPTOR | HAS_VECTORCALL,
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE | Py_TPFLAGS_METHOD_DESCRIPTOR | Py_TPFLAGS_HAVE_VECTORCALL,
     .slots = parts,
 };
 
@@ -230,7 +227,7 @@ PyTypeObject *unpacking_type;
 static PyType_Spec unpacking_spec = {
     .name = "leftfold.actors._native.Unpacking",
     .basicsize = sizeof(struct unpacking),
-    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE | Py_TPFLAGS_DISALLOW_INSTANTIATION | HAS_VECTORCALL,
+    .flags = Py_TPFLAGS_DEFAULT | Py_TPFLAGS_HAVE_GC | Py_TPFLAGS_IMMUTABLETYPE | Py_TPFLAGS_DISALLOW_INSTANTIATION | Py_TPFLAGS_HAVE_VECTORCALL,
     .slots = unpacking_parts,
 };
 

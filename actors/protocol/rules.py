@@ -23,7 +23,7 @@ FIRST = 1
 OLDEST_LIVE = 15
 """A replica links to, leads at and rolls back to this version or a later one. Older rules only apply
 the entries that an older release wrote. It is the newest version of the previous release."""
-NEWEST = 16
+NEWEST = 17
 """This release knows the versions from FIRST to NEWEST."""
 
 

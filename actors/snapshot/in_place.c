@@ -179,18 +179,11 @@ static int write_container(struct in_place *walk, PyObject *form, PyObject *cont
 
 /* Records */
 
-#ifdef __linux__
-/* The stable ABI cannot borrow an object's __dict__. The symbol is weak, so a Python without it only copies more pages. */
-PyAPI_FUNC(PyObject **) _PyObject_GetDictPtr(PyObject *) __attribute__((weak));
-#endif
-
 static PyObject *borrow_dict(PyObject *record)
 {
-#ifdef __linux__
-    PyObject **dict = _PyObject_GetDictPtr ? _PyObject_GetDictPtr(record) : NULL;
+    PyObject **dict = _PyObject_GetDictPtr(record);
     if (dict && *dict)
         return *dict;
-#endif
     PyObject *new_dict = PyObject_GenericGetDict(record, NULL);
     Py_XDECREF(new_dict); /* the record keeps it */
     return new_dict;

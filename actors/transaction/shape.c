@@ -54,7 +54,7 @@ PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t coun
     if (new_class && !add_methods(new_class, methods))
         Py_CLEAR(new_class);
     /* A loop that began before the class was replaced goes on through this slot, which is not inherited. */
-    if (new_class && has_next_item())
+    if (new_class)
         layout_of((PyTypeObject *)new_class)->next_item = layout_of(shape->type)->next_item;
     return new_class;
 }

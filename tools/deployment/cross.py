@@ -86,7 +86,7 @@ def compiles(target: Target, tools: Path, python: Path) -> bool:
     folders = [ROOT / name for name in modules["leftfold.actors._native"]]
     includes = {f"-I{header.parent}" for folder in folders for header in folder.rglob("*.h")}
     includes.add(f"-I{ROOT / 'shm'}")  # For invariant.h.
-    command = [*compiler(target, tools, python), *includes, "-DPy_LIMITED_API=0x030B0000"]
+    command = [*compiler(target, tools, python), *includes]
     command += [
         "-std=gnu11",
         "-O0",
