@@ -92,7 +92,7 @@ class Method:
     function: Callable[..., object]
     takes_context: bool
     name: str
-    as_handler: "Callable[[Method], Callable[[Any, Any, Any], Any]] | None" = None
+    as_handler: Callable[[Method], Callable[[Any, Any, Any], Any]] | None = None
     """For a plain method: builds a function that takes the actor, the message and the context."""
     creates: bool = attrs.field(default=False, repr=False)
     """Whether it is a `@command(creates=True)`."""

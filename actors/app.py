@@ -313,7 +313,7 @@ class App:
         wanted = set(classes)
         return frozenset(id for id, cls in self.messages.items() if cls in wanted)
 
-    def __deepcopy__(self, memo: object) -> "App":
+    def __deepcopy__(self, memo: object) -> App:
         """Like the classes that it lists, an App is not copied. Old logs hold the error of a handler
         that copies its context, and that must not come from here."""
         return self
@@ -324,11 +324,11 @@ class App:
         return self._contents.claims
 
     @property
-    def written(self) -> "App":
+    def written(self) -> App:
         """The App as the application defined it, before `numbered`."""
         return self._written or self
 
-    def numbered(self, table: Mapping[str, int]) -> "App":
+    def numbered(self, table: Mapping[str, int]) -> App:
         """This App with the ids of a log's table, and free ones for names that the table lacks.
         Raises DefinitionError if the table has given one of its numbers to another class."""
         if not table:
@@ -445,7 +445,7 @@ class App:
             return None
         return self.results.get((actor_type, message_id))
 
-    def results_lost_in(self, new: "App") -> set[tuple[int, int]]:
+    def results_lost_in(self, new: App) -> set[tuple[int, int]]:
         """The keys of `results` that `new` gives up. A shared one does not replace an actor's own."""
         kept = new.results.keys() - (new.shared_results - self.shared_results)
         return self.results.keys() - kept

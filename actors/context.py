@@ -147,7 +147,7 @@ class SetTimer:
         call = self.actor_type, self.key, self.message_id, self.body
         return Timer(self.id, self.deadline_ns, *call, self.cause, self.tick)
 
-    def commit(self, state: "State") -> None:
+    def commit(self, state: State) -> None:
         """Set the timer, unless its actor has been deleted."""
         if self.key in state.actors[self.actor_type]:
             state.timers.restore(self.as_timer(), self.effect)
@@ -245,8 +245,8 @@ class Context:
     context's attributes that start with an underscore are internal.
     """
 
-    _app: "App"
-    _state: "State"
+    _app: App
+    _state: State
     _limits: Limits
     _seed: int
     # The three words of the machine's position; the second is the ordinal.
@@ -1004,7 +1004,7 @@ def hash_of(identity: object) -> bytes:
     return hasher.digest()
 
 
-def effect_key(state: "State", origin: object) -> str:
+def effect_key(state: State, origin: object) -> str:
     """A key for an effect with this origin that no pending effect uses. It is a UUID, since some
     services accept no other idempotency keys."""
     while True:

@@ -72,7 +72,7 @@ def invariant(function: F, /) -> F:
     return function
 
 
-def invariants_for(app: "App", module: Mapping[str, Any]) -> list[Invariant]:
+def invariants_for(app: App, module: Mapping[str, Any]) -> list[Invariant]:
     """The invariants among a module's globals, except those that are about another App's actors."""
     own = {actor.cls for actor in app.actor_types.values()}
     return [function for function in _marked(module) if own.issuperset(_actors_named(function))]
@@ -109,7 +109,7 @@ class Actors(Mapping[Key, Any]):
     """The live actors of one type, by key."""
 
     actor: ActorType
-    state: "State"
+    state: State
 
     def __getitem__(self, key: Key) -> Any:
         encoded = self.actor.encode_key(key)
@@ -167,7 +167,7 @@ class Check:
             f"{self.actor.name}.{self.function.__name__}" if self.actor else self.function.__name__
         )
 
-    def failures(self, state: "State", read: Callable[[Any], Any]) -> dict[bytes | None, str]:
+    def failures(self, state: State, read: Callable[[Any], Any]) -> dict[bytes | None, str]:
         """What it has raised, or an empty string, by the key of each actor for which it fails. None
         stands for the whole state."""
         found: dict[bytes | None, str] = {}
@@ -197,7 +197,7 @@ class Check:
 class Invariants:
     """The invariants of an App, ready to be checked."""
 
-    def __init__(self, app: "App", more: Iterable[Invariant] = ()) -> None:
+    def __init__(self, app: App, more: Iterable[Invariant] = ()) -> None:
         """Raises DefinitionError for one whose parameters cannot be filled."""
         actors = app.actor_types.values()
         modules = (sys.modules.get(actor.cls.__module__) for actor in actors)
@@ -216,12 +216,12 @@ class Invariants:
         functions = (Check(function, None, actors) for function, actors in self._functions.items())
         return [*functions, *(Check(method, actor, []) for actor, method in self._methods)]
 
-    def broken(self, state: "State", read: Callable[[Any], Any]) -> Iterator[BrokenInvariant]:
+    def broken(self, state: State, read: Callable[[Any], Any]) -> Iterator[BrokenInvariant]:
         """The invariants that fail. `read` comes from the machine, and rolls back their writes."""
         return (verdict for verdict in self.verdicts(state, read) if verdict is not None)
 
     def verdicts(
-        self, state: "State", read: Callable[[Any], Any]
+        self, state: State, read: Callable[[Any], Any]
     ) -> Iterator[BrokenInvariant | None]:
         """For each of `checks` in turn, how it fails, or None if it holds."""
         for function, parameters in self._functions.items():
@@ -257,14 +257,14 @@ def _holds(function: Invariant, *arguments: object) -> str | None:
     return None if result is None or result else ""
 
 
-def _all_hold(method: Invariant, actor: ActorType, state: "State") -> str | None:
+def _all_hold(method: Invariant, actor: ActorType, state: State) -> str | None:
     for key, instance in state.actors[actor.id].items():
         if _holds(method, _with_key(instance, key)) is not None:
             return f" for {actor.decode_key(key)!r}"
     return None
 
 
-def _parameters(function: Invariant, app: "App") -> list[ActorType]:
+def _parameters(function: Invariant, app: App) -> list[ActorType]:
     by_class = {actor.cls: actor for actor in app.actor_types.values()}
     names = inspect.signature(function).parameters
     hints = _hints(function) if names else {}

@@ -133,7 +133,7 @@ class Limits:
                 f"raise {into}, or lower {parts[0]}"
             )
 
-    def raised(self, limits: dict[str, int]) -> "Limits":
+    def raised(self, limits: dict[str, int]) -> Limits:
         """With those of these values that are higher."""
         higher = {name: value for name, value in limits.items() if value > getattr(self, name)}
         return attrs.evolve(self, **higher) if higher else self

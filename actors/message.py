@@ -310,7 +310,7 @@ def _set_by_position(cls: Any) -> None:
         _native.set_by_position(cls, tuple(field.name for field in fields))
 
 
-def in_constructor_order(cls: type) -> "list[attrs.Attribute[Any]]":
+def in_constructor_order(cls: type) -> list[attrs.Attribute[Any]]:
     """The fields of a message class, beginning with those that can be passed by position."""
     return sorted(attrs.fields(cls), key=lambda field: field.kw_only or not field.init)
 

@@ -116,7 +116,7 @@ class Membership:
         """A member's address, or empty if none is recorded."""
         return dict(self.addresses).get(id, b"")
 
-    def changed(self, change: Change) -> "Membership | Refused":
+    def changed(self, change: Change) -> Membership | Refused:
         """The configuration that the change leads to, joint if the voters change."""
         reason = self._rejection_reason(change)
         if reason:
@@ -134,7 +134,7 @@ class Membership:
         changed = changed._without_stale_addresses()
         return Refused("Nothing would change.") if changed == self else changed
 
-    def promoted(self, ids: frozenset[int]) -> "Membership":
+    def promoted(self, ids: frozenset[int]) -> Membership:
         """The joint configuration in which these learners, who have caught up, become voters."""
         assert ids and ids <= self.joining and not self.outgoing, (ids, self)
         return evolve(
@@ -145,7 +145,7 @@ class Membership:
             joining=self.joining - ids,
         )
 
-    def left(self) -> "Membership":
+    def left(self) -> Membership:
         """C_new: the joint configuration without the old voters."""
         assert self.outgoing
         return evolve(self, outgoing=frozenset[int]())._without_stale_addresses()
@@ -165,7 +165,7 @@ class Membership:
         return b"".join(parts)
 
     @classmethod
-    def decode(cls, body: bytes) -> "Membership":
+    def decode(cls, body: bytes) -> Membership:
         """The inverse of `encode`. Raises ConfigurationUnreadable."""
         if len(body) >= 2 and int.from_bytes(body[:2], "little") > VERSION:
             version = int.from_bytes(body[:2], "little")
@@ -175,7 +175,7 @@ class Membership:
             )
         try:
             membership = cls._decoded(body)
-        except (AssertionError, ValueError):
+        except AssertionError, ValueError:
             membership = None
         if membership is None or membership.encode() != body:
             raise ConfigurationUnreadable(
@@ -184,7 +184,7 @@ class Membership:
         return membership
 
     @classmethod
-    def _decoded(cls, body: bytes) -> "Membership | None":
+    def _decoded(cls, body: bytes) -> Membership | None:
         if len(body) < _HEAD.size:
             return None
         _, count, _, last_id = _HEAD.unpack_from(body)
@@ -213,7 +213,7 @@ class Membership:
             last_id=last_id,
         )
 
-    def _without_stale_addresses(self) -> "Membership":
+    def _without_stale_addresses(self) -> Membership:
         current = tuple(
             (id, address) for id, address in self.addresses if id in self.members and address
         )

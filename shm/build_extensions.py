@@ -144,7 +144,7 @@ class build_ext(setuptools_build_ext.build_ext):
         command = [*self.compiler.compiler_so, *includes, "-E", "-x", "c", "-"]
         try:
             subprocess.run(command, input=HEADERS, capture_output=True, check=True)
-        except (OSError, subprocess.CalledProcessError):
+        except OSError, subprocess.CalledProcessError:
             refuse(
                 "a C compiler and the headers of Python and the C library where no wheel fits "
                 "(`apt install gcc python3-dev`; with musl, `apk add gcc musl-dev python3-dev`; "

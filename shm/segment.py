@@ -162,7 +162,7 @@ def _open_unnamed(name: str, size: int) -> int:
     """Return a descriptor of `size` zero bytes that have no name in the file system."""
     try:
         shared = posix_ipc.SharedMemory(name, posix_ipc.O_CREX, mode=0o600)
-    except (OSError, posix_ipc.Error):
+    except OSError, posix_ipc.Error:
         shared = None  # There is no /dev/shm, or it is not writable.
     if shared is not None:
         shared.unlink()

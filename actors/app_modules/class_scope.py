@@ -12,6 +12,7 @@ member hides the type of the same name, as the method does here:
 A method or a field is never the type that was meant, so annotations do not see such members.
 """
 
+import annotationlib
 import builtins
 import inspect
 import sys
@@ -21,36 +22,29 @@ from collections.abc import Callable, Mapping
 from types import ModuleType
 from typing import Any, ForwardRef, cast, get_origin
 
-if sys.version_info >= (3, 14):
-    import annotationlib
-
 PLACEHOLDER: Any = getattr(types, "LazyImportType", None)
 """The type of a lazily imported name, from Python 3.15 on."""
 
 
 def own_annotations(cls: type) -> dict[str, Any]:
     """The annotations in the class's own body. A name that is not defined yet is a `ForwardRef`."""
-    if sys.version_info >= (3, 14):
-        _uncover_types(cls)
-        return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
-    return vars(cls).get("__annotations__", {})
+    _uncover_types(cls)
+    return annotationlib.get_annotations(cls, format=annotationlib.Format.FORWARDREF)
 
 
 def replace_annotation(cls: type, name: str, hint: Any) -> None:
     """Change one annotation in the class's own body."""
     annotations = {**own_annotations(cls), name: hint}
     cls.__annotations__ = annotations
-    if sys.version_info >= (3, 14) and dict in cls.__mro__:
+    if dict in cls.__mro__:
         # The assignment has removed this function, from which a TypedDict's subclasses inherit.
         cls.__annotate__ = lambda _format: dict(annotations)
 
 
 def signature_of(function: Callable[..., object]) -> inspect.Signature:
     """A function's signature, with the annotations of its parameters and its result."""
-    if sys.version_info >= (3, 14):
-        _uncover_types(inspect.unwrap(function))
-        return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
-    return inspect.signature(function)
+    _uncover_types(inspect.unwrap(function))
+    return inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
 
 
 def evaluated(hint: Any, module: dict[str, Any], members: dict[str, Any]) -> Any:

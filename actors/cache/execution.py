@@ -25,7 +25,7 @@ DATABASES = 16
 class Execution:
     """The context in which one message's commands execute."""
 
-    cache: "Cache"
+    cache: Cache
     database: int
     space: Keyspace
     now_ms: int

@@ -36,7 +36,7 @@ class Watch:
     used_ms: int = 0
 
 
-def watch(execution: "Execution", arguments: list[bytes]) -> bytes:
+def watch(execution: Execution, arguments: list[bytes]) -> bytes:
     """WATCH watch key ..."""
     number = parse_integer(arguments[1])
     if number is None:
@@ -62,7 +62,7 @@ def watch(execution: "Execution", arguments: list[bytes]) -> bytes:
     return resp.OK
 
 
-def unwatch(execution: "Execution", arguments: list[bytes]) -> bytes:
+def unwatch(execution: Execution, arguments: list[bytes]) -> bytes:
     """UNWATCH watch."""
     number = parse_integer(arguments[1]) if len(arguments) > 1 else None
     if number is not None:
@@ -70,7 +70,7 @@ def unwatch(execution: "Execution", arguments: list[bytes]) -> bytes:
     return resp.OK
 
 
-def _is_intact(cache: "Cache", number: int, entry: Watch, now_ms: int) -> bool:
+def _is_intact(cache: Cache, number: int, entry: Watch, now_ms: int) -> bool:
     for database, key in entry.keys:
         space = cache.database(database)
         has_expired = space.deadlines.get(key, now_ms) < now_ms
@@ -79,7 +79,7 @@ def _is_intact(cache: "Cache", number: int, entry: Watch, now_ms: int) -> bool:
     return True
 
 
-def end_watch(cache: "Cache", number: int, now_ms: int) -> bool:
+def end_watch(cache: Cache, number: int, now_ms: int) -> bool:
     """Remove a watch. Returns whether all its keys are unchanged."""
     entry = cache.watches.pop(number, None)
     if entry is None:

@@ -40,7 +40,7 @@ def new_schedule(
     zone: object,
     catch_up: bool,
     now_ns: int,
-    state: "State",
+    state: State,
     rules: Rules,
 ) -> tuple[Schedule, int]:
     """The schedule that a handler asks for, still without an id, and the time of its first run."""
@@ -69,7 +69,7 @@ def new_schedule(
     return schedule, first_ns
 
 
-def take_run(state: "State", timer: Timer, rules: Rules) -> Timer:
+def take_run(state: State, timer: Timer, rules: Rules) -> Timer:
     """Remove a timer that is due, and return it as its method sees it. If it is a schedule, set it
     again for its next run."""
     timers = state.timers
@@ -100,13 +100,13 @@ def _utc_offset_s(zone: str, time_ns: int, build: bytes) -> int:
     return offset // timedelta(seconds=1)
 
 
-def run_after(state: "State", timer: Timer, rules: Rules) -> int | None:
+def run_after(state: State, timer: Timer, rules: Rules) -> int | None:
     """The time of the run that follows a schedule's pending one, if there is one."""
     schedule = state.timers.schedules[timer.id]
     return _next_run_ns(schedule, timer.deadline_ns, timer.deadline_ns, state.build, rules)
 
 
-def overdue_runs(state: "State", timer: Timer, rules: Rules) -> Iterator[int]:
+def overdue_runs(state: State, timer: Timer, rules: Rules) -> Iterator[int]:
     """The times of a schedule's runs that are due, from its pending one on."""
     schedule = state.timers.schedules[timer.id]
     run_ns: int | None = timer.deadline_ns
@@ -121,7 +121,7 @@ def changes_zones(former_build: bytes, build: bytes) -> bool:
     return bool(zones) and zones != environment_of(former_build).zones
 
 
-def check_zones(state: "State", build: bytes) -> None:
+def check_zones(state: State, build: bytes) -> None:
     """Raises ActorsError if this build cannot continue a schedule, because its tzdata is too old."""
     zones = environment_of(build).zones
     for schedule in state.timers.schedules.values() if changes_zones(state.build, build) else ():
@@ -132,7 +132,7 @@ def check_zones(state: "State", build: bytes) -> None:
             )
 
 
-def follow_new_zones(state: "State", former_build: bytes, rules: Rules) -> None:
+def follow_new_zones(state: State, former_build: bytes, rules: Rules) -> None:
     """Another build has taken effect. Move each pending run to where its rules put the same local
     time: otherwise they could make that time come again, or have it pass unnoticed."""
     old, new = environment_of(former_build).zones, environment_of(state.build).zones

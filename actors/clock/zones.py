@@ -59,7 +59,7 @@ def _tzdata_file(path: str) -> bytes:
 
 
 @cache
-def _tzdata() -> "Traversable":
+def _tzdata() -> Traversable:
     """Finding the package takes longer than reading a zone."""
     from importlib.resources import files
 

@@ -91,7 +91,7 @@ class _Record:
     """A class, with the names and the place of each field. Each of its names leads to a field."""
 
     cls: type
-    fields: "dict[str, tuple[tuple[str, ...], _Place]]"
+    fields: dict[str, tuple[tuple[str, ...], _Place]]
 
 
 @define(eq=False)
@@ -100,9 +100,9 @@ class _Place:
 
     records: dict[str, _Record] = Factory(dict[str, _Record])
     """The classes that the value itself may have, by name."""
-    item: "_Place | None" = None
-    positions: "list[_Place] | None" = None
-    key_and_value: "list[_Place] | None" = None
+    item: _Place | None = None
+    positions: list[_Place] | None = None
+    key_and_value: list[_Place] | None = None
 
 
 class Renamer:

@@ -160,7 +160,7 @@ def decode_any(body: bytes) -> Any:
     """Like `decode_untyped`, but the key of a dict may be an object."""
     try:
         return decode_untyped(body)
-    except (TypeError, msgspec.DecodeError):
+    except TypeError, msgspec.DecodeError:
         if not RUNNING_ENTRY.encodes_object_keys:
             raise
         return decode_with_object_keys(bytes(body), decode_untyped)

@@ -53,7 +53,7 @@ def decode_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
 
 
 @lru_cache(CLASSES_MAX)
-def _decoder(cls: type[T]) -> "msgspec.json.Decoder[T]":
+def _decoder(cls: type[T]) -> msgspec.json.Decoder[T]:
     return msgspec.json.Decoder(cls, dec_hook=_decode_union, float_hook=_refuse_untyped_float)
 
 

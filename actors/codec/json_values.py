@@ -83,7 +83,7 @@ def encode_json(
     if format is MESSAGES:
         try:  # msgspec writes the common case many times faster, with the same result.
             text = _encode(value) if is_untyped else _native.with_sorted_sets(_with_tags, value)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             pass
         else:
             if _is_readable(text) and (is_finite or not may_hide_floats(text, value)):

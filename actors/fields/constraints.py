@@ -275,7 +275,7 @@ def _all_of(constraints: list[Constraint], check_parts: Check | None = None) -> 
             try:
                 if test(value, bound):
                     continue
-            except (TypeError, ValueError, AttributeError, ArithmeticError):
+            except TypeError, ValueError, AttributeError, ArithmeticError:
                 pass  # It is NaN, or of another type.
             return constraint.complaint(value)
         return check_parts and check_parts(value)
@@ -446,10 +446,10 @@ class StateCheck:
     violate a constraint, so such a check applies only the constraints that `searching` names.
     """
 
-    violated: ClassVar["StateCheck | None"] = None
+    violated: ClassVar[StateCheck | None] = None
     culprits: ClassVar[list[object]] = []
     """The value that a search has found, if any. It may be a key on its own path."""
-    _sought: ClassVar[Callable[["StateCheck"], bool] | None] = None
+    _sought: ClassVar[Callable[[StateCheck], bool] | None] = None
 
     def __init__(self, choices: list[Member]) -> None:
         def checks(with_nested: bool) -> list[Check | None]:
@@ -475,7 +475,7 @@ class StateCheck:
 
     @staticmethod
     @contextmanager
-    def searching(sought: Callable[["StateCheck"], bool]) -> Generator[None]:
+    def searching(sought: Callable[[StateCheck], bool]) -> Generator[None]:
         """Apply these constraints in checks of whole actors."""
         StateCheck._sought = sought
         try:

@@ -112,9 +112,7 @@ def _copy_tree(value: Any) -> Any:
     return copy
 
 
-def with_own_defaults(
-    _: type, fields: "list[attrs.Attribute[Any]]"
-) -> "list[attrs.Attribute[Any]]":
+def with_own_defaults(_: type, fields: list[attrs.Attribute[Any]]) -> list[attrs.Attribute[Any]]:
     """Transform the fields of a new class: a mutable default becomes a factory."""
     fields = [_with_own_name(_from_dataclass_field(field)) for field in fields]
     return [
@@ -125,7 +123,7 @@ def with_own_defaults(
     ]
 
 
-def _from_dataclass_field(field: "attrs.Attribute[Any]") -> "attrs.Attribute[Any]":
+def _from_dataclass_field(field: attrs.Attribute[Any]) -> attrs.Attribute[Any]:
     given: Any = field.default
     if given.__class__ is not dataclasses.Field or not Definitions.rules.dataclass_defaults_read:
         return field
@@ -137,12 +135,12 @@ def _from_dataclass_field(field: "attrs.Attribute[Any]") -> "attrs.Attribute[Any
     )
 
 
-def _with_own_name(field: "attrs.Attribute[Any]") -> "attrs.Attribute[Any]":
+def _with_own_name(field: attrs.Attribute[Any]) -> attrs.Attribute[Any]:
     """attrs would call the argument for `_count` `count`, where a dataclass keeps the name."""
     return field.evolve(alias=field.name) if field.name.startswith("_") else field
 
 
-def _is_int_for_float(field: "attrs.Attribute[Any]") -> bool:
+def _is_int_for_float(field: attrs.Attribute[Any]) -> bool:
     return field.type in (float, "float") and type(field.default) is int
 
 

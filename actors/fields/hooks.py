@@ -157,7 +157,7 @@ class Hook:
         try:
             self.function(instance)
             return getattr(instance, name) is not unreadable
-        except (TypeError, AttributeError, ValueError):
+        except TypeError, AttributeError, ValueError:
             return False
         finally:
             for other, value in before.items():

@@ -74,7 +74,7 @@ def without_unset_fields(
 def _is_among(placeholder: Unset, callers: Container[object]) -> bool:
     try:
         return placeholder in callers
-    except (TypeError, AttributeError):  # A Table has one type of key.
+    except TypeError, AttributeError:  # A Table has one type of key.
         return False
 
 

@@ -61,7 +61,7 @@ class Hours:
             raise DefinitionError("`margin` is between zero and an hour")
         try:
             ZoneInfo(self.zone)
-        except (KeyError, ValueError, OSError):
+        except KeyError, ValueError, OSError:
             raise DefinitionError(f'{self.zone!r} is not a zone, such as "Asia/Tokyo"') from None
 
     def day(self, now: datetime) -> TradingDay:

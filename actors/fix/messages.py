@@ -59,7 +59,7 @@ class Tagged(NamedTuple):
     format: Format
     """For a group, that of its count."""
     length_tag: int | None
-    group: "Layout | None"
+    group: Layout | None
 
 
 @attrs.frozen(eq=False)
@@ -246,7 +246,7 @@ def _declare(
     return cls
 
 
-def _member(cls: type, field: "attrs.Attribute[Any]", hint: Any) -> Tagged:
+def _member(cls: type, field: attrs.Attribute[Any], hint: Any) -> Tagged:
     where = f"{cls.__qualname__}.{field.name}"
     if "fix" not in field.metadata:
         raise DefinitionError(f"{where} has no tag: write `= fix.tag(NUMBER)`")

@@ -37,7 +37,7 @@ class Domain(NamedTuple):
     """The values of its enums by the `id` of their members, since `value` runs Python."""
     others: tuple[inspect.Type, ...]
     """The alternatives of its type that are not scalars."""
-    items: "Domain | None"
+    items: Domain | None
     """What `__contains` looks for, if it is a collection."""
 
     def check(self, value: object) -> None:

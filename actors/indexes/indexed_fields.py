@@ -55,7 +55,7 @@ class IndexedField:
     where: str
     constants: dict[int, bytes] = attrs.field(factory=dict[int, bytes], eq=False, repr=False)
     """The encodings of None and of an enum's members, by `id`, since a member's hash runs Python."""
-    parts: tuple["IndexedField", ...] = ()
+    parts: tuple[IndexedField, ...] = ()
     """If its values are tuples."""
     collection: type | None = None
     """`tuple` or `frozenset`, if an actor has an entry for each item."""

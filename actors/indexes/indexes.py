@@ -186,7 +186,7 @@ def _check_compound(cls: type, compound: object) -> None:
         )
 
 
-def in_service(actor: ActorType, state: "State") -> Table[bytes, object]:
+def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
     """The instances to index. Replicas may disagree about those that are quarantined."""
     instances = state.actors.get(actor.id) or Table[bytes, object]()
     if actor.indexes and any(id == actor.id for id, _ in state.quarantined):
@@ -198,7 +198,7 @@ def in_service(actor: ActorType, state: "State") -> Table[bytes, object]:
 
 def index_one(
     built: dict[int, dict[str, _native.Index]],
-    state: "State",
+    state: State,
     name: tuple[int, bytes],
     *,
     adds: bool,
@@ -215,7 +215,7 @@ def index_one(
 
 def build(
     actor: ActorType,
-    state: "State",
+    state: State,
     rules: Rules,
     *,
     checks: bool = False,

@@ -69,7 +69,7 @@ class KeyOrder(NamedTuple):
         rank = self.rank(key)
         return rank, rank + (b"\0" if self.parts is None else b"\1")
 
-    def select(self, operator: str, value: Any) -> "KeySet":
+    def select(self, operator: str, value: Any) -> KeySet:
         """The keys that meet a condition. Raises TypeError."""
         if operator == STARTS_WITH:
             start = self._prefix(value)

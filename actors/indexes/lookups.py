@@ -225,7 +225,7 @@ class Lookup:
     def _valid_cursor(self, order: Order, order_by: OrderBy, after: Any) -> Cursor | None:
         try:
             return self._cursor(order, order_by, after)
-        except (ContextMisuse, TypeError, ValueError):
+        except ContextMisuse, TypeError, ValueError:
             return None  # The general code decides which mistake it reports.
 
     def _conditions(self, filters: dict[str, Any]) -> list[Condition]:
@@ -416,7 +416,7 @@ class Lookup:
             if len(declared.names) == len(fields) > 1 and fields.issuperset(declared.names):
                 try:
                     path = path_through(name)
-                except (TypeError, ValueError, ContextMisuse):
+                except TypeError, ValueError, ContextMisuse:
                     return None  # The plan decides which wrong value it reports.
                 if path.is_exact and path.is_usable(order) and self._is_total(path, order):
                     return path

@@ -95,7 +95,7 @@ class Plan:
     @classmethod
     def of(
         cls, terms: Sequence[Term], order: Order, chosen: Candidates, outlines: Sequence[Outline]
-    ) -> "Plan":
+    ) -> Plan:
         """`chosen` has the paths of some of the outlines."""
         paths = [chosen.direct] if chosen.direct else [*chosen.ordered, *chosen.narrowed]
         used = [outline for outline in outlines if any(outline.path is path for path in paths)]

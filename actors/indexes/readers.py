@@ -60,7 +60,7 @@ def _term(term: Term, keys: KeyOrder) -> tuple[Any, ...]:
 def _key_set(keys: KeyOrder, operator: str, value: Any) -> KeySet | None:
     try:
         return keys.select(operator, value)
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         return None  # The general code decides which mistake it reports.
 
 

@@ -101,7 +101,7 @@ def _drop(instance: Any, path: list[Any]) -> None:
     for step in path:
         try:
             inner = getattr(value, step) if type(step) is str else value[step[0]]
-        except (AttributeError, LookupError, TypeError):  # It is inside of a converted value.
+        except AttributeError, LookupError, TypeError:  # It is inside of a converted value.
             break
         if type(step) is not str and hasattr(value, "__delitem__"):
             item = value, step[0]

@@ -38,7 +38,7 @@ def admits(
     try:
         with Listener():  # It drops the warning about a query that writes, which a guard may do.
             return _native.read_as(actor.cls, key, lists_caller)
-    except (MemoryError, StrictViolation):
+    except MemoryError, StrictViolation:
         raise
     except Exception as error:  # noqa: BLE001 (the function's, whatever it is)
         warn_if_broken(guard, route.method.name, actor, error, has_actor=key in instances)

@@ -76,7 +76,7 @@ class QuarantineRecord:
         return encode_body(self)
 
     @classmethod
-    def read(cls, body: bytes) -> "QuarantineRecord":
+    def read(cls, body: bytes) -> QuarantineRecord:
         """The record in the body of an entry."""
         return _decode(body)
 

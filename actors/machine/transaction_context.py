@@ -452,7 +452,7 @@ class TransactionContext(Context):
         _native.actor_exists(cls, key)  # A live query must see its creation.
         return MissingActor(cls, key)
 
-    def _bound_to(self, instance: object) -> "ContextOf":
+    def _bound_to(self, instance: object) -> ContextOf:
         return ContextOf(self, instance)
 
     # What transaction.c calls

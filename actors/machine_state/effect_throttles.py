@@ -80,7 +80,7 @@ class Pause:
             return not self.left
         return self.used >= self.left
 
-    def next_step(self, until_ns: int) -> "Pause":
+    def next_step(self, until_ns: int) -> Pause:
         """The step that follows if no attempt is refused."""
         if self.ramp is UNSET:
             return Pause(self.message_id, self.name, until_ns, max(1, 2 * self.allowed))

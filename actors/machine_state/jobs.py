@@ -570,7 +570,7 @@ class Jobs:
         self.queues.clear()
         self.queued_keys = 0
 
-    def as_in_version_8(self) -> "Jobs":
+    def as_in_version_8(self) -> Jobs:
         """Return the jobs without what cluster version 8 cannot store."""
         names = [each.name for each in fields(StoredJob) if each.name not in FIELDS_SINCE_9]
         older = Jobs()

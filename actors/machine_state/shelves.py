@@ -31,7 +31,7 @@ def _key_of(owner: Owner) -> bytes:
 class Shelf(MutableMapping[Name, "Dropped"]):
     """Items by the id of their timer, or by the key of their effect."""
 
-    def __init__(self, decode: Callable[[bytes], "tuple[int, Dropped]"]) -> None:
+    def __init__(self, decode: Callable[[bytes], tuple[int, Dropped]]) -> None:
         self._decode = decode
         self._encoded = Table[Name, bytes]()
         self._serial = 0
@@ -49,11 +49,11 @@ class Shelf(MutableMapping[Name, "Dropped"]):
     def __contains__(self, name: object) -> bool:
         return name in self._encoded
 
-    def __getitem__(self, name: Name) -> "Dropped":
+    def __getitem__(self, name: Name) -> Dropped:
         serial, item = self._decode(self._encoded[name])
         return item if self._has_owner(serial, item) else evolve(item, is_orphaned=True)
 
-    def __setitem__(self, name: Name, item: "Dropped") -> None:
+    def __setitem__(self, name: Name, item: Dropped) -> None:
         if name in self._encoded:
             self._unlist(name)
         self._serial += 1
@@ -67,7 +67,7 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         self._unlist(name)
         del self._encoded[name]
 
-    def _has_owner(self, serial: int, item: "Dropped") -> bool:
+    def _has_owner(self, serial: int, item: Dropped) -> bool:
         first = self._first_serials.get(_key_of(item.timer.owner))
         return not item.is_orphaned and first is not None and first <= serial
 
@@ -110,7 +110,7 @@ class Shelf(MutableMapping[Name, "Dropped"]):
             return [*islice(self._encoded, skip, skip + count)]
         return [*islice(reversed(self._encoded), left - count, left)][::-1]
 
-    def oldest(self) -> "Dropped | None":
+    def oldest(self) -> Dropped | None:
         """The item that was added first."""
         return next(iter(self.values()), None)
 

@@ -97,7 +97,7 @@ class Hold:
         """`age_max_ns` in seconds, if it is a limit."""
         return None if self.age_max_ns == NO_LIMIT else self.age_max_ns / SECOND_NS
 
-    def unlimited(self) -> "Hold":
+    def unlimited(self) -> Hold:
         """The same hold, which is never dropped."""
         return evolve(self, bytes_max=NO_LIMIT, age_max_ns=NO_LIMIT, dropped="")
 

@@ -28,7 +28,7 @@ class Tick(IntEnum):
     SKIPS = 2
 
 
-def tick_of_schedule(schedule: "Schedule") -> Tick | UnsetType:
+def tick_of_schedule(schedule: Schedule) -> Tick | UnsetType:
     """The mark of this schedule's runs."""
     fields = schedule.cron.split()
     runs_every_second = len(fields) == 6 and fields[0] in EVERY_SECOND

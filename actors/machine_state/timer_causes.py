@@ -51,14 +51,14 @@ class TimerCause(NamedTuple):
         return encode(self[:-2] if is_short else tuple(self))
 
 
-def cause_of(timer: "Timer") -> TimerCause:
+def cause_of(timer: Timer) -> TimerCause:
     """Return the original for which this timer stands."""
     if timer.cause is UNSET:
         return TimerCause(timer.id, timer.actor_type, timer.key, timer.body)
     return TimerCause(*decode_untyped(timer.cause))
 
 
-def with_cause(timer: "Timer", cause: TimerCause) -> "Timer":
+def with_cause(timer: Timer, cause: TimerCause) -> Timer:
     """Return the timer, made to stand for this original."""
     if cause == cause_of(timer):
         return timer
@@ -71,13 +71,13 @@ def inherited_cause(actor_type: int, key: bytes, identity: bytes) -> bytes:
     return TimerCause(0, actor_type, key, identity).encode()
 
 
-def due_ns_of(timer: "Timer") -> int:
+def due_ns_of(timer: Timer) -> int:
     """Return the time for which the timer was set."""
     if timer.cause is UNSET:
         return timer.deadline_ns
     return timer.deadline_ns - cause_of(timer).turn_delay_ns
 
 
-def with_utc_offset(run: "Timer", utc_offset_s: int) -> "Timer":
+def with_utc_offset(run: Timer, utc_offset_s: int) -> Timer:
     """Return the run of a schedule, with the offset of its zone."""
     return with_cause(run, cause_of(run)._replace(utc_offset_s=utc_offset_s))

@@ -79,7 +79,7 @@ class Timer:
         """The type and the key of its actor."""
         return self.actor_type, self.key
 
-    def rewritten(self, id: int, body: bytes, rules: Rules) -> "Timer":
+    def rewritten(self, id: int, body: bytes, rules: Rules) -> Timer:
         """Return the same call under another id, or in another encoding."""
         timer = evolve(self, id=id, body=body, cause=msgspec.UNSET)
         if rules.timer_causes_kept:

@@ -45,7 +45,7 @@ class OnBehalf(NamedTuple):
     number: int
 
     @classmethod
-    def of_call(cls, caller: str, position: tuple[int, int], time_ns: int) -> "OnBehalf":
+    def of_call(cls, caller: str, position: tuple[int, int], time_ns: int) -> OnBehalf:
         """The cause of a call that names its caller. Its effects get keys of their own, as those of
         any new command do."""
         return cls(caller, b"%d.%d" % position, time_ns, 0)

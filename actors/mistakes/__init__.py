@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from ..app import App
 
 
-def refuse_mistakes(app: "App") -> None:
+def refuse_mistakes(app: App) -> None:
     """Run all the checks of this folder."""
     code = AppCode(app)
     refuse_stored_constants(app, code)

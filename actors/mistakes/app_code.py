@@ -35,7 +35,7 @@ _syntax = WeakKeyDictionary[FunctionType, Definition | None]()
 class AppCode:
     """The code of one App, as far as its modules have defined it yet."""
 
-    def __init__(self, app: "App") -> None:
+    def __init__(self, app: App) -> None:
         routes = app.commands | app.queries | app.timers
         self.handlers = {route.method.function for route in routes.values()}
         self.handlers |= {route.method.function for route in app.results.values()}
@@ -178,7 +178,7 @@ def place_of_field(cls: type, field: str) -> Place:
     place = place_of(owner)
     try:
         lines, first = inspect.getsourcelines(owner)
-    except (OSError, TypeError, SyntaxError):
+    except OSError, TypeError, SyntaxError:
         return place
     for number, line in enumerate(lines, first):
         if line.partition(":")[0].strip() == field:

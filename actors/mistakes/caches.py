@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 LOOKUPS = frozenset({"at", "all", "count", "exists", "find"})
 
 
-def refuse_cached_state(app: "App", code: AppCode) -> None:
+def refuse_cached_state(app: App, code: AppCode) -> None:
     """That is a method of something mutable, or a function that takes or looks up actors."""
     for cached in filter(is_cache, code.reached):
         function = getattr(cached, "__wrapped__", None)
@@ -56,7 +56,7 @@ def _takes_actor(function: FunctionType) -> bool:
     )
 
 
-def _is_method_of_state(cached: object, app: "App") -> bool:
+def _is_method_of_state(cached: object, app: App) -> bool:
     """A frozen object that compares by value is a complete key for a cache."""
     for cls in app.shapes.classes:
         if is_frozen(cls) and cls.__eq__ is not object.__eq__:

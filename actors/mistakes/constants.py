@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from ..app import App
 
 
-def refuse_stored_constants(app: "App", code: AppCode) -> None:
+def refuse_stored_constants(app: App, code: AppCode) -> None:
     """A field that the app assigns is no constant, whatever its name."""
     for cls in (actor.cls for actor in app.actor_types.values()):
         for field in attrs.fields(cls):
@@ -33,7 +33,7 @@ def refuse_stored_constants(app: "App", code: AppCode) -> None:
             )
 
 
-def _looks_constant(field: "attrs.Attribute[Any]") -> bool:
+def _looks_constant(field: attrs.Attribute[Any]) -> bool:
     default: Any = field.default
     if isinstance(factory := getattr(default, "factory", None), DefaultValue):
         default = factory.original

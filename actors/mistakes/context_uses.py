@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 SENDING_METHODS = ("emit", "send", "post", "start", "set_timer", "schedule", "for_each")
 
 
-def refuse_context_misuse(app: "App", code: AppCode) -> None:
+def refuse_context_misuse(app: App, code: AppCode) -> None:
     """Check the hooks of the stored classes, and each function that names one of the two times."""
     for hook in filter(None, map(hook_of, app.shapes.classes)):
         if hook.function in code.functions:

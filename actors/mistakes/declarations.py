@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from ..app import App
 
 
-def refuse_idle_declarations(app: "App") -> None:
+def refuse_idle_declarations(app: App) -> None:
     """Check the actors and the messages, and all classes inside them."""
     routes = (app.commands | app.queries | app.timers).values()
     requests = {route.message for route in (app.commands | app.queries).values()}
@@ -141,7 +141,7 @@ def _suspect_defaults(cls: type) -> Iterator[tuple[str, Any]]:
     yield from defaults_of(cls).items()
 
 
-def _check_defaults_keep_their_class(cls: type, app: "App") -> None:
+def _check_defaults_keep_their_class(cls: type, app: App) -> None:
     """As `counts: dict[str, int] = defaultdict(int)`."""
     for name, default in defaults_of(cls).items():
         if has_own_behavior(default) and not app.shapes.declares(cls, name, default):

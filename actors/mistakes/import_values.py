@@ -36,7 +36,7 @@ Source = tuple[str, str]
 """The name of a call, and its remedy."""
 
 
-def refuse_import_values(app: "App", code: AppCode) -> None:
+def refuse_import_values(app: App, code: AppCode) -> None:
     """Check the defaults of all that is stored or sent, and the globals that their methods read."""
     kept = code.decoded.copy()
     kept += (base for actor in app.actor_types.values() for base in actor.cls.__mro__[1:])

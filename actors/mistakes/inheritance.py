@@ -29,7 +29,7 @@ INHERITED_OPTIONS = ("creates", "internal", "frees", "leaves")
 ADDRESSING = LOOKUPS | {"for_each", "ask", "query", "send"}
 
 
-def refuse_misleading_inheritance(app: "App", code: AppCode) -> None:
+def refuse_misleading_inheritance(app: App, code: AppCode) -> None:
     """Check the classes that the App lists, and their methods."""
     for route in (app.commands | app.queries | app.timers).values():
         _check_override(route)

@@ -29,7 +29,7 @@ COLLECTIONS = ("list", "set", "frozenset", "tuple", "sorted")
 ADDERS = ("append", "add", "extend", "update")
 
 
-def refuse_keyword_guards(app: "App") -> None:
+def refuse_keyword_guards(app: App) -> None:
     """Check every function that names callers."""
     for function, cls in dict.fromkeys(_functions_of(app)):
         for keyword in sorted(_Returned(cls).by_function(function)):
@@ -40,7 +40,7 @@ def refuse_keyword_guards(app: "App") -> None:
             refuse_new_code(problem, REMEDY, at=function)
 
 
-def _functions_of(app: "App") -> Iterator[tuple[FunctionType, type]]:
+def _functions_of(app: App) -> Iterator[tuple[FunctionType, type]]:
     """Each function, with the class of the actor that it gets."""
     routes = (app.commands | app.queries).values()
     guards = [(route.method.guard, route.actor.cls) for route in routes]

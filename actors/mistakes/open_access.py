@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 RULES = '"owner", "users", a function, or "anyone" if it is public'
 
 
-def refuse_open_access(app: "App", code: AppCode) -> None:
+def refuse_open_access(app: App, code: AppCode) -> None:
     """Check all that the app exposes to pages."""
     web = set(app.web)
     routes = (app.commands | app.queries).values()

@@ -36,7 +36,7 @@ if TYPE_CHECKING:
 STORING_METHODS = ("append", "appendleft", "insert", "setdefault")
 
 
-def refuse_shared_state(app: "App", code: AppCode) -> None:
+def refuse_shared_state(app: App, code: AppCode) -> None:
     """Check each function that a handler may call, and the defaults of the stored classes."""
     for cls in app.shapes.classes:
         _check_factories_do_not_count(cls)

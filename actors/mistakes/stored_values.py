@@ -29,7 +29,7 @@ WITHOUT_IDENTITY = (tuple, frozenset, *(row.cls for row in SCALARS.values() if r
 """A restore makes new instances of these, and of records."""
 
 
-def refuse_changing_values(app: "App", code: AppCode) -> None:
+def refuse_changing_values(app: App, code: AppCode) -> None:
     """Check the actors' defaults, and the app's uses of `is`."""
     for actor in app.actor_types.values():
         _check_defaults(actor.cls)
@@ -40,7 +40,7 @@ def refuse_changing_values(app: "App", code: AppCode) -> None:
             _check_identity_tests(function, code, fields, scalar_fields)
 
 
-def _scalar_fields(app: "App", code: AppCode) -> set[str]:
+def _scalar_fields(app: App, code: AppCode) -> set[str]:
     """The names that are a plain `str` or `int` in each class that has them, stored or not."""
     classes = {*app.shapes.classes, *app.messages.values(), *code.classes}
     bases = {base for cls in classes for base in cls.__mro__}

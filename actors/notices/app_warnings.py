@@ -78,7 +78,7 @@ class ReleaseWarning(UserWarning):
 class Listener:
     """Collects each warning once, inside a `with` block or from `start` on."""
 
-    current: ClassVar["Listener | None"] = None
+    current: ClassVar[Listener | None] = None
 
     def __init__(self) -> None:
         self.known: set[tuple[str, object, object]] = set()
@@ -178,5 +178,5 @@ def place_of(at: Any) -> Place:
     file = getattr(sys.modules.get(getattr(at, "__module__", "")), "__file__", None)
     try:
         return Place(file or UNKNOWN.file, inspect.getsourcelines(at)[1])
-    except (OSError, TypeError, SyntaxError):  # Its source is gone, or has changed.
+    except OSError, TypeError, SyntaxError:  # Its source is gone, or has changed.
         return Place(file or UNKNOWN.file, 0)

@@ -74,7 +74,7 @@ class ActorClass(ABCMeta):
         oldest: int = 0,
         indexes: Iterable[Index] = (),
         removed: str | Iterable[str] = (),
-    ) -> "ActorClass":
+    ) -> ActorClass:
         # attrs makes the class a second time, to give it slots.
         if "__attrs_attrs__" in namespace or _native.ActorBase in bases:
             return super().__new__(cls, name, bases, namespace)

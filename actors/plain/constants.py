@@ -32,7 +32,7 @@ class Constants:
         for record in self._records_in([*roots, *modules]):
             self.by_address[id(record)] = (record,)
 
-    def __deepcopy__(self, _memo: object) -> "Constants":
+    def __deepcopy__(self, _memo: object) -> Constants:
         return self  # Old logs hold the error that a handler got from copying its context.
 
     def _records_in(self, level: list[object]) -> Iterator[object]:

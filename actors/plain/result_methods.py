@@ -70,7 +70,7 @@ def _results_of(effect: type) -> list[type]:
     hint = next((get_args(base)[0] for base in bases), None)
     try:
         results = [*_members(evaluated(hint, vars(sys.modules[effect.__module__]), {}))]
-    except (KeyError, NameError):
+    except KeyError, NameError:
         return []
     return [each for each in results if isinstance(each, type) and each not in (object, Any)]
 

@@ -72,13 +72,13 @@ class BuildRecord:
     """Only in an entry that has a history id."""
 
     @classmethod
-    def read(cls, body: bytes) -> "BuildRecord | None":
+    def read(cls, body: bytes) -> BuildRecord | None:
         """The record in the body of an entry, or None if there is none."""
         return cls._read(bytes(body))
 
     @classmethod
     @lru_cache(4)  # Every slice of a preparation reads two records, which may have megabytes.
-    def _read(cls, body: bytes) -> "BuildRecord | None":
+    def _read(cls, body: bytes) -> BuildRecord | None:
         names, end, rest = body.partition(END_OF_NAMES)
         if not end or len(rest) < _RULES.size:
             return None
@@ -112,14 +112,14 @@ class BuildRecord:
         """Whether this is one of its names. A later leftfold may put another one first."""
         return bool(name) and (name in self.names.split("\n") or name == self.data_name)
 
-    def differs_only_in_data(self, other: "BuildRecord") -> bool:
+    def differs_only_in_data(self, other: BuildRecord) -> bool:
         """Whether a switch between the two is a release of data files. One that also changes the
         cluster version is not, since another leftfold may find other files beside the same code."""
         if not Rules(self.rules).data_releases_undone or self.rules != other.rules:
             return False
         return self.name == other.name and self.data_name != other.data_name
 
-    def name_beside(self, other: "BuildRecord | None") -> str:
+    def name_beside(self, other: BuildRecord | None) -> str:
         """The name that tells this build from the other one."""
         return self.data_name if other and self.differs_only_in_data(other) else self.name
 

@@ -21,7 +21,7 @@ class EntryRules:
     """Under older rules, a deque where none is declared fails its command."""
     encodes_object_keys: bool = True
 
-    def become(self, other: "EntryRules") -> None:
+    def become(self, other: EntryRules) -> None:
         """Take all of another's values."""
         self.rules, self.sorts_sets = other.rules, other.sorts_sets
         self.encodes_deques = other.encodes_deques

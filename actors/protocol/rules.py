@@ -36,7 +36,7 @@ class Rule:
     def __set_name__(self, _: type, name: str) -> None:
         self._name = name
 
-    def __get__(self, rules: "Rules | None", _: type) -> bool:
+    def __get__(self, rules: Rules | None, _: type) -> bool:
         if rules is None:
             return True
         # Hot paths read rules, so the instance keeps the answer, as for a `cached_property`.

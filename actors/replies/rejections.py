@@ -69,7 +69,7 @@ def _codec_in_c(box: type) -> _native.MessageCodec | None:
     """C only saves time, so it must not decide whether a field is sent."""
     try:
         return codec_for(box)
-    except (TypeError, NameError):  # Such as a type that is not defined yet.
+    except TypeError, NameError:  # Such as a type that is not defined yet.
         return None
 
 

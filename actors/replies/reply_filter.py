@@ -40,9 +40,9 @@ class _Place:
 
     records: dict[bytes, Fields] = Factory(dict[bytes, Fields])
     """By encoded tag."""
-    items: "tuple[_Place | None, ...]" = ()
+    items: tuple[_Place | None, ...] = ()
     """One for each position of a tuple, or one for all items."""
-    key_and_value: "tuple[_Place | None, ...]" = ()
+    key_and_value: tuple[_Place | None, ...] = ()
 
 
 class ReplyFilter:

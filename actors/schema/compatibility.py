@@ -306,7 +306,7 @@ def decode_schema(text: bytes, *, only: Selection | None = None) -> Schema:
         schema = msgspec.json.decode(text, type=Schema)
         # This reads every part that is of interest.
         is_valid = kept(schema, schema) == schema and not compare(schema, schema, only=only)
-    except (KeyError, TypeError, ValueError, AttributeError, msgspec.MsgspecError):
+    except KeyError, TypeError, ValueError, AttributeError, msgspec.MsgspecError:
         is_valid = False
     form = schema.get("format")
     if isinstance(form, int) and form > FORMAT:

@@ -46,7 +46,7 @@ def without_subclasses(message: object) -> object:
         return message
     try:
         return _reduced(message, type_info(cls))
-    except (AttributeError, TypeError, RecursionError):
+    except AttributeError, TypeError, RecursionError:
         return message
 
 

@@ -134,11 +134,11 @@ class Code:
         """The app's constant dates and times, and those that it writes in place."""
 
     @classmethod
-    def of(cls, *apps: App | None) -> "Code":
+    def of(cls, *apps: App | None) -> Code:
         """The code of all handlers of these apps."""
         return cls(function for app in apps if app for function in _handlers_of(app))
 
-    def of_route(self, route: Route) -> "Code":
+    def of_route(self, route: Route) -> Code:
         """The part that one handler and its guard may reach."""
         if route not in self._parts:
             functions = [route.method.function]

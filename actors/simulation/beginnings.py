@@ -126,7 +126,7 @@ def gather(walk: Walk, goal: Goal) -> Choices:
             return
 
 
-def _unshare_last_actor(moves: "list[_Move]") -> None:
+def _unshare_last_actor(moves: list[_Move]) -> None:
     asks = [(move, move.step.key) for move in moves if isinstance(move.step, Ask)]
     for move, key in asks:
         if key == asks[-1][1]:
@@ -137,7 +137,7 @@ def _unshare_last_actor(moves: "list[_Move]") -> None:
 class _Move:
     """A step of a way, and the time in this run at which it ends."""
 
-    follower: "_Follower"
+    follower: _Follower
     step: Step
     time_ns: int
     is_shared: bool

@@ -353,5 +353,5 @@ def is_key(value: Key) -> bool:
     """Whether an id could be the key of an actor."""
     try:
         return len(encode_key(type(value), value)) <= ID_BYTES_MAX
-    except (OverflowError, ValueError):
+    except OverflowError, ValueError:
         return False

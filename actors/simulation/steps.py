@@ -49,15 +49,15 @@ class Setup:
     seed: int = DEFAULT_SEED
     """The machine's seed, which is not that of the search."""
     time_ns: int = START_NS
-    given: "tuple[Step, ...]" = ()
+    given: tuple[Step, ...] = ()
     """The steps of a fixture up to the last that its log does not explain. They come before every
     history and are never shrunk, since a part of them could leave an impossible state."""
-    fixture: "tuple[Step, ...]" = ()
+    fixture: tuple[Step, ...] = ()
     """The other steps of the fixture."""
     fixture_entries_count: int = 0
     """The length of the fixture's log. A pause may write that many entries beyond the usual limit."""
 
-    def route_of(self, step: "Ask") -> Route:
+    def route_of(self, step: Ask) -> Route:
         """The route of a command, in the version of the App that it was written for."""
         cls: type = step.message.__class__
         if self.previous is None or self.app.id_of(cls):

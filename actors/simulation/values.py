@@ -315,7 +315,7 @@ _INVALID = object()
 def _built(cls: Any, fields: dict[str, Any]) -> Any:
     try:
         return cls(**fields)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return _INVALID
 
 

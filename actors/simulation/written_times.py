@@ -40,7 +40,7 @@ def _calls_in(code: CodeType) -> list[ast.Call]:
     try:
         source = inspect.getsource(code)
         nodes = list(ast.walk(ast.parse(f"if 1:\n{source}" if source[:1].isspace() else source)))
-    except (OSError, SyntaxError, TokenError):
+    except OSError, SyntaxError, TokenError:
         return []
     keywords = (node for node in nodes if isinstance(node, ast.keyword))
     of_timers = [keyword.value for keyword in keywords if keyword.arg in TIMER_OPTIONS]

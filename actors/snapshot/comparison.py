@@ -58,11 +58,11 @@ class Group:
         return _GROUP.pack(self.bits, self.prefix)
 
     @classmethod
-    def read(cls, body: bytes) -> "Group | None":
+    def read(cls, body: bytes) -> Group | None:
         """The group in the body of a CHECK entry, if there is one."""
         return cls(*_GROUP.unpack(body)) if len(body) == _GROUP.size else None
 
-    def part(self, index: int) -> "Group | None":
+    def part(self, index: int) -> Group | None:
         """The subgroup at this index of the group's table; None if the hash has no more bits."""
         bits = self.bits + GROUP_BITS
         return Group(bits, self.prefix << GROUP_BITS | (index - 1)) if bits < HASH_BITS else None
@@ -72,7 +72,7 @@ class Group:
 class Table:
     """The checksums of one group's subgroups."""
 
-    values: "array[int]" = field(factory=lambda: array("I", bytes(4 * (GROUPS + 1))))
+    values: array[int] = field(factory=lambda: array("I", bytes(4 * (GROUPS + 1))))
     actors: list[tuple[int, int, bytes]] = field(factory=list[tuple[int, int, bytes]])
     """(index, actor type, key) of the actors in it."""
     has_all: bool = True

@@ -175,7 +175,7 @@ class Reader:
                 if self._outdated is not None and kind != Kind.PART:
                     self._upcast()
                 readers[Kind(kind)](payload)
-            except (SnapshotRefused, MemoryError):
+            except SnapshotRefused, MemoryError:
                 raise
             except Exception as error:
                 # The application's classes may raise anything when they are made.

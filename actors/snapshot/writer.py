@@ -60,7 +60,7 @@ def write(
         yield chunk
 
 
-def _chunks(writer: "Writer", chunk_bytes: int) -> Iterator[bytes]:
+def _chunks(writer: Writer, chunk_bytes: int) -> Iterator[bytes]:
     buffer = bytearray()
     digest = records.Digest()
     for record in writer.records():

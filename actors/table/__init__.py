@@ -37,7 +37,7 @@ KEYS, VALUES, ITEMS, POSITIONS = range(4)
 
 
 class _View:
-    _mapping: "Table[Any, Any]"
+    _mapping: Table[Any, Any]
     _part = KEYS
 
     def __iter__(self) -> Iterator[Any]:

@@ -134,7 +134,7 @@ def _is_local(value: datetime) -> bool:
     """Whether its zone ever differs from UTC. One with rules has no offset unless it is given a date."""
     try:
         return value.tzinfo is not None and value.tzinfo.utcoffset(None) != timedelta(0)
-    except (AttributeError, TypeError):
+    except AttributeError, TypeError:
         return True
 
 

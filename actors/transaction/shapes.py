@@ -78,7 +78,7 @@ class Shapes:
             self._value(info)
         self._spread_flags()
 
-    def __deepcopy__(self, _memo: object) -> "Shapes":
+    def __deepcopy__(self, _memo: object) -> Shapes:
         return self  # Old logs hold the error that a handler got from copying its context.
 
     def is_recursive(self, cls: type) -> bool:

@@ -64,10 +64,10 @@ class BuildLoader:
     """The offered build's `decimal` context."""
     _settings: AppSettings = field(factory=AppSettings, init=False)
     """The offered build's settings, while another build is loaded."""
-    _finder: "ArchiveFinder | None" = field(default=None, init=False)
+    _finder: ArchiveFinder | None = field(default=None, init=False)
     """Finds the modules of the build that is loaded instead of the offered one."""
-    _loaded: "ImportedBuild | None" = field(default=None, init=False)
-    _last: "ImportedBuild | None" = field(default=None, init=False)
+    _loaded: ImportedBuild | None = field(default=None, init=False)
+    _last: ImportedBuild | None = field(default=None, init=False)
     """The previous finder. If the next build cannot read the state, this one continues with the
     same modules, since its handlers may import classes from them."""
     _offered_modules: set[str] = field(factory=set[str], init=False)
@@ -105,7 +105,7 @@ class BuildLoader:
         scratch: Path | None = None,
         tried: bool = True,
         last_trial: Path | None = None,
-    ) -> "BuildLoader":
+    ) -> BuildLoader:
         """A loader that offers this App, which was loaded by this name.
 
         If `tried`, a child process loads the App from its packed sources, since what fails there
@@ -246,7 +246,7 @@ class BuildLoader:
             self._unload()
             first = Build((first_name(self.app, self.name.partition(":")[0], schema),))
             sources = archive.pack()
-        except (ImportError, OperatorError):
+        except ImportError, OperatorError:
             self._unload()
             return None
         return BuildRecord(named.text, FIRST, sources) if first.is_same_as(named) else None
@@ -302,7 +302,7 @@ class BuildLoader:
         stored = self.local_files.wanted.keys() - self.omitted
         return {name: path for name, path in self._current_files.items() if name not in stored}
 
-    def _enter(self, finder: "ArchiveFinder") -> None:
+    def _enter(self, finder: ArchiveFinder) -> None:
         """Remove the offered build's modules, and make `import` ask this finder first."""
         archive = finder.archive
         self._modules = _remove_modules(
@@ -397,7 +397,7 @@ class ImportedBuild:
 
     build: Build
     app: App
-    finder: "ArchiveFinder"
+    finder: ArchiveFinder
     classes: list[type]
     """The message classes that its modules have defined."""
     modules: dict[str, ModuleType] = field(factory=dict[str, ModuleType], init=False)

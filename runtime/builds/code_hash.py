@@ -65,7 +65,7 @@ EXAMPLES = f"{OWN}.actors.examples."
 INSTALLED = frozenset(("site-packages", "dist-packages"))
 
 
-def code_hash(app: App, module: str | None = None, code: "Code | None" = None) -> str:
+def code_hash(app: App, module: str | None = None, code: Code | None = None) -> str:
     """The hash of an app's code. `module` is the module of the `App` object, if it is hashed too.
     Afterwards `code` holds the modules that were hashed."""
     code = code or Code()
@@ -176,7 +176,7 @@ def roots_of(package: str) -> list[ImportRoot]:
     """Where the sources of a top-level package or module are. It is not imported."""
     try:
         spec = find_spec(package)
-    except (ImportError, ValueError):
+    except ImportError, ValueError:
         return []
     if spec is None:
         return []
@@ -200,7 +200,7 @@ class AppModule:
         parts = self.name.split(".")
         return parts if self.file.name == "__init__.py" else parts[:-1]
 
-    def sibling(self, name: str) -> "AppModule | None":
+    def sibling(self, name: str) -> AppModule | None:
         """The module that this one imports by that name, if it belongs to the app."""
         file = None if name.partition(".")[0] in ("", OWN) else self.root.find(name)
         return None if file is None else AppModule(name, file, self.root)
@@ -346,5 +346,5 @@ def statements_in(file: Path) -> list[ast.stmt]:
             warnings.simplefilter("ignore")
             parsed = ast.parse(source)
             return significant(parsed.body, parsed)
-    except (SyntaxError, ValueError, RecursionError, MemoryError):
+    except SyntaxError, ValueError, RecursionError, MemoryError:
         return [ast.Expr(ast.Constant(source))]

@@ -175,7 +175,7 @@ def _words(file: Path) -> Iterator[str]:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             tree = ast.parse(file.read_bytes())
-    except (SyntaxError, ValueError, RecursionError, MemoryError):
+    except SyntaxError, ValueError, RecursionError, MemoryError:
         return
     for node in ast.walk(tree):
         text = node.value if isinstance(node, ast.Constant) else None

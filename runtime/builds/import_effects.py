@@ -89,7 +89,7 @@ class DjangoState:
     settings: object = None
     registry: dict[str, Any] | None = None
 
-    def activate(self, own: Collection[str] = ()) -> "DjangoState":
+    def activate(self, own: Collection[str] = ()) -> DjangoState:
         """Give Django this state, and return the one that it had. A new registry keeps the models of
         libraries, which are not imported again, but not those of the modules `own`."""
         variable = os.environ.pop(DJANGO_VARIABLE, None)

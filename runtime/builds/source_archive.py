@@ -56,7 +56,7 @@ class DecimalContext:
     traps: tuple[str, ...] = ("DivisionByZero", "InvalidOperation", "Overflow")
 
     @classmethod
-    def current(cls) -> "DecimalContext":
+    def current(cls) -> DecimalContext:
         """The settings of this thread."""
         now = decimal.getcontext()
         traps = tuple(sorted(trap.__name__ for trap, is_set in now.traps.items() if is_set))
@@ -113,7 +113,7 @@ class SourceArchive:
     @classmethod
     def of(
         cls, app: App, name: str, directory: Path = Path("."), code: Code | None = None
-    ) -> "SourceArchive":
+    ) -> SourceArchive:
         """The modules of an App that was loaded by this name. `code` has them, if they have been
         hashed already. Raises OperatorError if one has no source."""
         code = code or Code()
@@ -148,7 +148,7 @@ class SourceArchive:
         local_files = find_data_files(code.sources, directory, imported.files)
         return cls(name, modules, dict(settings_of(app).values), extras, local_files)
 
-    def with_files(self, bytes_max: int) -> tuple["SourceArchive", list[str]]:
+    def with_files(self, bytes_max: int) -> tuple[SourceArchive, list[str]]:
         """This archive with as many of its data files as fit, and the names of the others. Raises
         OperatorError if there are some, and the sources alone are too large."""
         if not self.local_files.wanted:
@@ -172,7 +172,7 @@ class SourceArchive:
                 )
         return evolve(self, extras=evolve(self.extras, files=files)), omitted
 
-    def with_first_parts(self) -> "SourceArchive":
+    def with_first_parts(self) -> SourceArchive:
         """The same application with leftfold's apps as in the first release, for those that have
         changed since. first_parts.json.xz has their modules."""
         with lzma.open(Path(__file__).parent / "first_release/first_parts.json.xz") as file:
@@ -202,7 +202,7 @@ class SourceArchive:
 
     @classmethod
     @lru_cache(2)  # The entry that activates a build asks several times, while clients wait.
-    def unpack(cls, packed: bytes) -> "SourceArchive":
+    def unpack(cls, packed: bytes) -> SourceArchive:
         """Read what `pack` has written."""
         first = zlib.decompressobj()
         app, modules, *settings = json.loads(first.decompress(packed))

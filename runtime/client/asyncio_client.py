@@ -66,8 +66,8 @@ class Client(ClusterClient):
     """
 
     _link: Connection | None = field(default=None, init=False)
-    _runner: "asyncio.Task[None] | None" = field(default=None, init=False)
-    _reaction: "asyncio.Task[Any] | None" = field(default=None, init=False)
+    _runner: asyncio.Task[None] | None = field(default=None, init=False)
+    _reaction: asyncio.Task[Any] | None = field(default=None, init=False)
     """The task of an async `on_restore`. The event loop holds only a weak reference to it."""
     _loop: asyncio.AbstractEventLoop | None = field(default=None, init=False)
     _opened: asyncio.Event = field(factory=asyncio.Event, init=False)
@@ -217,7 +217,7 @@ class Client(ClusterClient):
         """
         limit_s = self.deadline_s if deadline_s is None else deadline_s
 
-        def start(per_command: bool) -> AsyncGenerator[None, None]:
+        def start(per_command: bool) -> AsyncGenerator[None]:
             loop = self._running_loop()
             batch.deadline_s = inf if per_command else loop.time() + limit_s
 
@@ -346,7 +346,7 @@ class Client(ClusterClient):
 
     async def resolve(
         self,
-        request: "int | Unknown",
+        request: int | Unknown,
         key: Key | None = None,
         command: Command[Any] | None = None,
         *,
@@ -392,7 +392,7 @@ class Client(ClusterClient):
         key: Key | None = None,
         after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
-    ) -> AsyncGenerator[Event[Any], None]: ...
+    ) -> AsyncGenerator[Event[Any]]: ...
     @overload
     def subscribe(
         self,
@@ -402,7 +402,7 @@ class Client(ClusterClient):
         key: Key | None = None,
         after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
-    ) -> AsyncGenerator[Event[M], None]: ...
+    ) -> AsyncGenerator[Event[M]]: ...
     def subscribe(
         self,
         *,
@@ -411,7 +411,7 @@ class Client(ClusterClient):
         key: Key | None = None,
         after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
-    ) -> AsyncGenerator[Event[Any], None]:
+    ) -> AsyncGenerator[Event[Any]]:
         """Iterate over the events after a position, each once and in order, even across reconnects:
         `async for event in client.subscribe(actor=Account, key="alice"): ...`.
 
@@ -458,7 +458,7 @@ class Client(ClusterClient):
         self._runner = asyncio.create_task(self._run())
         self._runner.add_done_callback(self._ended)
 
-    def _ended(self, runner: "asyncio.Task[None]") -> None:
+    def _ended(self, runner: asyncio.Task[None]) -> None:
         """Restart the connection task if an exception ended it."""
         if runner.cancelled() or self._closing or self.session.dead is not None:
             return

@@ -139,7 +139,7 @@ class BlockingClient(ClusterClient):
                 self._close_session()
             if self._socket is not None:
                 self._drop()
-        except (AttributeError, TypeError):
+        except AttributeError, TypeError:
             pass  # `__init__` has failed, or the interpreter has already cleared the modules.
 
     def close(self) -> None:
@@ -357,7 +357,7 @@ class BlockingClient(ClusterClient):
 
     def resolve(
         self,
-        request: "int | Unknown",
+        request: int | Unknown,
         key: Key | None = None,
         command: Command[Any] | None = None,
         *,
@@ -392,7 +392,7 @@ class BlockingClient(ClusterClient):
         after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
         silence_s: float | None = None,
-    ) -> Generator[Event[Any], None, None]: ...
+    ) -> Generator[Event[Any]]: ...
     @overload
     def events(
         self,
@@ -403,7 +403,7 @@ class BlockingClient(ClusterClient):
         after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
         silence_s: float | None = None,
-    ) -> Generator[Event[M], None, None]: ...
+    ) -> Generator[Event[M]]: ...
     def events(
         self,
         *,
@@ -413,7 +413,7 @@ class BlockingClient(ClusterClient):
         after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
         silence_s: float | None = None,
-    ) -> Generator[Event[Any], None, None]:
+    ) -> Generator[Event[Any]]:
         """Iterate over the events after a position (`after=None` yields only new events):
         `for event in client.events(actor=Account, key="alice"): ...`.
 
@@ -423,7 +423,7 @@ class BlockingClient(ClusterClient):
         turns, deadline = self._one_thread(), self._deadline(silence_s)
         wanted = EventFilter.of(actor, key, message, all_private=all_private)
 
-        def subscribe() -> Generator[Event[Any], None, None]:
+        def subscribe() -> Generator[Event[Any]]:
             subscription = self.session.subscribe(
                 wanted.actor_type,
                 wanted.key,
@@ -448,7 +448,7 @@ class BlockingClient(ClusterClient):
 
     def _events(
         self, wanted: EventFilter, subscription: Subscription, silence_s: float | None
-    ) -> Generator[Event[Any], None, None]:
+    ) -> Generator[Event[Any]]:
         subscriptions = self.session.subscriptions
         try:
             yield cast(Any, None)  # Consumed by `events`, so that an unread stream is cleaned up.

@@ -104,15 +104,15 @@ class ClusterClient:
     """How long a replica may be silent before another one is tried."""
     keep: bool = field(default=False, kw_only=True)
     """Leave the session open in the cluster when the client is closed, to resume it later."""
-    authority: "Path | str | None" = field(default=None, kw_only=True)
+    authority: Path | str | None = field(default=None, kw_only=True)
     """The PEM file of the CA that signed the replicas' certificates. Setting it enables TLS."""
     token: str = field(default="", kw_only=True, repr=False)
     """The token, if the replicas require one."""
     caller: str = field(default="", kw_only=True)
     """The caller's identity, which handlers see as `context.caller`. A call may override it."""
-    history: "Recorder | Path | str | None" = field(default=None, kw_only=True)
+    history: Recorder | Path | str | None = field(default=None, kw_only=True)
     """A file in which to record all calls as JSON lines, for a consistency checker."""
-    on_restore: "Callable[[], object] | None" = field(default=None, kw_only=True)
+    on_restore: Callable[[], object] | None = field(default=None, kw_only=True)
     """Set this callback to let the client reconnect after the cluster is restored from a backup. It
     is called once the client has reconnected."""
     _recorder: Recorder | None = field(default=None, init=False)
@@ -177,7 +177,7 @@ class ClusterClient:
     @classmethod
     def connect(
         cls,
-        to: "str | Iterable[str | Address]" = "127.0.0.1:7700",
+        to: str | Iterable[str | Address] = "127.0.0.1:7700",
         *,
         session: bytes | None = None,
         cluster: bytes = frames.ANY_CLUSTER,
@@ -525,7 +525,7 @@ class ClusterClient:
             return overloaded(is_query=False)
         return Disconnected(f"the command was not sent. {cause}" if cause else NOT_SENT)
 
-    def _take_unresolved(self, request: "int | Unknown") -> tuple[int, Request | None]:
+    def _take_unresolved(self, request: int | Unknown) -> tuple[int, Request | None]:
         """The number that `resolve` was given, and the command if this client has sent it."""
         number = request.request if isinstance(request, Unknown) else request
         if isinstance(request, Unknown) and request.session_id:

@@ -61,7 +61,7 @@ from .request import Request
 
 if TYPE_CHECKING:
     # A plain `Event` is an `Event[Any]`. Python itself knows such defaults from 3.13 on.
-    from typing_extensions import TypeVar as TypeVarWithDefault
+    from typing import TypeVar as TypeVarWithDefault
 
     M_co = TypeVarWithDefault("M_co", default=Any, covariant=True)
 else:
@@ -130,7 +130,7 @@ class Call:
         request.call = self
         return request
 
-    def result(self, reply: "frames.Reply | frames.Answer") -> Any:
+    def result(self, reply: frames.Reply | frames.Answer) -> Any:
         """Return the reply object, or raise the error that the reply reports."""
         if reply.status == Status.UNKNOWN_MESSAGE:
             raise unknown_message(reply, self.message)
@@ -140,11 +140,11 @@ class Call:
             raise failure_of(reply)
         return self.decode(reply)
 
-    def outcome(self, reply: "frames.Reply | frames.Answer | bytes") -> Any:
+    def outcome(self, reply: frames.Reply | frames.Answer | bytes) -> Any:
         """`result`, for a reply in either of the forms in which a request stores it."""
         return self.result(frame_of(reply))
 
-    def decode(self, reply: "frames.Reply | frames.Answer") -> Any:
+    def decode(self, reply: frames.Reply | frames.Answer) -> Any:
         """The reply object."""
         decoders = _reply_decoders(self.message)
         decode = decoders.get(reply.message_id, decoders.get(None) if reply.message_id else None)
@@ -166,7 +166,7 @@ class Call:
             raise
 
 
-def frame_of(reply: "frames.Reply | frames.Answer | bytes") -> "frames.Reply | frames.Answer":
+def frame_of(reply: frames.Reply | frames.Answer | bytes) -> frames.Reply | frames.Answer:
     """The frame of `Request.reply`."""
     frame = frames.decode(reply) if isinstance(reply, bytes) else reply
     assert isinstance(frame, frames.Reply | frames.Answer)
@@ -187,7 +187,7 @@ class Route(NamedTuple):
     message_id: int
     version: int
     key_type: str
-    codec: "_native.MessageCodec | None"
+    codec: _native.MessageCodec | None
     encode: Callable[[Any], bytes]
     """Encodes what `codec` cannot."""
     readers: Readers
@@ -355,7 +355,7 @@ def _reader(cls: type) -> ReaderEntry:
 
 
 @lru_cache(maxsize=4096)
-def _native_codec(cls: type) -> "_native.MessageCodec | None":
+def _native_codec(cls: type) -> _native.MessageCodec | None:
     try:
         return codec_for(cls)
     except NameError:  # A field's type is not defined yet.
@@ -407,7 +407,7 @@ def _problem_of_event(error: Unreadable) -> str:
     )
 
 
-def _how_to_skip(position: "frames.Position") -> str:
+def _how_to_skip(position: frames.Position) -> str:
     text = ".".join(map(str, position))
     return f"To skip event {text}, subscribe again with `after=error.position`"
 
@@ -450,7 +450,7 @@ class EventFilter:
         message: type | tuple[type, ...] | None = None,
         *,
         all_private: bool = True,
-    ) -> "EventFilter":
+    ) -> EventFilter:
         """Build the filter from the caller's arguments."""
         messages = () if message is None else message if isinstance(message, tuple) else (message,)
         declared = None if actor is None else _declaration_of(actor)
@@ -500,7 +500,7 @@ class EventFilter:
             self.readers.update({None: None, POST: (0, lambda _: NotImplemented)})
         return ids.get(self.actor_name, self.actor_type)
 
-    def wants(self, frame: "frames.EventFrame") -> bool:
+    def wants(self, frame: frames.EventFrame) -> bool:
         """Whether the event's message is one of those that the caller named. Posts never are."""
         return frame.message_id in self.decoders if self.decoded_only else frame.message_id != POST
 
@@ -534,9 +534,7 @@ class EventFilter:
             elif self.wants(item):
                 yield self.event(item, cluster_id)
 
-    def event(
-        self, frame: "frames.EventFrame", cluster_id: bytes = frames.ANY_CLUSTER
-    ) -> Event[Any]:
+    def event(self, frame: frames.EventFrame, cluster_id: bytes = frames.ANY_CLUSTER) -> Event[Any]:
         """The event object of a frame."""
         position = position_in(cluster_id, frame.position)
         decode = self.decoders.get(frame.message_id)

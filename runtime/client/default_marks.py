@@ -58,7 +58,7 @@ def _field_names(cls: type) -> tuple[str, ...]:
     return tuple(field.name for field in in_constructor_order(cls))
 
 
-def _default_entry(cls: type, field: "attrs.Attribute[Any]") -> bytes:
+def _default_entry(cls: type, field: attrs.Attribute[Any]) -> bytes:
     default = _constant_default(field)
     # A renamed field travels under its former name, which C does not read with a mark.
     if default is attrs.NOTHING or field.name in former_names_of(cls):
@@ -69,13 +69,13 @@ def _default_entry(cls: type, field: "attrs.Attribute[Any]") -> bytes:
         object.__setattr__(sample, each.name, default if each.name == field.name else None)
     try:
         entries = _decode_entries(encode(sample))
-    except (TypeError, ValueError, msgspec.MsgspecError):
+    except TypeError, ValueError, msgspec.MsgspecError:
         return b""  # No message holds this default, but calls that pass a value work.
     name = field.name
     return encode(name) + bytes(entries[name]) if name in entries else b""
 
 
-def _constant_default(field: "attrs.Attribute[Any]") -> object:
+def _constant_default(field: attrs.Attribute[Any]) -> object:
     """NOTHING for an app's own factory, which may have side effects, or a new value each time."""
     default: Any = field.default
     if not isinstance(default, cast(type, attrs.Factory)):

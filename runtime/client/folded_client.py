@@ -149,7 +149,7 @@ class FoldedClient:
         key: Key | None = None,
         after: Position | None = OLDEST_RETAINED,
         all_private: bool = False,
-    ) -> AsyncGenerator[Event[Any], None]:
+    ) -> AsyncGenerator[Event[Any]]:
         check_position(after)
         wanted = EventFilter.of(actor, key, message, all_private=all_private)
         now = self._position()
@@ -177,7 +177,7 @@ class FoldedClient:
             is_new = start == OLDEST_RETAINED or event.position > start
             return is_new and is_visible(event, frame) and wanted.wants(frame)
 
-        async def events() -> AsyncGenerator[Event[Any], None]:
+        async def events() -> AsyncGenerator[Event[Any]]:
             async for event in self._all_events():
                 if is_wanted(event, frame := _frame_of(event)):
                     yield wanted.event(frame, CLUSTER)
@@ -199,7 +199,7 @@ class FoldedClient:
 
     async def _send_all(
         self, batch: _Batch, pairs: Iterable[Any] | AsyncIterable[Any], caller: str | None
-    ) -> AsyncGenerator[None, None]:
+    ) -> AsyncGenerator[None]:
         if batch.is_stopped:
             return
         async for item in pairs if isinstance(pairs, AsyncIterable) else _as_async(pairs):
@@ -213,7 +213,7 @@ class FoldedClient:
             if batch.is_stopped:
                 return
 
-    async def _all_events(self) -> AsyncGenerator[FoldedEvent, None]:
+    async def _all_events(self) -> AsyncGenerator[FoldedEvent]:
         taken = 0
         while True:
             self._check_open()
@@ -238,6 +238,6 @@ def _frame_of(event: FoldedEvent) -> EventFrame:
     return EventFrame(*header, key, event.body, event.version)
 
 
-async def _as_async(items: Iterable[Any]) -> AsyncGenerator[Any, None]:
+async def _as_async(items: Iterable[Any]) -> AsyncGenerator[Any]:
     for item in items:
         yield item

@@ -52,7 +52,7 @@ def _first_process() -> int:
 class Recording:
     """One operation that was invoked."""
 
-    recorder: "Recorder"
+    recorder: Recorder
     process: int
     f: str
     key: Key

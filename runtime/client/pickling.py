@@ -26,11 +26,11 @@ OPTIONS = (
     "on_restore",
 )
 COPIES_MAX = 64
-_copies: "dict[bytes, ClusterClient]" = {}
+_copies: dict[bytes, ClusterClient] = {}
 """The blocking clients that this process has unpickled, by the session of their originals."""
 
 
-def recipe_for(client: "ClusterClient", authority: Path | None) -> "Callable[[], ClusterClient]":
+def recipe_for(client: ClusterClient, authority: Path | None) -> Callable[[], ClusterClient]:
     """A function that can be pickled, and that creates a client like this one."""
     if isinstance(client.history, Recorder):
         raise TypeError("a client with a Recorder cannot be pickled: pass a path as `history`")
@@ -40,7 +40,7 @@ def recipe_for(client: "ClusterClient", authority: Path | None) -> "Callable[[],
     return partial(connect, addresses, cluster=client.cluster_id, authority=authority, **options)
 
 
-def shared_copy(original: bytes, create: "Callable[[], ClusterClient]") -> "ClusterClient":
+def shared_copy(original: bytes, create: Callable[[], ClusterClient]) -> ClusterClient:
     """This process's copy of the client with that session, or a new one if it was closed."""
     client = _copies.get(original)
     if client is None or client.session.dead is not None:

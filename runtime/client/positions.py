@@ -28,7 +28,7 @@ class ClusterPosition(tuple[int, int, int]):
         return f"{self.cluster_id.hex()}:{self[0]}.{self[1]}.{self[2]}"
 
     @staticmethod
-    def parse(text: str) -> "ClusterPosition":
+    def parse(text: str) -> ClusterPosition:
         """Rebuild a position from its `text` string. Raises ValueError if it is invalid."""
         match = _TEXT.fullmatch(text.strip())
         if match is None or max(int(match[3]), int(match[4])) > END_OF_INDEX:

@@ -127,7 +127,7 @@ class ServiceClient:
     _client: Client | None = field(default=None, init=False)
     _last: Client | None = field(default=None, init=False)
     """The last client that was open, which knows the current members."""
-    _main: "ServiceClient | None" = field(default=None, init=False)
+    _main: ServiceClient | None = field(default=None, init=False)
     """The client from which this one first learns the cluster and its members."""
     cluster_id: bytes = field(default=ANY_CLUSTER, init=False)
     _connecting: asyncio.Lock = field(factory=asyncio.Lock, init=False)
@@ -146,7 +146,7 @@ class ServiceClient:
         is_enlarged = client is not None and client.session.frame_bytes_max >= FRAME_BYTES_MAX
         return MESSAGE_BYTES_MAX if is_enlarged else OUTSIDE_BYTES_MAX
 
-    def with_own_session(self) -> "ServiceClient":
+    def with_own_session(self) -> ServiceClient:
         """Another client of the same cluster, for any event loop. It leaves reports to this one."""
         other = ServiceClient(self.addresses, _ignore_report, self.patience_s, self.credentials)
         other._main = self
@@ -222,7 +222,7 @@ class ServiceClient:
                 raise OperatorError(
                     f"The cluster refuses: {error}. Set LEFTFOLD_TOKEN to one with the role worker."
                 ) from None
-            except (Overloaded, QueryOverloaded):
+            except Overloaded, QueryOverloaded:
                 await asyncio.sleep(RETRY_S)  # The cluster is there, so this is no outage.
             except DiskFull as error:  # A new connection would be accepted, and fare no better.
                 if not is_query:

@@ -61,7 +61,7 @@ class Subscription:
     live: bool = False
     behind: bool = False
     """There are more events, to be asked for when the queue is empty."""
-    events: "deque[frames.EventFrame]" = field(factory=deque["frames.EventFrame"])
+    events: deque[frames.EventFrame] = field(factory=deque["frames.EventFrame"])
     error: Exception | None = None
     caller: bytes = b""
     all_private: bool = False
@@ -185,7 +185,7 @@ class Subscriptions:
             self._ask(subscription)
         return None
 
-    def next_events(self, subscription: Subscription) -> "deque[frames.EventFrame]":
+    def next_events(self, subscription: Subscription) -> deque[frames.EventFrame]:
         """Take all queued events. If there are none, raises what ended the stream.
 
         If the cluster has more, they are requested now, and arrive while the reader handles these.

@@ -16,11 +16,11 @@ class WindowQueue:
     """The queue of one window. `room` returns how many more requests it takes."""
 
     room: Callable[[], int]
-    _queue: "deque[asyncio.Future[None]]" = field(factory=deque["asyncio.Future[None]"], init=False)
+    _queue: deque[asyncio.Future[None]] = field(factory=deque["asyncio.Future[None]"], init=False)
     _granted: int = field(default=0, init=False)
     """Callers that were let in and have not run yet."""
 
-    async def take(self, over: "asyncio.Future[Any]") -> None:
+    async def take(self, over: asyncio.Future[Any]) -> None:
         """Wait until there is room, which the caller must use at once. If `over` is done before,
         raise its error."""
         while self._queue or self.room() - self._granted <= 0:
@@ -38,7 +38,7 @@ class WindowQueue:
                 if self.room() > 0:
                     return
 
-    def _give_up(self, turn: "asyncio.Future[None]") -> None:
+    def _give_up(self, turn: asyncio.Future[None]) -> None:
         if turn.done():
             self._granted -= 1
         turn.cancel()

@@ -81,7 +81,7 @@ class Assembly:
 
     def __init__(
         self,
-        startup: "Startup",
+        startup: Startup,
         recovered: slots.Recovered,
         offered: BuildRecord,
         raft: Raft,

@@ -80,10 +80,10 @@ class PeerMessages:
     first_difference: FirstDifference
     clocks: MemberClocks = field(init=False)
     """Startup sets it: it sends its requests through this object."""
-    repair: "StateRepair" = field(init=False)
+    repair: StateRepair = field(init=False)
     network: Network = field(init=False)
     windows: Windows = field(init=False)
-    placement: "LeaderPlacement" = field(init=False)
+    placement: LeaderPlacement = field(init=False)
     preparations: Preparations = field(init=False)
     """Also set by Startup."""
     leader_commit: LeaderCommit = field(init=False)

@@ -36,7 +36,7 @@ class RaftTrace:
     clock: Clock
 
     @classmethod
-    def open(cls, path: Path, clock: Clock) -> "RaftTrace":
+    def open(cls, path: Path, clock: Clock) -> RaftTrace:
         """Open the file to append to it. Raises OperatorError if that fails."""
         try:
             return cls(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC), clock)

@@ -41,7 +41,7 @@ RECENT_BYTES = 32 * 1024 * 1024
 CHUNK_BYTES = 128 * 1024
 
 
-def start_consensus(wiring: Wiring, running_command: RunningCommand) -> "Startup":
+def start_consensus(wiring: Wiring, running_command: RunningCommand) -> Startup:
     """The process as it is until the journal and logic have reported."""
     return Startup(
         wiring.config,

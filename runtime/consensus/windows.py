@@ -31,7 +31,7 @@ class Allowance:
     entries: int
     body_bytes: int
 
-    def widened(self, round_trip_ns: int, limits: TransportLimits) -> "Allowance":
+    def widened(self, round_trip_ns: int, limits: TransportLimits) -> Allowance:
         """Add what travels during a round trip, as far as the peer's ring can take it at once."""
         round_trip_ms = round_trip_ns // NS_PER_MS
         entries = self.entries + round_trip_ms * ENTRIES_PER_MS

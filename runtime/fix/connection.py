@@ -48,11 +48,11 @@ NO_ROOM = "The venue has no room for messages: log on again later"
 class Connection(asyncio.BufferedProtocol):
     """It lives until its session has heard of its end, which may be after the socket has closed."""
 
-    acceptor: "Acceptor"
+    acceptor: Acceptor
     id: int
     conversation: Conversation = field(init=False)
     address: str = field(default="", init=False)
-    task: "asyncio.Task[None]" = field(init=False)
+    task: asyncio.Task[None] = field(init=False)
     _transport: asyncio.Transport = field(init=False)
     _bucket: Bucket = field(init=False)
     """Limits what is read."""
@@ -61,7 +61,7 @@ class Connection(asyncio.BufferedProtocol):
     _batch_max: int = field(default=FIRST_BATCH, init=False)
     _times: MessageTimes = field(init=False)
     _transcript: Transcript | None = field(default=None, init=False)
-    _previous: "Connection | None" = field(default=None, init=False)
+    _previous: Connection | None = field(default=None, init=False)
     """The same member's connection that is still ending."""
     _credentials: Credentials | None = field(default=None, init=False)
     _rate: int = field(default=0, init=False)

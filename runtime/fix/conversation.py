@@ -540,7 +540,7 @@ def _number_in(values: dict[int, str]) -> int | None:
     """MsgSeqNum; None if it is missing or malformed."""
     try:
         return read_value(int, values[Tag.MSG_SEQ_NUM])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

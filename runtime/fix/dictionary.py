@@ -51,7 +51,7 @@ CHECKS: dict[str, Callable[[str], object]] = {
 class Part:
     """A message, or the entry of a group."""
 
-    tags: dict[int, "Part | None"] = field(factory=dict[int, "Part | None"])
+    tags: dict[int, Part | None] = field(factory=dict[int, "Part | None"])
     """In order. The count of a group has the group's entry."""
     required: list[int] = field(factory=list[int])
 
@@ -68,7 +68,7 @@ class Dictionary:
     _components: dict[str, ElementTree.Element] = field(factory=dict[str, ElementTree.Element])
 
     @classmethod
-    def read(cls, path: Path) -> "Dictionary":
+    def read(cls, path: Path) -> Dictionary:
         """Raises OperatorError."""
         dictionary = cls()
         try:

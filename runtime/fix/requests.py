@@ -78,13 +78,13 @@ class Request:
     """Whether it must wait for its turn. Otherwise it acts at once, and may leave its number unused."""
     fallback: Command[int] | None = None
     """What is sent instead while the cluster runs a build of release 0.2, which lacks the command."""
-    logon: "Logon | None" = None
+    logon: Logon | None = None
     resend: tuple[int, int] | None = None
     complaint: str = ""
     """What the operator should hear of it."""
     read_s: float | None = None
     """When it was read, by the monotonic clock; None if it only uses up a message's number."""
-    outcome: "Outcome" = "ok"
+    outcome: Outcome = "ok"
     """What the metrics count it as."""
 
 

@@ -63,7 +63,7 @@ def listen_address(peer_address: str) -> tuple[str, int]:
         if not is_loopback(resolved):
             _bind(resolved, 0, "--peer-address").close()
             return resolved, port
-    except (OSError, UnicodeError, OperatorError):
+    except OSError, UnicodeError, OperatorError:
         pass
     return bindable_host(ANY_HOST), port
 
@@ -115,7 +115,7 @@ def _require_local_clients(host: str) -> None:
     require_diagnostics()
 
 
-def require_certificates(config: ReplicaConfig, peers: Iterable[str]) -> "TlsFiles | None":
+def require_certificates(config: ReplicaConfig, peers: Iterable[str]) -> TlsFiles | None:
     """The TLS files that the configuration names, or None if it names none and needs none.
 
     Raises OperatorError if other machines could connect without TLS. `peers` are the addresses of
@@ -153,7 +153,7 @@ def _bind(host: str, port: int, option: str) -> socket.socket:
     return bound
 
 
-def _resolve(host: str, port: int) -> "tuple[int, int, int, str, tuple[Any, ...]]":
+def _resolve(host: str, port: int) -> tuple[int, int, int, str, tuple[Any, ...]]:
     host = bindable_host(host)
     return socket.getaddrinfo(host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)[0]
 

@@ -69,11 +69,11 @@ DRAIN = Struct("<IHH").pack(8, lib.WIRE_DRAIN, 0)
 class ClientProtocol(Protocol):
     """A protocol that clients may speak besides leftfold's own (client_protocol.h)."""
 
-    def add_to(self, gateway: "CData", limits: GatewayLimits) -> int:
+    def add_to(self, gateway: CData, limits: GatewayLimits) -> int:
         """Add the protocol to the gateway, and return its number there."""
         ...
 
-    def add_peer(self, gateway: "CData", number: int, serves: str, resp: str) -> None:
+    def add_peer(self, gateway: CData, number: int, serves: str, resp: str) -> None:
         """Record another replica's addresses for leftfold clients and Redis clients."""
         ...
 
@@ -107,11 +107,11 @@ class Gateway:
     spin_ns: int = 0
     spins_only_after_replies: bool = field(default=False, kw_only=True)
     clock: Callable[[], int] = Clock().monotonic_ns
-    peers: "Peers | None" = None
+    peers: Peers | None = None
     """The links to other replicas. They must use the same `descriptors` as the gateway."""
-    tls: "ssl.SSLContext | None" = None
+    tls: ssl.SSLContext | None = None
     """The TLS context for clients; None: clients connect without TLS."""
-    certificates: "Certificates | None" = None
+    certificates: Certificates | None = None
     """Where the context came from, if its files may be renewed."""
     descriptors: PythonSockets = field(factory=PythonSockets)
     protocols: tuple[tuple[socket.socket, ClientProtocol], ...] = ()
@@ -132,10 +132,10 @@ class Gateway:
     _protocols_by_number: dict[int, ClientProtocol] = field(
         init=False, factory=dict[int, ClientProtocol]
     )
-    _tls_clients: "TlsClients | None" = field(init=False, default=None)
-    _native: "CData" = field(init=False, repr=False)
-    _report: "CData" = field(init=False, repr=False)
-    _loop: "CData" = field(init=False, repr=False)
+    _tls_clients: TlsClients | None = field(init=False, default=None)
+    _native: CData = field(init=False, repr=False)
+    _report: CData = field(init=False, repr=False)
+    _loop: CData = field(init=False, repr=False)
     _latencies: list[Histogram] = field(init=False, factory=list[Histogram])
     """The C loop writes to this histogram; the reference keeps it mapped."""
     _drain_requested: bool = field(init=False, default=False)
@@ -175,7 +175,7 @@ class Gateway:
         self._watch(self.descriptors.fileno(), lib.WATCH_PYTHON_SOCKETS)
         self._watch(self.doorbell.fileno(), lib.WATCH_DOORBELL)
 
-    def _register_peer(self, hello: "Hello") -> None:
+    def _register_peer(self, hello: Hello) -> None:
         self.tokens.add_keys(hello.keys)
         self._offer_keys()
         for number, protocol in self._protocols_by_number.items():
@@ -201,7 +201,7 @@ class Gateway:
         """How many times `ingress` became full, so that the gateway stopped reading clients."""
         return self._loop.pauses
 
-    def _new_loop(self, frame_bytes: int) -> "CData":
+    def _new_loop(self, frame_bytes: int) -> CData:
         loop = ffi.new("struct loop *")
         loop.calls = SHM_TABLE
         loop.doorbell = ffi.cast("struct doorbell *", self.doorbell.handle)
@@ -392,7 +392,7 @@ class Gateway:
                     f"limit of {limit:,}. {remedy}."
                 )
 
-    def _use_certificates(self, certificates: "Certificates") -> None:
+    def _use_certificates(self, certificates: Certificates) -> None:
         assert self._tls_clients is not None
         self._tls_clients.context = certificates.clients
         if self.peers is not None:
@@ -454,7 +454,7 @@ class Gateway:
             self._publish(self.counters)
 
 
-def _native_limits(limits: GatewayLimits, identity: Identity) -> "CData":
+def _native_limits(limits: GatewayLimits, identity: Identity) -> CData:
     assert len(identity.cluster_id) == 16
     converted = ffi.new("struct gateway_limits *")
     for name in (

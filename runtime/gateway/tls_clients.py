@@ -50,7 +50,7 @@ class TlsConnection:
         """Read once from the client, and decrypt. Raises OSError, StreamBroken."""
         try:
             data = self.client.recv(READ_BYTES)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         if data:
             self.to_plain += self.stream.receive(data)
@@ -62,7 +62,7 @@ class TlsConnection:
         """Read once from the C code, and encrypt. Raises OSError."""
         try:
             data = self.plain.recv(READ_BYTES)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
         if not data:
             self.plain_ended = True
@@ -100,7 +100,7 @@ def _send(sock: socket.socket, waiting: bytearray) -> None:
     while waiting:
         try:
             del waiting[: sock.send(waiting)]
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return
 
 
@@ -110,7 +110,7 @@ class TlsClients:
 
     context: ssl.SSLContext
     descriptors: PythonSockets
-    gateway: "CData"
+    gateway: CData
     trusts: Callable[[int], bool] | None = None
     """See `Gateway.trusts`."""
     failed: int = field(default=0, init=False)
@@ -122,7 +122,7 @@ class TlsClients:
         for _ in range(count):
             try:
                 client, _ = listener.accept()
-            except (BlockingIOError, ConnectionAbortedError, InterruptedError):
+            except BlockingIOError, ConnectionAbortedError, InterruptedError:
                 return False
             try:
                 plain, adopted = socket.socketpair()

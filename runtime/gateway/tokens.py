@@ -82,7 +82,7 @@ CONTROLS = {
 }
 
 
-def write_tokens(limits: "CData", tokens: Sequence[Token], keys: MemberKeys) -> None:
+def write_tokens(limits: CData, tokens: Sequence[Token], keys: MemberKeys) -> None:
     """Fill in the part of a `struct gateway_limits` that authorization.c reads."""
     limits.tokens_count = len(tokens)
     for index, token in enumerate(tokens):
@@ -139,7 +139,7 @@ class Tokens:
         """All tokens. If two share a secret, the later one, from the file, takes precedence."""
         return *self.fixed, *self.from_file
 
-    def poll(self, gateway: "CData", now_ns: int) -> None:
+    def poll(self, gateway: CData, now_ns: int) -> None:
         """Report the audited requests, and reload a changed file. Call it several times a second."""
         self.report_audited(gateway)
         if now_ns >= self._repeats_due_ns:
@@ -175,7 +175,7 @@ class Tokens:
         if self.keys.merge(encoded):
             self.report({"member_keys": self.keys.encode().hex()})
 
-    def answer_challenges(self, gateway: "CData", serves: str) -> None:
+    def answer_challenges(self, gateway: CData, serves: str) -> None:
         """Prove to the clients that have asked that this is the member which advertises `serves`."""
         report = lib.gateway_report(gateway)
         tokens = [*(token.secret for token in self.active), NO_TOKEN]
@@ -187,7 +187,7 @@ class Tokens:
         report.challenged = 0
         lib.gateway_flush(gateway)
 
-    def report_audited(self, gateway: "CData") -> None:
+    def report_audited(self, gateway: CData) -> None:
         """Collect and report the requests that authorization.c has recorded."""
         report = lib.gateway_report(gateway)
         records: list[dict[str, Any]] = []

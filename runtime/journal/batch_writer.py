@@ -44,8 +44,8 @@ class BatchWriter:
     """The time at which the last batch was durable."""
     sent: bool = field(default=True, init=False)
     """Whether `persisted` had space for the last PERSISTED."""
-    _batch: "CData" = field(init=False, repr=False)
-    _limits: "CData" = field(init=False, repr=False)
+    _batch: CData = field(init=False, repr=False)
+    _limits: CData = field(init=False, repr=False)
     _metrics: list[object] = field(factory=list[object], init=False, repr=False)
     """References that keep the metrics mapped while C writes to them."""
 

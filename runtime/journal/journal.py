@@ -149,7 +149,7 @@ class Journal:
         has_peers: Callable[[bytes], bool] | None = None,
         founding: bool = False,
         acknowledged: Acknowledged | None = None,
-    ) -> "Journal":
+    ) -> Journal:
         """Open or create the journal in `directory`. On return everything in it is durable.
 
         `covered` is the newest snapshot; the module docstring says how it is checked.
@@ -178,7 +178,7 @@ class Journal:
         *,
         segment_bytes: int = SEGMENT_BYTES,
         disk: Disk | None = None,
-    ) -> "Journal":
+    ) -> Journal:
         """Create an empty log that continues after a snapshot, for a replica that never voted.
 
         Raises the same errors as `open`.
@@ -186,7 +186,7 @@ class Journal:
         journal = cls(directory, owner, segment_bytes, disk or Disk())
         return journal._opening(lambda: journal._create(snapshot))
 
-    def _opening(self, step: Callable[[], None]) -> "Journal":
+    def _opening(self, step: Callable[[], None]) -> Journal:
         directory = self.directory
         assert self.segment_bytes % BLOCK_BYTES == 0
         try:

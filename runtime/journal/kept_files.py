@@ -50,7 +50,7 @@ def read_kept(directory: Path) -> KeptState | None:
     """The kept state in this directory; None if it is not that of one. Raises OSError."""
     try:
         return msgspec.json.decode((directory / RECORD_NAME).read_bytes(), type=KeptState)
-    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
+    except FileNotFoundError, NotADirectoryError, msgspec.DecodeError:
         return None
 
 

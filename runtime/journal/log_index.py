@@ -39,7 +39,7 @@ class Inconsistent(Exception):
     """A slot does not fit the log before it."""
 
 
-def _indexes() -> "array[int]":
+def _indexes() -> array[int]:
     return array("Q")
 
 
@@ -61,14 +61,14 @@ class LogIndex:
     """(index of the SKIP entry, index and ordinal of the skipped command)."""
     configurations: list[tuple[int, bytes]] = field(factory=list[tuple[int, bytes]])
     """(index, body) of the entries that change the membership."""
-    place_indexes: "array[int]" = field(factory=_indexes)
-    place_segments: "array[int]" = field(factory=_indexes)
-    place_offsets: "array[int]" = field(factory=_indexes)
+    place_indexes: array[int] = field(factory=_indexes)
+    place_segments: array[int] = field(factory=_indexes)
+    place_offsets: array[int] = field(factory=_indexes)
     truncations: int = 0
     """How often the log was truncated. After each, positions that a reader remembers are
     invalid."""
     _order_broken: bool = field(default=True, init=False)
-    _fold: "CData" = field(
+    _fold: CData = field(
         factory=lambda: ffi.new("struct wire_fold *"), init=False, eq=False, repr=False
     )
 

@@ -151,17 +151,17 @@ class JournalProcess:
     _batch_writer: BatchWriter = field(init=False)
     _durable: bytes = field(default=b"", init=False)
     """The last PERSISTED slot, until `persisted` has space for it. A later one replaces it."""
-    _reports: "deque[bytes]" = field(factory=lambda: deque[bytes](), init=False)
+    _reports: deque[bytes] = field(factory=lambda: deque[bytes](), init=False)
     """Other slots for which `persisted` had no space yet."""
     _answer: bytes | bytearray = field(default=b"", init=False)
     """A piece of an answer for which `read` had no space yet."""
     _ends: Ends = field(init=False)
     _inputs: Inputs = field(init=False)
-    _requests: "deque[Request | ReadChunk | bytes]" = field(
+    _requests: deque[Request | ReadChunk | bytes] = field(
         factory=lambda: deque[Request | ReadChunk | bytes](), init=False
     )
     """What is still to be sent on `read`. Bytes are a further part of RECOVERED."""
-    _restores: "deque[Restoring]" = field(factory=lambda: deque[Restoring](), init=False)
+    _restores: deque[Restoring] = field(factory=lambda: deque[Restoring](), init=False)
     snapshot_receiver: SnapshotReceiver = field(init=False)
     snapshot_sender: SnapshotSender = field(init=False)
     _chunk: bytes | None = field(default=None, init=False)

@@ -109,7 +109,7 @@ class SegmentHeader:
         return bytes(block)
 
     @classmethod
-    def decode(cls, block: Buffer) -> "SegmentHeader":
+    def decode(cls, block: Buffer) -> SegmentHeader:
         """Read the first block of a segment. Raises BadHeader or LaterVersion."""
         if len(block) < BLOCK_BYTES:
             raise BadHeader(f"the segment header is cut off after {len(block)} bytes")

@@ -50,7 +50,7 @@ class Note:
     voted_for: int
 
     @classmethod
-    def read(cls, directory: Path) -> "Note | None":
+    def read(cls, directory: Path) -> Note | None:
         """Read the note next to the segments, if there is one."""
         return read_side_file(directory / NOTE_NAME, cls)
 
@@ -58,7 +58,7 @@ class Note:
         """Write the note durably. It replaces an older one."""
         replace(directory / NOTE_NAME, json.dumps(asdict(self)).encode())
 
-    def with_older(self, older: "Note | None") -> "Note":
+    def with_older(self, older: Note | None) -> Note:
         """Combine this note with an older one whose damage is not repaired yet."""
         if older is None:
             return self

@@ -354,7 +354,7 @@ def list_segments(directory: Path) -> list[tuple[int, Path]]:
     OperatorError if the directory cannot be read."""
     try:
         paths = list(directory.iterdir())  # `glob` would find nothing without permission.
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return []
     except OSError as error:
         raise unusable(directory, error) from error
@@ -377,7 +377,7 @@ def read_side_file(path: Path, kind: Callable[..., _Result]) -> _Result | None:
         return kind(**json.loads(path.read_bytes()))
     except FileNotFoundError:
         return None
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         raise CorruptJournal(path, 0, "it does not hold what the replica wrote") from None
 
 

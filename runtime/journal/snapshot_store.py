@@ -95,7 +95,7 @@ class SnapshotStore:
     """Called with the snapshots or the segments that newer snapshots have made obsolete."""
 
     @classmethod
-    def open(cls, directory: Path, owner: Owner, *, disk: Disk | None = None) -> "SnapshotStore":
+    def open(cls, directory: Path, owner: Owner, *, disk: Disk | None = None) -> SnapshotStore:
         """Open or create the store. This checks all CRCs of the two newest snapshots.
 
         Raises OperatorError (ForeignSnapshot, NewerFormat, or if a file cannot be read).

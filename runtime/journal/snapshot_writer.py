@@ -179,8 +179,8 @@ class SnapshotWriter:
     """If not, the owner calls `step`."""
     written_bytes: int = field(default=0, init=False)
     """The bytes of the current snapshot written so far."""
-    _requests: "queue.SimpleQueue[_Request]" = field(init=False)
-    _outcomes: "queue.SimpleQueue[Outcome]" = field(init=False)
+    _requests: queue.SimpleQueue[_Request] = field(init=False)
+    _outcomes: queue.SimpleQueue[Outcome] = field(init=False)
     _wake: int = field(init=False)
     _thread: threading.Thread = field(init=False)
     _failure: BaseException | None = field(default=None, init=False)

@@ -50,11 +50,11 @@ class BacklogReports:
     _warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
     _backlog_warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
 
-    def ignore(self, machine: "Machine") -> None:
+    def ignore(self, machine: Machine) -> None:
         """Forget the effects that a replay has given up: they were reported when that happened."""
         machine.state.timers.effects.newly_given_up.clear()
 
-    def poll(self, machine: "Machine") -> None:
+    def poll(self, machine: Machine) -> None:
         """Call it between entries."""
         state = machine.state
         if newly_given_up := state.timers.effects.newly_given_up:
@@ -69,7 +69,7 @@ class BacklogReports:
         with reporting("The report of what waits"):
             self._send(machine, now_ns)
 
-    def _send(self, machine: "Machine", now_ns: int) -> None:
+    def _send(self, machine: Machine, now_ns: int) -> None:
         state, streams = machine.state, machine.state.streams
         counts = count_effects(machine.app, state)
         summary = {
@@ -131,7 +131,7 @@ def _hold_fields(state: State, hold: Hold) -> Fields:
     }
 
 
-def _lacks_method(machine: "Machine", id: int) -> bool:
+def _lacks_method(machine: Machine, id: int) -> bool:
     """Whether some actor starts effects of this class, and never learns how they end."""
     routes = (route for route in machine.app.results.values() if route.message_id == id)
     return any(route.method.function is ignore_result for route in routes)

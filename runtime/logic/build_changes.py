@@ -48,7 +48,7 @@ class FormerBuild:
     indexes: Indexes | None
 
     @classmethod
-    def of(cls, machine: Machine) -> "FormerBuild":
+    def of(cls, machine: Machine) -> FormerBuild:
         return cls(machine.state.build, machine.app, machine.state, machine.indexes)
 
 

@@ -50,6 +50,6 @@ class LocalFiles:
         try:
             schema = decode_schema((self.app_directory / SAVED_NAME).read_bytes())
             check_saved(schema)
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return schema

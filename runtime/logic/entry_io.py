@@ -38,7 +38,7 @@ class EntryIO:
     acknowledged: memoryview
     """The word of acknowledged.py."""
     costs: RequestCosts
-    io: "CData" = field(init=False, repr=False)
+    io: CData = field(init=False, repr=False)
     source: int = field(init=False)
     """The address of `io`, for the machine."""
     _metrics: list[object] = field(factory=list[object], init=False, repr=False)

@@ -47,7 +47,7 @@ class Tally:
     unreported: set[str] = field(factory=set[str])
     _due_ns: dict[str, int] = field(factory=dict[str, int])
 
-    def collect(self, failures: "Failures", machine: "Machine") -> None:
+    def collect(self, failures: Failures, machine: Machine) -> None:
         """Add what the machine has recorded."""
         self.counts.update(failures.counts)
         for failure in sorted(failures.unreported.values(), key=lambda f: (f.index, f.ordinal)):
@@ -103,7 +103,7 @@ class FailureReports:
     _warnings_due_ns: int = field(default=0, init=False)
     _breakpoints_due_ns: dict[Place, int] = field(factory=dict[Place, int], init=False)
 
-    def is_pending(self, machine: "Machine") -> bool:
+    def is_pending(self, machine: Machine) -> bool:
         """Whether a report is pending."""
         timers = machine.state.timers
         return bool(
@@ -119,7 +119,7 @@ class FailureReports:
             or len(timers.dropped_timers) != self._dropped_timers
         )
 
-    def ignore(self, machine: "Machine") -> None:
+    def ignore(self, machine: Machine) -> None:
         """Forget the failures of a replayed entry: they were reported when they happened."""
         BREAKPOINTS.skipped.clear()
         machine.failures.raised.clear()
@@ -136,13 +136,13 @@ class FailureReports:
                 tally.unreported.discard(handler)
                 self._has_expired = True
 
-    def collect(self, machine: "Machine") -> None:
+    def collect(self, machine: Machine) -> None:
         """Take over the machine's failures, which a restore would lose."""
         self._failures.collect(machine.failures, machine)
         self._drops.collect(machine.drops, machine)
         self.ignore(machine)
 
-    def poll(self, machine: "Machine") -> None:
+    def poll(self, machine: Machine) -> None:
         """Report what has failed since the last report, unless that was a moment ago."""
         if machine.failures.raised:
             with reporting("The report to the error tracker"):
@@ -157,7 +157,7 @@ class FailureReports:
         with reporting("The report of failed handlers"):
             self._send(machine, now_ns)
 
-    def _track(self, failures: "Failures") -> None:
+    def _track(self, failures: Failures) -> None:
         is_leader = self.is_leader()
         while failures.raised:
             handler, position, module, description, stack = failures.raised.popleft()
@@ -178,7 +178,7 @@ class FailureReports:
                 with reporting("The report of a breakpoint"):
                     self.report({"breakpoint": {"place": str(place), "position": where}})
 
-    def _warn(self, machine: "Machine", listener: Listener) -> None:
+    def _warn(self, machine: Machine, listener: Listener) -> None:
         if (now_ns := self.clock_ns()) < self._warnings_due_ns:
             return
         self._warnings_due_ns = now_ns + TRACEBACK_NS  # In case the report is lost.
@@ -205,7 +205,7 @@ class FailureReports:
                 failed = _query_line(handler, self._failed_queries[handler])
                 self.report({"warning": f"{failed}: {one_line(answer)}"})
 
-    def _send(self, machine: "Machine", now_ns: int) -> None:
+    def _send(self, machine: Machine, now_ns: int) -> None:
         self.collect(machine)
         self._report_queries(machine.failures.queries, now_ns)
         self._postponed = _count_postponed(machine)
@@ -235,7 +235,7 @@ class FailureReports:
             self.report({"warning": _drop_text(drop)})
 
 
-def _count_postponed(machine: "Machine") -> int:
+def _count_postponed(machine: Machine) -> int:
     # Tools import this file too, and need no machine.
     from ...actors.machine.jobs.timer_jobs import count_postponed
 
@@ -252,7 +252,7 @@ def _drop_text(drop: Fields) -> str:
     )
 
 
-def _fields_of(failure: "Failure", machine: "Machine") -> Fields:
+def _fields_of(failure: Failure, machine: Machine) -> Fields:
     error = f"{failure.error}: {failure.message}" if failure.message else failure.error
     return {
         "handler": failure.handler,

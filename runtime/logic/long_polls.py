@@ -100,7 +100,7 @@ class LongPolls:
             return False
         try:
             request = DECODERS[number](bytes(query[COMMAND.size + key_length :]))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return False
         if isinstance(request, ReadyEffects):
             wanted = _Effects(tuple(request.message_ids), frozenset(request.full_hosts or ()))

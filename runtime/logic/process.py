@@ -153,7 +153,7 @@ class Logic:
     slow_calls: SlowCalls = field(factory=SlowCalls, kw_only=True)
     swept: int = field(default=0, init=False)
     """The last sweep that consensus was told of."""
-    digests: "array[int]" = field(factory=lambda: array("I"), init=False)
+    digests: array[int] = field(factory=lambda: array("I"), init=False)
     digests_first: int = field(default=0, init=False)
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
     uncollected_bytes: int = field(default=0, init=False)

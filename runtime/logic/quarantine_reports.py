@@ -33,7 +33,7 @@ class QuarantineReports:
     reported: int = field(default=0, init=False)
     next_ns: int = field(default=0, init=False)
 
-    def poll(self, machine: "Machine") -> None:
+    def poll(self, machine: Machine) -> None:
         """Report the actors that were quarantined since the last report."""
         count = len(machine.state.quarantined)
         if count == self.reported:
@@ -48,7 +48,7 @@ class QuarantineReports:
             self.report({"quarantined": {"count": count, "new": new, "newest": _newest(machine)}})
 
 
-def _newest(machine: "Machine") -> list[dict[str, Any]]:
+def _newest(machine: Machine) -> list[dict[str, Any]]:
     quarantined = machine.state.quarantined
     return [
         {

@@ -60,7 +60,7 @@ class RecentOutputs:
 
     def digests(
         self, index: int, *, with_sources: bool = False, handlers_forbid: bool = True
-    ) -> "array[int] | None":
+    ) -> array[int] | None:
         """Digests of an applied entry's outputs up to the end of each ordinal, chained from 0;
         None: not kept any more. `with_sources`: the last byte of each is an `OutputOrigin`.
         `handlers_forbid`: whether that rule holds, so that FORBIDDEN may come from an actor."""
@@ -81,9 +81,9 @@ class RecentOutputs:
         self,
         index: int,
         run: bytes | bytearray,
-        digests: "array[int]",
+        digests: array[int],
         from_actors: tuple[Status, ...],
-    ) -> "array[int]":
+    ) -> array[int]:
         timers = self.timers(index)
         digests.extend([digests[-1] if digests else 0] * (len(timers) - len(digests)))
         sources = bytearray(len(digests))
@@ -103,7 +103,7 @@ class RecentOutputs:
         )
 
 
-def by_ordinal(index: int, run: bytes | bytearray) -> "array[int]":
+def by_ordinal(index: int, run: bytes | bytearray) -> array[int]:
     """The digest after each ordinal of an entry; an ordinal without outputs has that of the one
     before it."""
     values = array("I")

@@ -44,7 +44,7 @@ class ReplayDigests:
     """The routes of the commands that the last difference was found among."""
     _skips: set[tuple[int, int]] = field(factory=set[tuple[int, int]], init=False)
     """The skipped commands whose SKIP entry is still to come."""
-    _digests: "array[int]" = field(
+    _digests: array[int] = field(
         factory=lambda: array("I", bytes(4 * (slots.DISTANCE_MAX + 1))), init=False
     )
     _bodies: deque[tuple[int, App, bytes]] = field(

@@ -148,7 +148,7 @@ def publish_fill(
 
 
 def record_reached(
-    waiting: "deque[tuple[int, int]] | deque[tuple[int, int, bytes, int]]",
+    waiting: deque[tuple[int, int]] | deque[tuple[int, int, bytes, int]],
     through: int,
     now_ns: int,
     histogram: Histogram,

@@ -28,7 +28,7 @@ class Build:
     """Operators see the first name. The first release expects the last one."""
 
     @classmethod
-    def read(cls, text: str | bytes | memoryview) -> "Build":
+    def read(cls, text: str | bytes | memoryview) -> Build:
         """Parse the names from a string or from the body of an entry, where a zero byte ends them
         (actors/protocol/build_record.py). Accepts any bytes."""
         if not isinstance(text, str):
@@ -61,7 +61,7 @@ class Build:
         match = FIRST.fullmatch(self.first_text())
         return match and f"{match[2]}.{match[3]}"
 
-    def with_entropy(self) -> "Build":
+    def with_entropy(self) -> Build:
         """This build with one more name, which tells leaders that it uses `context.secure_rng`."""
         return self._with_suffix(ENTROPY)
 
@@ -70,7 +70,7 @@ class Build:
         """Whether `with_entropy` made it."""
         return any(name.endswith(ENTROPY) for name in self.names)
 
-    def with_screening(self) -> "Build":
+    def with_screening(self) -> Build:
         """This build with one more name, which tells leaders that logic may object to it
         (actors/machine/upgrade/predicting/screening.py)."""
         return self._with_suffix(SCREENING)
@@ -80,12 +80,12 @@ class Build:
         """Whether `with_screening` made it."""
         return any(name.endswith(SCREENING) for name in self.names)
 
-    def with_data(self, files_hash: str) -> "Build":
+    def with_data(self, files_hash: str) -> Build:
         """This build with one more name, which also covers its data files. It stays the same build,
         and keeps its first and its last name."""
         return self._with_suffix(f"+{files_hash}") if files_hash else self
 
-    def _with_suffix(self, suffix: str) -> "Build":
+    def _with_suffix(self, suffix: str) -> Build:
         first, *rest = self.names
         return Build((first, first + suffix, *(rest or [first])))
 
@@ -94,22 +94,22 @@ class Build:
         """The name that covers its data files; empty if it has none."""
         return name_with_data(self.names)
 
-    def can_run(self, logged: "Build") -> bool:
+    def can_run(self, logged: Build) -> bool:
         """Whether this is the code that a log has named, with its data files if it names any."""
         return self.strictly_matches(logged) and logged.data in ("", self.data)
 
-    def is_same_as(self, other: "Build") -> bool:
+    def is_same_as(self, other: Build) -> bool:
         """Return whether the two have a name in common."""
         return not self._hashes().isdisjoint(other._hashes())
 
-    def strictly_matches(self, other: "Build") -> bool:
+    def strictly_matches(self, other: Build) -> bool:
         """Like `is_same_as`, but a name of the form FIRST counts only if one of the two has no
         other. It misses modules that are imported by computed names, such as Django's settings."""
         if self.is_first or other.is_first:
             return self.is_same_as(other)
         return any(name in other.names for name in self.names if not FIRST.fullmatch(name))
 
-    def followed_by(self, named: "Build") -> "Build":
+    def followed_by(self, named: Build) -> Build:
         """Return the active build after a TERM_START entry that names `named`.
 
         `self` is the build that was active before it. A leader may name one build in two entries,

@@ -25,7 +25,7 @@ class BuildOffer:
     has_sources: bool = False
 
     @classmethod
-    def read(cls, text: str) -> "BuildOffer":
+    def read(cls, text: str) -> BuildOffer:
         """Parse an offer. Accepts any text."""
         match = FIRST_LINE.match(text)
         if match is None:

@@ -246,7 +246,7 @@ class Activation:
     index: int
 
     @classmethod
-    def unpack(cls, frame: bytes) -> "Activation":
+    def unpack(cls, frame: bytes) -> Activation:
         return cls(ACTIVATION.unpack_from(frame)[3])
 
     def pack(self) -> bytes:

@@ -61,7 +61,7 @@ _ASK_CULPRIT = struct.Struct("<IHHQQ")
 _CULPRIT = struct.Struct("<IHHQ")
 
 
-def pack_digests(first: int, digests: "array[int]") -> bytes:
+def pack_digests(first: int, digests: array[int]) -> bytes:
     """A DIGESTS slot with the digests after the entries from `first` on."""
     length = _DIGESTS.size + 4 * len(digests)
     head = _DIGESTS.pack(length, slots.DIGESTS, 0, first)
@@ -140,7 +140,7 @@ def unpack_ask_ordinals(slot: memoryview) -> int:
     return index
 
 
-def pack_ordinals(index: int, digests: "array[int] | None") -> Iterator[bytes]:
+def pack_ordinals(index: int, digests: array[int] | None) -> Iterator[bytes]:
     """Yield the ORDINALS slots that answer. `digests` is None if logic no longer has them."""
     if digests is None:
         yield _ORDINALS.pack(_ORDINALS.size, slots.ORDINALS, _LAST | _GONE, index, 0)

@@ -48,7 +48,7 @@ def json_object(line: str) -> dict[str, Any] | None:
     text = line.removeprefix(REPLAY_MARK)
     try:
         fields = msgspec.json.decode(text, type=dict[str, Any])
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return fields if text == line else fields | {"leftfold_replay": True}
 

@@ -54,7 +54,7 @@ class MemberKeys:
     _keys: dict[bytes, bytes] = field(repr=False)
 
     @classmethod
-    def decode(cls, encoded: bytes = b"") -> "MemberKeys":
+    def decode(cls, encoded: bytes = b"") -> MemberKeys:
         """The keys that `encode` wrote, or a new key if there are none."""
         return cls(_by_id(encoded) or _by_id(secrets.token_bytes(KEY_BYTES)))
 

@@ -259,7 +259,7 @@ def _entries(run: memoryview, index: int) -> Iterator[tuple[int, int, int, int, 
         at = end
 
 
-def set_layouts(layouts: "CData") -> None:
+def set_layouts(layouts: CData) -> None:
     """Write the layouts into an array of `struct message_layout`, for C (raft_messages.h)."""
     tails = {"": lib.MESSAGE_NO_TAIL, "entries": lib.MESSAGE_ENTRIES}
     for layout in LAYOUTS:

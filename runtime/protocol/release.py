@@ -26,12 +26,12 @@ class Release:
     python: str | None = None
 
     @classmethod
-    def running(cls) -> "Release":
+    def running(cls) -> Release:
         """The versions of leftfold and Python that this process runs."""
         return cls(VERSION, "{}.{}.{}".format(*sys.version_info))
 
     @classmethod
-    def read(cls, text: str) -> "Release":
+    def read(cls, text: str) -> Release:
         """Parse what `str` returns; later releases may append to it. Accepts any text."""
         match = TEXT.match(text)
         return cls(match[1], match[2]) if match else cls()
@@ -49,12 +49,12 @@ class Installation:
     """A checksum of the installed libraries and their versions; None if it is not known."""
 
     @classmethod
-    def read(cls, text: str) -> "Installation":
+    def read(cls, text: str) -> Installation:
         """Parse what `str` returns. Accepts any text."""
         match = LIBRARIES.search(text)
         return cls(Release.read(text), match and match[1])
 
-    def differs_from(self, other: "Installation") -> bool:
+    def differs_from(self, other: Installation) -> bool:
         """Whether their Pythons or their libraries are known to differ."""
         pairs = (self.release.python, other.release.python), (self.libraries, other.libraries)
         return any(ours and theirs and ours != theirs for ours, theirs in pairs)

@@ -52,7 +52,7 @@ class ReplayVerdict:
         return slots.pack_text(slots.REPLAY_VERDICT, self.finding, _INDEX.pack(self.index) + text)
 
     @classmethod
-    def unpack(cls, tag: int, slot: memoryview) -> "ReplayVerdict":
+    def unpack(cls, tag: int, slot: memoryview) -> ReplayVerdict:
         """Read the slot."""
         (index,) = _INDEX.unpack_from(slot, slots.HEADER_BYTES)
         text = bytes(slot[slots.HEADER_BYTES + _INDEX.size :])

@@ -32,9 +32,15 @@ durability and the choice of snapshot are in runtime/journal/snapshot_store.py.
 import errno
 import os
 import struct
-import sys
 import zlib
 from collections.abc import Callable, Iterator
+from compression.zstd import (
+    CompressionParameter,
+    DecompressionParameter,
+    ZstdCompressor,
+    ZstdDecompressor,
+    ZstdError,
+)
 from hashlib import blake2b
 from pathlib import Path
 from types import TracebackType
@@ -44,23 +50,6 @@ from attrs import define, evolve, field, frozen
 
 from ..errors import CorruptSnapshot, ForeignSnapshot, NewerFormat, OperatorError
 from .build_names import Build
-
-if sys.version_info >= (3, 14):
-    from compression.zstd import (
-        CompressionParameter,
-        DecompressionParameter,
-        ZstdCompressor,
-        ZstdDecompressor,
-        ZstdError,
-    )
-else:
-    from backports.zstd import (
-        CompressionParameter,
-        DecompressionParameter,
-        ZstdCompressor,
-        ZstdDecompressor,
-        ZstdError,
-    )
 
 VERSION = 1
 MAGIC = b"LFSNAPSH"
@@ -138,7 +127,7 @@ class SnapshotHeader:
         return bytes(block)
 
     @classmethod
-    def decode(cls, block: bytes, path: Path) -> "SnapshotHeader":
+    def decode(cls, block: bytes, path: Path) -> SnapshotHeader:
         """Read the first block of `path`. Raises CorruptSnapshot or NewerFormat."""
         if len(block) < HEADER_BLOCK_BYTES:
             raise CorruptSnapshot(path, len(block), "the file ends within the header")
@@ -225,7 +214,7 @@ class Encoder:
     _compressor: ZstdCompressor = field(init=False)
     _chunks: int = field(default=0, init=False)
     _content_bytes: int = field(default=0, init=False)
-    _digest: "blake2b" = field(init=False)
+    _digest: blake2b = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self._seed = self.head.seed
@@ -263,7 +252,7 @@ class _Reader:
     offset: int = 0
 
     @classmethod
-    def open(cls, path: Path) -> "_Reader":
+    def open(cls, path: Path) -> _Reader:
         try:
             return cls(path, path.open("rb", buffering=0))
         except OSError as error:

@@ -40,11 +40,11 @@ class Acknowledged:
         return (index & _LOW) << 32 | digest
 
     @classmethod
-    def read(cls, directory: Path) -> "Acknowledged":
+    def read(cls, directory: Path) -> Acknowledged:
         """The stored word; empty if the file is missing or damaged."""
         try:
             return cls(Counters.read(directory / NAME)[LOGIC].counters[WORD])
-        except (OSError, ShmError, KeyError):
+        except OSError, ShmError, KeyError:
             return cls()
 
     def digest_of(self, index: int) -> int:

@@ -57,7 +57,7 @@ class LogTime:
     """1 while log time runs at half speed, else 0. C computes log time from these three."""
 
     @classmethod
-    def start_term(cls, now_ns: int, last_log_ns: int, wall: WallTime) -> "LogTime":
+    def start_term(cls, now_ns: int, last_log_ns: int, wall: WallTime) -> LogTime:
         """Start log time for a new term. The log ends at `last_log_ns`, or is empty (0)."""
         log_time = cls(max(last_log_ns, wall.earliest_ns), now_ns)
         log_time.follow(now_ns, wall)

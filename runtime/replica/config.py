@@ -108,7 +108,7 @@ class TransportLimits:
         assert self.segment_bytes >= 4 * self.persist_bytes // 2
 
     @classmethod
-    def smallest(cls) -> "TransportLimits":
+    def smallest(cls) -> TransportLimits:
         """The smallest rings that are valid. The tests for deadlocks (I12) use them."""
         return cls(
             frame_bytes_max=1 * KIB,
@@ -146,7 +146,7 @@ class GatewayLimits:
     flush_ns: int = 2 * NS_PER_S
 
     @classmethod
-    def of(cls, limits: TransportLimits) -> "GatewayLimits":
+    def of(cls, limits: TransportLimits) -> GatewayLimits:
         """Take the shared limits from `limits`, and use defaults for the rest."""
         return cls(
             connections_max=limits.connections_max,
@@ -337,7 +337,7 @@ class ReplicaConfig:
         return json.dumps(attrs.asdict(self), default=str)
 
     @classmethod
-    def from_json(cls, text: str) -> "ReplicaConfig":
+    def from_json(cls, text: str) -> ReplicaConfig:
         """Decode what `to_json` encoded."""
         fields: dict[str, Any] = json.loads(text)
         fields["limits"] = TransportLimits(**fields["limits"])

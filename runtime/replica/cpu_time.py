@@ -25,7 +25,7 @@ def core_wait_ns(pid: int) -> int:
     """How long a process has been ready to run, but had no core; 0 if the kernel does not say."""
     try:
         return int(Path(f"/proc/{pid}/schedstat").read_bytes().split()[1])
-    except (OSError, IndexError):
+    except OSError, IndexError:
         return 0
 
 

@@ -76,7 +76,7 @@ class Identity:
         return (json.dumps(fields, indent=2) + "\n").encode()
 
     @classmethod
-    def from_json(cls, text: bytes) -> "Identity":
+    def from_json(cls, text: bytes) -> Identity:
         """Decode. Raises KeyError, TypeError or ValueError for what `to_json` did not write."""
         fields: dict[str, Any] = json.loads(text)
         cluster_id = bytes.fromhex(fields["cluster_id"])

@@ -219,7 +219,7 @@ class Traffic:
     def load_bytes(self) -> int:
         return max(self.bytes_in, self.bytes)
 
-    def is_burst_after(self, before: "Traffic") -> bool:
+    def is_burst_after(self, before: Traffic) -> bool:
         return self.is_concurrent and self.bytes >= max(BURST_BYTES, 2 * before.bytes)
 
 
@@ -299,7 +299,7 @@ class Placement:
     @classmethod
     def of(
         cls, name: str, replica_id: int, *, local: bool = False, local_peers: bool = False
-    ) -> "Placement":
+    ) -> Placement:
         """Create the placement for a profile; see `profile_for`. Raises OperatorError."""
         cores = tuple(sorted(os.sched_getaffinity(0)))
         usable = usable_cores()

@@ -37,7 +37,7 @@ class SettingsFile:
     tables: dict[str, Any] = field(factory=dict[str, Any])
 
     @classmethod
-    def find(cls, given_path: Path | None = None, directory: Path = Path(".")) -> "SettingsFile":
+    def find(cls, given_path: Path | None = None, directory: Path = Path(".")) -> SettingsFile:
         """Read the given file, or else the one in LEFTFOLD_CONFIG, or else the one in the
         directory."""
         explicit = given_path or os.environ.get(FILE_VARIABLE)

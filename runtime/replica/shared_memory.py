@@ -36,7 +36,7 @@ class SharedMemory:
     eventfd: int = -1
 
     @classmethod
-    def create(cls, config: ReplicaConfig, generation: int) -> "SharedMemory":
+    def create(cls, config: ReplicaConfig, generation: int) -> SharedMemory:
         """Create the segments and the gateway's eventfd of a generation."""
         memory = cls()
         try:
@@ -77,7 +77,7 @@ class SharedMemory:
         names = (BELLS, *(row.name for row in (*consumed, *produced)))
         return {name: self.segments[name].descriptor for name in names}
 
-    def attach(self, process: str, generation: int) -> "Attachment":
+    def attach(self, process: str, generation: int) -> Attachment:
         """Take the place of a process that has exited."""
         copies = {
             name: os.dup(descriptor) for name, descriptor in self.descriptors(process).items()

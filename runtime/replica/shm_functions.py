@@ -9,7 +9,7 @@ if TYPE_CHECKING:
     from .._native import CData
 
 
-def table_at(address: int) -> "CData":
+def table_at(address: int) -> CData:
     """Return the `struct shm_calls *`. Raises LayoutMismatch if it is from another build."""
     table = ffi.cast("struct shm_calls *", address)
     if not lib.shm_table_fits(table):

@@ -62,7 +62,7 @@ class StartOptions:
         return {name: value for name in RETENTION_OPTIONS if (value := getattr(self, name))}
 
     @classmethod
-    def load(cls, directory: Path) -> "StartOptions":
+    def load(cls, directory: Path) -> StartOptions:
         """Like `read`, but all are None if the file is unusable. A start must not rely on this,
         since it would forget that clients need a token."""
         try:
@@ -71,7 +71,7 @@ class StartOptions:
             return cls()
 
     @classmethod
-    def read(cls, directory: Path) -> "StartOptions":
+    def read(cls, directory: Path) -> StartOptions:
         """Read the options of the last start; all None if there was none. Raises OperatorError."""
         path = directory / START_NAME
         if not os.path.exists(path):
@@ -88,7 +88,7 @@ class StartOptions:
         stored["election_ms"] = chosen_election_ms(stored) or None
         return cls(**{name: value for name, value in stored.items() if name in known})
 
-    def or_else(self, previous: "StartOptions") -> "StartOptions":
+    def or_else(self, previous: StartOptions) -> StartOptions:
         """These options, falling back to `previous` for those that are not set. With `backup`, the
         other options for backups start afresh, so that removing a maximum age takes effect."""
         current, fallback = attrs.asdict(self), attrs.asdict(previous)

@@ -45,7 +45,7 @@ class Letter(msgspec.Struct, omit_defaults=True):
             return self.data.encode()
         return None if self.base64 is None else base64.b64decode(self.base64)
 
-    def with_message(self, message: bytes | None) -> "Letter":
+    def with_message(self, message: bytes | None) -> Letter:
         """Text is kept as text, so that people can read and correct it."""
         try:
             return msgspec.structs.replace(self, data=None if message is None else message.decode())
@@ -116,7 +116,7 @@ class DeadLetterFile:
             for line in file:
                 try:
                     letter = _decode(line)
-                except (msgspec.MsgspecError, ValueError):
+                except msgspec.MsgspecError, ValueError:
                     continue
                 if (letter.source, letter.series) == (source, series):
                     yield letter

@@ -222,7 +222,7 @@ class JetStream:
         headers = cast(dict[str, str], last.headers or {})
         try:
             return SinkEnd(parse_position(headers[POSITION]), int(headers[TIME]), sequence)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise foreign_end(self) from None
 
     async def append(self, records: Sequence[Record], after: SinkEnd | None) -> SinkEnd:

@@ -43,7 +43,7 @@ def plain_reader(routes: Iterable[Route]) -> ReadPlain:
         try:
             line = decode(data)
             return encoders[line.__class__](line.key, line.fields)
-        except (ValueError, OverflowError, RecursionError):
+        except ValueError, OverflowError, RecursionError:
             return None
 
     return read

@@ -104,7 +104,7 @@ class RedisStream:
         entries = await self._redis.xrange(self._key, id, id)
         try:
             time_ns = int(entries[0][1][b"time_ns"]) if entries else 0
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise foreign_end(self) from None
         return SinkEnd((index, *divmod(rest, 1 << 32)), time_ns)
 

@@ -21,7 +21,7 @@ class Child:
     """One of the four processes, with the supervisor's descriptors for it."""
 
     name: str
-    process: "ForkedProcess | subprocess.Popen[bytes]"
+    process: ForkedProcess | subprocess.Popen[bytes]
     pidfd: int
     reports: int
     output: int

@@ -234,7 +234,7 @@ def _run_gateway(context: ProcessContext) -> int:
     return status
 
 
-def _tokens(context: ProcessContext) -> "Tokens":
+def _tokens(context: ProcessContext) -> Tokens:
     from ..gateway.tokens import Tokens
     from ..protocol.member_proof import MemberKeys
     from ..replica.member_key_file import load_member_keys
@@ -252,7 +252,7 @@ def _tokens(context: ProcessContext) -> "Tokens":
     )
 
 
-def _resp(context: ProcessContext) -> "tuple[socket.socket, CommandTable] | None":
+def _resp(context: ProcessContext) -> tuple[socket.socket, CommandTable] | None:
     """Return the listener for clients that use Redis's protocol (RESP) and the commands that they
     may send, or None if there is no port for them."""
     if context.resp_port is None:
@@ -273,9 +273,9 @@ def _peers(
     attachment: shared_memory.Attachment,
     clients: socket.socket,
     resp: socket.socket | None,
-    certificates: "Certificates | None",
-    descriptors: "PythonSockets",
-) -> "Peers | None":
+    certificates: Certificates | None,
+    descriptors: PythonSockets,
+) -> Peers | None:
     """Return the connections to the other replicas, or None without a peer address."""
     config, identity = context.config, context.identity
     if not config.peer_address:

@@ -84,6 +84,6 @@ def _path(directory: Path) -> Path:
 def _read(directory: Path) -> dict[str, Any] | None:
     try:
         record: dict[str, Any] = json.loads(_path(directory).read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     return record

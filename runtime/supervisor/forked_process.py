@@ -89,15 +89,15 @@ class ForkedProcess:
 class Template:
     """A template that waits for its specs. It exits if its socket is closed instead."""
 
-    process: "ForkedProcess | subprocess.Popen[bytes]"
+    process: ForkedProcess | subprocess.Popen[bytes]
     link: socket.socket
     environment: Mapping[str, str]
 
-    early: ClassVar["Template | None"] = None
+    early: ClassVar[Template | None] = None
     """The one that was forked before this process became a supervisor, until it is used."""
 
     @classmethod
-    def with_environment(cls, environment: Mapping[str, str]) -> "Template":
+    def with_environment(cls, environment: Mapping[str, str]) -> Template:
         """The early template if it fits, or else a new interpreter."""
         early, Template.early = Template.early, None
         if early is not None:

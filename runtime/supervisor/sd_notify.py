@@ -31,7 +31,7 @@ class Notifier:
     _unsent: dict[str, str] = field(factory=dict[str, str], init=False)
 
     @classmethod
-    def from_environment(cls, is_starting: Callable[[], bool]) -> "Notifier":
+    def from_environment(cls, is_starting: Callable[[], bool]) -> Notifier:
         """The notifier that the service manager's variables ask for."""
         address = os.environ.get("NOTIFY_SOCKET", "")
         timeout_us, pid = os.environ.get("WATCHDOG_USEC", ""), str(os.getpid())

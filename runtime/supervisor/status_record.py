@@ -87,7 +87,7 @@ class StatusRecord:
         try:
             record = json.loads((self.directory / "replica.json").read_text())
             return int(record["generation"])
-        except (OSError, ValueError, KeyError):
+        except OSError, ValueError, KeyError:
             return 0
 
 

@@ -204,7 +204,7 @@ class Worker:
         leasing = asyncio.create_task(source())
         try:
             await asyncio.shield(leasing)
-        except (asyncio.CancelledError, WorkerHangs):
+        except asyncio.CancelledError, WorkerHangs:
             if self._failure is not None:
                 raise self._failure from None
             await self._stop_leasing(leasing)

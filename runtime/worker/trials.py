@@ -52,7 +52,7 @@ class Trials:
     _restart_s: float = field(default=0.0, init=False)
     _used_s: float = field(default=0.0, init=False)
     _process: subprocess.Popen[bytes] = field(init=False)
-    _pipe: "Connection[Any, Any]" = field(init=False)
+    _pipe: Connection[Any, Any] = field(init=False)
     _is_ready: bool = field(default=False, init=False)
     _keeper: asyncio.Task[None] | None = field(default=None, init=False)
 

@@ -63,7 +63,7 @@ def new_client(allowed: Iterable[str] = ()) -> httpx.AsyncClient:
         raise OperatorError(
             "The environment names a SOCKS proxy for webhooks: install 'httpx[socks]'."
         ) from None
-    except (ValueError, httpx.InvalidURL):  # Its text may quote the proxy's credentials.
+    except ValueError, httpx.InvalidURL:  # Its text may quote the proxy's credentials.
         raise OperatorError(
             "HTTPS_PROXY, HTTP_PROXY, ALL_PROXY or NO_PROXY is invalid. A proxy for webhooks needs "
             "a URL whose scheme is http, https, socks5 or socks5h."
@@ -97,7 +97,7 @@ class WebhookSender:
         body_end_s = asyncio.get_running_loop().time() + BODY_END_S
         try:
             response = await self._exchange(self._request(effect, key), body_end_s)
-        except (httpx.InvalidURL, httpx.UnsupportedProtocol, UnicodeError):
+        except httpx.InvalidURL, httpx.UnsupportedProtocol, UnicodeError:
             raise PermanentError("the URL or a header is invalid") from None
         except httpx.LocalProtocolError:  # Its text may quote an Authorization header.
             raise PermanentError("the method or a header is invalid") from None
@@ -122,7 +122,7 @@ class WebhookSender:
         try:
             async with wait:
                 return await self.client.send(request, stream=True)
-        except (httpx.TransportError, OSError):  # That includes TimeoutError.
+        except httpx.TransportError, OSError:  # That includes TimeoutError.
             if not transcript.has_status:
                 raise
             return transcript.response(request)

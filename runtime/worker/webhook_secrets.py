@@ -36,7 +36,7 @@ def signing_keys(text: str, where: str = SECRET_VARIABLE) -> Keys:
         encoded = secret.removeprefix(SECRET_PREFIX).rstrip("=")
         try:
             key = base64.b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
-        except (binascii.Error, ValueError):
+        except binascii.Error, ValueError:
             key = b""
         if not key and SECRET_PREFIX in text:
             raise OperatorError(f"{where}: write each secret as {SECRET_PREFIX} and base64.")

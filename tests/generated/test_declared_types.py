@@ -95,11 +95,11 @@ class World:
     def python(self, client, actor, method, source):
         try:
             value = self.value(source)
-        except (ValueError, TypeError, Rejected):
+        except ValueError, TypeError, Rejected:
             return REFUSED
         try:
             return getattr(client.at(self.value(actor), KEY), method)(value)
-        except (BadRequest, Rejected):
+        except BadRequest, Rejected:
             return REFUSED
 
     def http(self, path, body=None):
@@ -125,7 +125,7 @@ class World:
             if prepared.is_query:
                 return json.loads(self.operator.query_encoded(prepared.command, "").text)
             return decode_any(self.operator.send_encoded(prepared.command, "").body)["value"]
-        except (OperatorError, Rejected):
+        except OperatorError, Rejected:
             return REFUSED
 
     def imported(self, actor, plain):
@@ -137,7 +137,7 @@ class World:
         command = by_id(content.command, {line["message"]: self.page.id_of("take", actor)})
         try:
             return decode_any(self.operator.send_encoded(command, "").body)["value"]
-        except (OperatorError, Rejected):
+        except OperatorError, Rejected:
             return REFUSED
 
 

@@ -213,7 +213,7 @@ def test_the_total_is_conserved_under_kills_while_a_third_of_commands_fail():
         faults = {rng.choice(["fault", "fault_at_target"]): fault}
         try:
             await client.ask(source, Transfer(route, cents, by_send=rng.random() < 0.5, **faults))
-        except (Rejected, ActorFailed):
+        except Rejected, ActorFailed:
             assert fault
         else:
             assert not fault

@@ -129,7 +129,7 @@ def _read_identities(path: Path) -> list[Any]:
             return [pyrage.x25519.Identity.from_str(key) for key in keys]
     except OSError as error:
         raise OperatorError(f"Cannot read the secret key in {path}: {error.strerror}.") from None
-    except (pyrage.IdentityError, UnicodeDecodeError):
+    except pyrage.IdentityError, UnicodeDecodeError:
         pass
     raise OperatorError(
         f"{path} holds no usable secret key: name a file that `age-keygen` wrote, or an SSH key "

@@ -27,7 +27,7 @@ class Lineage:
     last: int
     history: HistoryId | None = None
 
-    def may_share_history(self, other: "Lineage") -> bool:
+    def may_share_history(self, other: Lineage) -> bool:
         """False if the two logs are known to be of different histories."""
         if self.history and other.history:
             return self.history == other.history

@@ -69,7 +69,7 @@ class Manifest:
         return _encode(fields | {"crc32": zlib.crc32(_encode(fields))})
 
     @classmethod
-    def from_json(cls, text: bytes, where: str) -> "Manifest":
+    def from_json(cls, text: bytes, where: str) -> Manifest:
         """Decode a manifest and check its checksum. Raises OperatorError."""
         try:
             fields: dict[str, Any] = json.loads(text)

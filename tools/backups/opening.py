@@ -128,7 +128,7 @@ def unpacked(
 
 
 @contextmanager
-def _open_tar(backup: str) -> Generator["io.BufferedReader[Any]"]:
+def _open_tar(backup: str) -> Generator[io.BufferedReader[Any]]:
     if backup == STDIN:
         stdin: Any = sys.stdin.buffer
         yield stdin if isinstance(stdin, io.BufferedReader) else io.BufferedReader(stdin)

@@ -31,7 +31,7 @@ def remembered_keys(directory: Path) -> tuple[str, ...]:
     """The keys of the replica's last start that had any. Raises OperatorError."""
     try:
         return tuple(filter(None, (directory / KEYS_NAME).read_text().splitlines()))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ()
     except OSError as error:
         raise OperatorError(

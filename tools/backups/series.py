@@ -144,7 +144,7 @@ class Retention:
     max_age_s: int | None = None
 
     @classmethod
-    def parse(cls, text: str, max_age: str | None = None) -> "Retention":
+    def parse(cls, text: str, max_age: str | None = None) -> Retention:
         """Parse a policy such as 24h,7d,4w, and an age such as 14d. Raises OperatorError."""
         rules: list[tuple[int, str]] = []
         for part in () if text == "all" else text.split(","):

@@ -83,7 +83,7 @@ class Directory:
     created: bool
 
     @classmethod
-    def create(cls, path: Path) -> "Directory":
+    def create(cls, path: Path) -> Directory:
         """Create the directory, or use an empty one. Raises OperatorError."""
         try:
             created = not path.exists()
@@ -199,7 +199,7 @@ class TarFile:
     tar: Tar
 
     @classmethod
-    def create(cls, path: Path) -> "TarFile":
+    def create(cls, path: Path) -> TarFile:
         """Create the file. Raises OperatorError."""
         if path.exists():
             raise OperatorError(f"{path} exists already: name a target that does not exist yet.")

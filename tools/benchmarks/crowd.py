@@ -85,7 +85,7 @@ class Setup:
     clients: int
 
     @classmethod
-    def of(cls, via: str, replicas: int, clients: int) -> "Setup":
+    def of(cls, via: str, replicas: int, clients: int) -> Setup:
         """Leave out the numbers that do not apply."""
         has_clients = via in venues.CLIENT_CALLS
         return cls(via, 0 if via == POSTGRESQL else replicas, clients if has_clients else 0)

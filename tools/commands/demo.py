@@ -206,7 +206,7 @@ def _print_tops(console: Console, books: dict[str, Depth], flow: OrderSource) ->
     console.print(table)
 
 
-def _top(levels: "list[tuple[int, int, int]]") -> tuple[str, str]:
+def _top(levels: list[tuple[int, int, int]]) -> tuple[str, str]:
     if not levels:
         return "-", "-"
     price, quantity, _ = levels[0]

@@ -195,7 +195,7 @@ def _has_keyboard() -> bool:
     """A background job that reads its terminal is stopped."""
     try:
         return os.tcgetpgrp(sys.stdin.fileno()) == os.getpgrp()
-    except (OSError, ValueError, AttributeError):
+    except OSError, ValueError, AttributeError:
         return False
 
 
@@ -216,7 +216,7 @@ def _check_sources(app: str, root: Path) -> None:
         sys.path.insert(0, str(root))
     try:
         spec = importlib.util.find_spec(module)
-    except (ImportError, ValueError):
+    except ImportError, ValueError:
         spec = None
     if spec is None or not spec.origin:
         raise OperatorError(

@@ -173,7 +173,7 @@ def fix(
         report("stopped", "Stopped.")
 
 
-async def _keep_record(acceptor: "Acceptor", address: str, directory: Path) -> None:
+async def _keep_record(acceptor: Acceptor, address: str, directory: Path) -> None:
     def save(written_s: float) -> None:
         record = FixRecord(written_s, address, acceptor.logged_on_members(), {**acceptor.counters})
         with contextlib.suppress(OSError):  # A full disk must not disconnect the members.

@@ -100,7 +100,7 @@ class Share:
         self.body_bytes += body_bytes
         self.slot_bytes += slot_bytes
 
-    def merge(self, other: "Share") -> None:
+    def merge(self, other: Share) -> None:
         """Add the counts of another share."""
         self.count += other.count
         self.body_bytes += other.body_bytes
@@ -116,7 +116,7 @@ class Share:
         }
 
 
-def _shares() -> "defaultdict[Any, Share]":
+def _shares() -> defaultdict[Any, Share]:
     return defaultdict(Share)
 
 
@@ -127,11 +127,11 @@ class Usage:
     first: int
     last: int
     entries: dict[str, int] = field(factory=dict[str, int], init=False)
-    messages: "defaultdict[int, Share]" = field(factory=_shares, init=False)
+    messages: defaultdict[int, Share] = field(factory=_shares, init=False)
     """Commands, by message id."""
-    sessions: "defaultdict[bytes, Share]" = field(factory=_shares, init=False)
+    sessions: defaultdict[bytes, Share] = field(factory=_shares, init=False)
     """The same commands, by session id."""
-    openings: "defaultdict[str, Share]" = field(factory=_shares, init=False)
+    openings: defaultdict[str, Share] = field(factory=_shares, init=False)
     """Session opens and closes, which are not commands."""
     key_bytes: int = field(default=0, init=False)
     padding_bytes: int = field(default=0, init=False)
@@ -202,7 +202,7 @@ class Usage:
         }
 
 
-def _largest(shares: "defaultdict[Any, Share]") -> list[tuple[Any, Share]]:
+def _largest(shares: defaultdict[Any, Share]) -> list[tuple[Any, Share]]:
     return sorted(shares.items(), key=lambda item: (-item[1].slot_bytes, item[0]))
 
 

@@ -450,7 +450,7 @@ def run(
 
     has_web = web is not None or (end_with is None and not alone and "web" in config_file.tables)
 
-    def sidecars(current: ReplicaConfig, address: tuple[str, int]) -> Iterator["Sidecar"]:
+    def sidecars(current: ReplicaConfig, address: tuple[str, int]) -> Iterator[Sidecar]:
         """The child processes that start once the replica serves at this address."""
         if has_web:
             from ..replicas.web_sidecar import replica_web_sidecar
@@ -521,7 +521,7 @@ def run(
         output.close()
 
 
-def _checked_app(name: str, file: SettingsFile, strict: bool) -> "App":
+def _checked_app(name: str, file: SettingsFile, strict: bool) -> App:
     """Import the app. Raises OperatorError; its warnings are left to logic."""
     from ..replicas.configured_app import configured_app
 

@@ -225,7 +225,7 @@ def _possible_keys(text: str) -> list[bytes]:
     keys = [text.encode()]
     try:
         keys.append(encode_key(int, int(text)))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         pass
     try:
         keys.append(bytes.fromhex(text.replace("-", "")))  # A UUID too.

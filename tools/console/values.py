@@ -165,7 +165,7 @@ def _encoded(value: object) -> bytes:
             except OverflowError:
                 pass
         return encode(tagged([value])[0])  # The value itself may be the member of a union.
-    except (TypeError, ValueError, RecursionError):  # A quarantined actor may hold anything.
+    except TypeError, ValueError, RecursionError:  # A quarantined actor may hold anything.
         return encode(repr(to_plain(value, STATE)))
 
 
@@ -173,7 +173,7 @@ def decoded(body: bytes) -> Any:
     """The value that has this fingerprint."""
     try:
         return _decode(body) if body else ABSENT
-    except (TypeError, msgspec.DecodeError):  # Depending on the version of msgspec.
+    except TypeError, msgspec.DecodeError:  # Depending on the version of msgspec.
         return _with_objects_as_keys(body)
 
 
@@ -295,5 +295,5 @@ def call_text(name: str, body: bytes) -> str:
         fields = decoded(body)
         arguments = (f"{label}={text_of(item, 1)}" for label, item in children(fields))
         return name if fields is ABSENT else f"{name}({', '.join(arguments)})"
-    except (ValueError, TypeError, RecursionError):
+    except ValueError, TypeError, RecursionError:
         return f"{name}({body[:TEXT_MAX].hex()})"

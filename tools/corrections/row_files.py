@@ -53,7 +53,7 @@ class RowFile:
     is_json: bool = field(default=False, init=False)
     text: TextFile = field(init=False)
     _table: Table = field(init=False)
-    _table_header: "_Header" = field(init=False)
+    _table_header: _Header = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.text = self.options.open(self.path)
@@ -231,7 +231,7 @@ def _is_array(text: str) -> bool:
     """A tuple is written as JSON in a place, and any other key may be in quotes."""
     try:
         msgspec.json.decode(text, type=list[msgspec.Raw])
-    except (msgspec.DecodeError, RecursionError):
+    except msgspec.DecodeError, RecursionError:
         return False
     return True
 

@@ -48,7 +48,7 @@ class Service:
         listening = self._listening(certificate, in_container)
         return "\n".join([f"\n[{self.name}]", *listening, *own, ""])
 
-    def adding(self, name: str, values: Sequence[str]) -> "Service":
+    def adding(self, name: str, values: Sequence[str]) -> Service:
         """The same service, with more values in the list of this setting."""
         if not values:
             return self

@@ -72,7 +72,7 @@ class Other(NamedTuple):
     after: int
     """How many of those precede it."""
     entry: EntryHeader
-    step: "Step"
+    step: Step
 
 
 @define

@@ -39,7 +39,7 @@ class Replay(Machine):
     """Entries that are applied through `replay` are checked; those through `apply_entry` are not."""
 
     shows_logs: ClassVar[bool] = False
-    _history: "History"
+    _history: History
     _digests: ReplayDigests
     _checked: int
     """The last entry that `_digests` has seen."""
@@ -51,7 +51,7 @@ class Replay(Machine):
         with logs, muted_outlets(lambda: not Replay.shows_logs):
             return super().apply_entry(index, time_ns, kind, body)
 
-    def follow(self, history: "History") -> None:
+    def follow(self, history: History) -> None:
         """This is the log that continues the machine's state. Call it before the first entry."""
         self._history, self._digests = history, ReplayDigests(history.acknowledged)
         self._checked, self._before_cut = self.state.index, None
@@ -60,11 +60,11 @@ class Replay(Machine):
             self.skip(*position)
             self._digests.skip(*position)
 
-    def extend(self, history: "History") -> None:
+    def extend(self, history: History) -> None:
         """The same log has been opened again, and may have grown."""
         self._history, self._digests.acknowledged = history, history.acknowledged
 
-    def take_check_of(self, other: "Replay") -> None:
+    def take_check_of(self, other: Replay) -> None:
         """Continue the check of the machine whose state this one has taken over."""
         self._history, self._digests = other._history, other._digests
         self._checked, self._before_cut = other._checked, other._before_cut

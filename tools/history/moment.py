@@ -22,7 +22,7 @@ def parse_moment(text: str) -> int | datetime:
             if re.match(r"\d\d?:", text):
                 return _last_time_of_day(text)
             return _date_and_time(text)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise OperatorError(
                 f"{text!r} is neither a position in the log nor a time: write an index such as "
                 "1042, or a time such as '2026-12-23 14:00'."

@@ -25,7 +25,7 @@ class OpenFile:
     descriptor: int
 
     @classmethod
-    def open(cls, path: Path) -> "OpenFile":
+    def open(cls, path: Path) -> OpenFile:
         """Open for reading. Raises OSError."""
         return cls(path, os.open(path, os.O_RDONLY | os.O_CLOEXEC))
 

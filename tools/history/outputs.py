@@ -72,7 +72,7 @@ def _idempotent_reply(slot: memoryview, app: App, renamed: App | None) -> Line:
         inner = msgspec.msgpack.decode(slot[REPLY.size :], type=Outcome)
         status = Status(inner.status)
         return answer(app, inner.message_id, status, inner.body, inner.version, renamed)
-    except (msgspec.DecodeError, ValueError, KeyError):
+    except msgspec.DecodeError, ValueError, KeyError:
         # The request or its key was refused, or the stored reply's class is gone.
         return describe(slot, app, renamed)
 

@@ -45,7 +45,7 @@ class Scan:
     lookups: int = 0
     examined: int = 0
 
-    def in_call_of(self, total_s: float) -> "Scan":
+    def in_call_of(self, total_s: float) -> Scan:
         """This scan, with a remedy only if it can matter in a call that took so long."""
         if total_s <= self.examined * TIME_PER_EXAMINED_MAX_S:
             return self

@@ -72,7 +72,7 @@ HOLD_GAUGES: tuple[Gauge, ...] = (
 )
 
 
-def backlog_metrics(reading: Reading, now_s: float) -> "Iterator[Metric]":
+def backlog_metrics(reading: Reading, now_s: float) -> Iterator[Metric]:
     """Every effect class starts at zero, or `increase` would miss its first loss."""
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
@@ -107,7 +107,7 @@ def _is_rate_limited(effects: Fields, now_s: float) -> bool:
 
 def _gauges(
     prefix: str, label: str, gauges: tuple[Gauge, ...], items: dict[str, Fields], now_s: float
-) -> "Iterator[Metric]":
+) -> Iterator[Metric]:
     from prometheus_client.core import GaugeMetricFamily
 
     for suffix, help_text, value_of in gauges:
@@ -119,7 +119,7 @@ def _gauges(
         yield family
 
 
-def _certificates(reading: Reading, now_s: float) -> "Metric":
+def _certificates(reading: Reading, now_s: float) -> Metric:
     from prometheus_client.core import GaugeMetricFamily
 
     left = GaugeMetricFamily(

@@ -43,7 +43,7 @@ class Flames:
     directory: Path
 
     @classmethod
-    def start(cls, pids: Mapping[str, int], seconds: float, directory: Path) -> "Flames":
+    def start(cls, pids: Mapping[str, int], seconds: float, directory: Path) -> Flames:
         """Sample each process for `seconds`, writing the results to files in `directory`."""
         program = find()
         if program is None:

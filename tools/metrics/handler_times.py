@@ -57,7 +57,7 @@ class HandlerNames:
     by_id: dict[int, list[HandlerName]]
 
     @classmethod
-    def of(cls, status: Mapping[str, Any]) -> "HandlerNames":
+    def of(cls, status: Mapping[str, Any]) -> HandlerNames:
         """The names in a replica's status."""
         names = status.get("handlers", {})
         return cls(msgspec.convert(names, dict[int, list[HandlerName]], str_keys=True))

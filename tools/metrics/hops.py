@@ -93,7 +93,7 @@ def read_trails(directories: Iterable[Path]) -> list[Trails]:
                 ring: hop_times.rows_in(words[hop_times.table_name_of(ring)])
                 for ring in hop_times.RINGS
             }
-        except (OSError, ShmError, KeyError):
+        except OSError, ShmError, KeyError:
             continue
         trails.append(Trails(directory, rows, entry_times.sequenced_ns(words)))
     return trails

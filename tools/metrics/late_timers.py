@@ -33,7 +33,7 @@ class LateTimers:
     wait_has_run_out: bool = False
 
     @classmethod
-    def of(cls, window: Window) -> "LateTimers":
+    def of(cls, window: Window) -> LateTimers:
         """The last counters of a replica that is not running say nothing either."""
         now = window.after
         if not now.alive:

@@ -54,7 +54,7 @@ class PlotScale:
     max_ns: float
 
     @classmethod
-    def of(cls, curves: Sequence[Curve]) -> "PlotScale":
+    def of(cls, curves: Sequence[Curve]) -> PlotScale:
         """A scale that fits all curves, and extends as far right as there are values."""
         count = max(len(curve.values) for curve in curves)
         lowest = min(curve.values[0] for curve in curves)

@@ -222,7 +222,7 @@ class Collector:
 
     directory: Path
 
-    def collect(self) -> "Iterator[Metric]":
+    def collect(self) -> Iterator[Metric]:
         """The current values of all metrics."""
         from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
@@ -268,7 +268,7 @@ class Collector:
         yield from _histograms(reading)
 
 
-def _state(reading: Reading) -> "Iterator[Metric]":
+def _state(reading: Reading) -> Iterator[Metric]:
     """The metrics that alerts check first. A dead replica is neither ready nor the leader."""
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
@@ -290,7 +290,7 @@ def _state(reading: Reading) -> "Iterator[Metric]":
     yield GaugeMetricFamily("leftfold_disk_size_bytes", "Size of the disk.", disk.total)
 
 
-def _members(reading: Reading) -> "Iterator[Metric]":
+def _members(reading: Reading) -> Iterator[Metric]:
     """A member that has been removed has no samples, and neither has a time that is unknown."""
     from prometheus_client.core import GaugeMetricFamily
 
@@ -314,7 +314,7 @@ def _members(reading: Reading) -> "Iterator[Metric]":
     yield from (linked, round_trip, sync)
 
 
-def _backups(directory: Path) -> "Iterator[Metric]":
+def _backups(directory: Path) -> Iterator[Metric]:
     """Nothing unless backups are scheduled."""
     from prometheus_client.core import GaugeMetricFamily
 
@@ -337,7 +337,7 @@ def _backups(directory: Path) -> "Iterator[Metric]":
         )
 
 
-def _servers(reading: Reading) -> "Metric":
+def _servers(reading: Reading) -> Metric:
     """No samples unless the replica is ready, since only then does it start its servers."""
     from prometheus_client.core import GaugeMetricFamily
 
@@ -352,7 +352,7 @@ def _servers(reading: Reading) -> "Metric":
     return up
 
 
-def _server_processes(reading: Reading) -> "Iterator[Metric]":
+def _server_processes(reading: Reading) -> Iterator[Metric]:
     """No samples unless the replica has a web server or a FIX acceptor."""
     from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
 
@@ -380,7 +380,7 @@ def _server_processes(reading: Reading) -> "Iterator[Metric]":
     yield from (restarts, requests, seconds)
 
 
-def _fix(directory: Path) -> "Iterator[Metric]":
+def _fix(directory: Path) -> Iterator[Metric]:
     """Nothing unless the replica has a FIX acceptor."""
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
@@ -394,7 +394,7 @@ def _fix(directory: Path) -> "Iterator[Metric]":
         yield CounterMetricFamily(f"leftfold_fix_{name}", help_text, status["counters"][name])
 
 
-def _mirrors(directory: Path) -> "Iterator[Metric]":
+def _mirrors(directory: Path) -> Iterator[Metric]:
     """No samples unless a mirror runs beside the replica."""
     from prometheus_client.core import GaugeMetricFamily
 
@@ -414,7 +414,7 @@ def _mirrors(directory: Path) -> "Iterator[Metric]":
     yield from (lag, problem)
 
 
-def _oldest_copies(reading: Reading) -> "Iterator[Metric]":
+def _oldest_copies(reading: Reading) -> Iterator[Metric]:
     """No samples without --forget-after or --max-age."""
     from prometheus_client.core import GaugeMetricFamily
 
@@ -444,7 +444,7 @@ def _oldest_copies(reading: Reading) -> "Iterator[Metric]":
     yield limit
 
 
-def _counters(reading: Reading) -> "Iterator[Metric]":
+def _counters(reading: Reading) -> Iterator[Metric]:
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
     for process in PROCESSES:
@@ -458,7 +458,7 @@ def _counters(reading: Reading) -> "Iterator[Metric]":
                 yield family(ALIASES[process, name], help_of(process, name), value)
 
 
-def _rings(reading: Reading) -> "Iterator[Metric]":
+def _rings(reading: Reading) -> Iterator[Metric]:
     from prometheus_client.core import GaugeMetricFamily
 
     limits = TransportLimits()
@@ -471,7 +471,7 @@ def _rings(reading: Reading) -> "Iterator[Metric]":
     yield size
 
 
-def _doorbells(reading: Reading) -> "Iterator[Metric]":
+def _doorbells(reading: Reading) -> Iterator[Metric]:
     """Each count under its own name, and all in `leftfold_doorbell_total` (not summable)."""
     from prometheus_client.core import CounterMetricFamily
 
@@ -490,7 +490,7 @@ def _doorbells(reading: Reading) -> "Iterator[Metric]":
     yield combined
 
 
-def _handlers(reading: Reading) -> "Iterator[Metric]":
+def _handlers(reading: Reading) -> Iterator[Metric]:
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
     labels = ["actor", "handler", "message"]
@@ -523,7 +523,7 @@ def _handlers(reading: Reading) -> "Iterator[Metric]":
     yield from _failures(reading, names)
 
 
-def _logic_time(reading: Reading) -> "Iterator[Metric]":
+def _logic_time(reading: Reading) -> Iterator[Metric]:
     from prometheus_client.core import CounterMetricFamily
 
     yield CounterMetricFamily(
@@ -542,7 +542,7 @@ def _logic_time(reading: Reading) -> "Iterator[Metric]":
     yield activities
 
 
-def _failures(reading: Reading, names: HandlerNames) -> "Iterator[Metric]":
+def _failures(reading: Reading, names: HandlerNames) -> Iterator[Metric]:
     """Every handler starts at zero, or `increase` would miss its first failure."""
     from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 
@@ -583,7 +583,7 @@ def _failures(reading: Reading, names: HandlerNames) -> "Iterator[Metric]":
     )
 
 
-def _histograms(reading: Reading) -> "Iterator[Metric]":
+def _histograms(reading: Reading) -> Iterator[Metric]:
     from prometheus_client.core import HistogramMetricFamily
 
     for process in PROCESSES:

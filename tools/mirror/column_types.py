@@ -67,7 +67,7 @@ class ColumnType:
         for value in values:
             try:
                 texts.append(self._text(value))
-            except (Misfit, OverflowError, RecursionError):
+            except Misfit, OverflowError, RecursionError:
                 misfits.append(len(texts))
                 texts.append(NULL)
         return texts, misfits

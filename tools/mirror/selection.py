@@ -23,7 +23,7 @@ class Selection:
     aliases: Mapping[str, list[str]] = field(factory=dict[str, list[str]])
     """For each of them that some build has had."""
 
-    def learning(self, stored: Mapping[str, list[str]], layouts: list[Layout]) -> "Selection":
+    def learning(self, stored: Mapping[str, list[str]], layouts: list[Layout]) -> Selection:
         """With the aliases that are stored, and those that these tables reveal. Raises
         OperatorError for a name that has never meant anything."""
         classes = [layout.scopes[0] for layout in layouts]

@@ -58,7 +58,7 @@ class Session:
     schema: str
 
     @classmethod
-    def open(cls, target: Target) -> "Session":
+    def open(cls, target: Target) -> Session:
         """Connect. Raises OperatorError if trying again cannot help."""
         try:
             connection = psycopg.connect(

@@ -18,7 +18,7 @@ class Target:
     schema: str
 
     @classmethod
-    def parse(cls, address: str, schema: str) -> "Target":
+    def parse(cls, address: str, schema: str) -> Target:
         """From the options --to and --schema. Raises OperatorError."""
         refuse_password(address)
         if not SCHEMA.fullmatch(schema):

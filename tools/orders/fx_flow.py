@@ -64,8 +64,8 @@ class Trader:
     name: str
     market: Market
     writer: asyncio.StreamWriter
-    _numbers: "count[int]" = field(factory=lambda: count(1), init=False)
-    _ids: "count[int]" = field(factory=lambda: count(time.time_ns() // 1_000_000), init=False)
+    _numbers: count[int] = field(factory=lambda: count(1), init=False)
+    _ids: count[int] = field(factory=lambda: count(time.time_ns() // 1_000_000), init=False)
     _resting: dict[tuple[str, Side], str] = field(factory=dict[tuple[str, Side], str], init=False)
     _books: dict[str, Snapshot] = field(factory=dict[str, Snapshot], init=False)
     _asked: str = field(default="", init=False)

@@ -107,7 +107,7 @@ class Columns:
     conflict: str = ""
 
     @classmethod
-    def from_header(cls, names: list[str]) -> "Columns":
+    def from_header(cls, names: list[str]) -> Columns:
         """The columns of a header row."""
         columns = cls(names)
         plain = [name_without_unit(name) for name in names]

@@ -40,7 +40,7 @@ class BackupRecord:
     """How many backups have this cluster's id, but are not of its history."""
 
     @classmethod
-    def load(cls, directory: Path) -> "BackupRecord | None":
+    def load(cls, directory: Path) -> BackupRecord | None:
         """None if no backups are scheduled."""
         with suppress(OSError, msgspec.MsgspecError):
             return msgspec.json.decode((directory / RECORD_NAME).read_bytes(), type=cls)

@@ -88,7 +88,7 @@ class Target:
             )
         return self._address_list(is_named=True)
 
-    def one_replica(self) -> "Target":
+    def one_replica(self) -> Target:
         """Narrow the cluster of `leftfold up` to its leader, or else to a replica that runs."""
         layout = _layout_in(self.directory)
         if layout is None:

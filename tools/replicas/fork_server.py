@@ -42,7 +42,7 @@ class Invocation:
     directory: str
 
     @classmethod
-    def read(cls, descriptor: int) -> "Invocation":
+    def read(cls, descriptor: int) -> Invocation:
         """Read it from the file that `next_fork` has returned, and close that."""
         with open(descriptor, "rb") as file:
             file.seek(0)
@@ -108,7 +108,7 @@ class ForkServer:
     """Runs a program that calls `next_fork` after its imports."""
     environment: Callable[[], Mapping[str, str]]
     """The environment that the interpreter must have been started with."""
-    _process: "subprocess.Popen[bytes] | None" = field(default=None, init=False)
+    _process: subprocess.Popen[bytes] | None = field(default=None, init=False)
     _requests: socket.socket = field(init=False)
     _started_with: object = field(default=None, init=False)
 

@@ -69,7 +69,7 @@ class Layout:
     replicas: dict[int, LocalReplica]
 
     @classmethod
-    def load(cls, directory: Path) -> "Layout":
+    def load(cls, directory: Path) -> Layout:
         """Read the file. Raises OperatorError if there is no cluster."""
         try:
             fields = json.loads((directory / CLUSTER_NAME).read_text())
@@ -112,7 +112,7 @@ class Layout:
         temporary.replace(path)
 
     @classmethod
-    def bootstrap(cls, directory: Path, app: str, count: int, port: int) -> "Layout":
+    def bootstrap(cls, directory: Path, app: str, count: int, port: int) -> Layout:
         """Create a cluster of `count` replicas; port 0 picks free ports. Raises OperatorError."""
         if not 1 <= count <= REPLICAS_MAX:
             raise OperatorError(f"A cluster on one machine has 1 to {REPLICAS_MAX} replicas.")

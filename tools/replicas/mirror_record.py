@@ -33,7 +33,7 @@ class MirrorRecord:
     """Why the mirror has started over, until it next agrees with a snapshot."""
 
     @classmethod
-    def resume(cls, directory: Path, target: str, now_s: float) -> "MirrorRecord":
+    def resume(cls, directory: Path, target: str, now_s: float) -> MirrorRecord:
         """The record of a new process. Restarts hide neither a lag nor a difference."""
         last = _load(_path(directory, target)) or cls(target, now_s)
         return cls(target, last.fresh_s, difference=last.difference)

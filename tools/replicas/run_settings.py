@@ -202,7 +202,7 @@ def _from_environment(options: dict[str, Argument]) -> Iterator[tuple[str, Setti
             kind = _kind(option)
             try:
                 value = BOOLEANS[text.lower()] if kind is bool else kind(text)
-            except (KeyError, ValueError):
+            except KeyError, ValueError:
                 raise OperatorError(f"{variable} is {text!r}: write {KINDS[kind]}.") from None
         yield name, _checked(name, option, value, variable)
 

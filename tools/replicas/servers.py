@@ -31,7 +31,7 @@ class Servers:
     _directory: Path
     _is_listening: dict[str, bool]
     """By command. The keys never change, so no lock is needed."""
-    _sidecars: "list[Sidecar]" = field(factory=list, init=False)
+    _sidecars: list[Sidecar] = field(factory=list, init=False)
     _started_s: float = field(default=0.0, init=False)
 
     @classmethod
@@ -51,7 +51,7 @@ class Servers:
                 else:
                     down.unlink(missing_ok=True)
 
-    def watch(self, sidecar: "Sidecar") -> None:
+    def watch(self, sidecar: Sidecar) -> None:
         """Follow the events of a sidecar that has not started yet, if it is one of the servers."""
         command, on_event = sidecar.arguments[0], sidecar.on_event
         if command not in self._is_listening:

@@ -63,9 +63,9 @@ class Sidecar:
     """The records with which the child begins (sidecar_code.py)."""
     expendable: bool = field(default=False, kw_only=True)
     """Whether the kernel should kill this child first when memory runs out."""
-    interpreter: "ForkServer | None" = field(default=None, kw_only=True)
+    interpreter: ForkServer | None = field(default=None, kw_only=True)
     """Forks the child (tools/forked_command.py). Without it, the child is a new interpreter."""
-    _process: "subprocess.Popen[str] | Fork | None" = field(default=None, init=False)
+    _process: subprocess.Popen[str] | Fork | None = field(default=None, init=False)
     _thread: threading.Thread | None = field(default=None, init=False)
     _spawning: threading.Lock = field(factory=threading.Lock, init=False)
     _stopping: threading.Event = field(factory=threading.Event, init=False)
@@ -211,7 +211,7 @@ class Sidecar:
             return self._restart_reason
         return ending_of(code)
 
-    def _spawn(self, code_fd: int) -> "tuple[subprocess.Popen[str], IO[str]]":
+    def _spawn(self, code_fd: int) -> tuple[subprocess.Popen[str], IO[str]]:
         """A new interpreter, and its output."""
         process = subprocess.Popen(
             [sys.executable, "-P", "-m", "leftfold.tools", *self._arguments(os.getpid())],
@@ -227,7 +227,7 @@ class Sidecar:
         assert process.stdout is not None
         return process, process.stdout
 
-    def _fork(self, server: "ForkServer", code_fd: int) -> "tuple[Fork, IO[str]]":
+    def _fork(self, server: ForkServer, code_fd: int) -> tuple[Fork, IO[str]]:
         """A fork of the server, and its output."""
         server.prepare()
         arguments, variables = self._arguments(server.pid), self._variables(server.pid, code_fd)
@@ -250,7 +250,7 @@ class Sidecar:
         own = {PARENT_VARIABLE: str(parent), CODE_VARIABLE: str(code_fd)}
         return os.environ | self.environment | own
 
-    def _kill_if_hung(self, process: "subprocess.Popen[str] | Fork") -> None:
+    def _kill_if_hung(self, process: subprocess.Popen[str] | Fork) -> None:
         # Counts waits, not time: a pause of the whole machine is not the child's fault.
         while not self._stopping.wait(HEARTBEAT_S) and process.poll() is None:
             if process is not self._process or self._missed_heartbeats is None:

@@ -34,7 +34,7 @@ def read_counters(directory: Path) -> dict[str, Snapshot]:
     """The metrics of a replica, by process; empty if no process has written any yet."""
     try:
         return Counters.read(directory / "counters")
-    except (OSError, ShmError):
+    except OSError, ShmError:
         return {}
 
 
@@ -42,7 +42,7 @@ def read_process(directory: Path, role: str) -> Snapshot | None:
     """The metrics of one process, without its histograms, which are slow to copy."""
     try:
         return Counters.read_without_histograms(directory / "counters", role)
-    except (OSError, ShmError):
+    except OSError, ShmError:
         return None
 
 

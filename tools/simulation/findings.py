@@ -44,7 +44,7 @@ class Finding:
     error: Exception
     search_s: float
 
-    def shrink(self, generator: "Generator", replayers: Replayers | None) -> bool:
+    def shrink(self, generator: Generator, replayers: Replayers | None) -> bool:
         """Make it smaller, and show the progress. Returns False if the time has run out."""
         from ...actors.simulation.shrinking import shrink
 

@@ -130,7 +130,7 @@ def _digests_of(scenario: Scenario) -> list[int]:
     return [*outputs, crc32(scenario.machine.state_digest())]
 
 
-def _start(hash_seed: int) -> "subprocess.Popen[bytes]":
+def _start(hash_seed: int) -> subprocess.Popen[bytes]:
     program = (
         "import signal; signal.signal(signal.SIGINT, signal.SIG_IGN)\n"  # Its parent ends it.
         f"from {replay_worker.__name__} import main; main()"
@@ -145,14 +145,14 @@ def _start(hash_seed: int) -> "subprocess.Popen[bytes]":
     return worker
 
 
-def _send(worker: "subprocess.Popen[bytes]", request: object) -> None:
+def _send(worker: subprocess.Popen[bytes], request: object) -> None:
     assert worker.stdin is not None
     with suppress(OSError):  # A broken pipe, or EINVAL on Windows. `_receive` reports it.
         pickle.dump(request, worker.stdin)
         worker.stdin.flush()
 
 
-def _receive(worker: "subprocess.Popen[bytes]") -> Any:
+def _receive(worker: subprocess.Popen[bytes]) -> Any:
     assert worker.stdout is not None
     try:
         answer = pickle.load(worker.stdout)

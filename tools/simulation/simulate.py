@@ -231,7 +231,7 @@ def simulate(
     return _summary(generator, count, commands, time.monotonic() - began_s)
 
 
-def _warnings(generator: "Generator", *, has_budget: bool, has_start: bool) -> list[str]:
+def _warnings(generator: Generator, *, has_budget: bool, has_start: bool) -> list[str]:
     """What a search that has found nothing has left out."""
     found = generator.shortfalls.warnings(has_budget=has_budget)
     if never_succeeded := generator.guide.never_succeeded():
@@ -239,7 +239,7 @@ def _warnings(generator: "Generator", *, has_budget: bool, has_start: bool) -> l
     return found
 
 
-def _summary(generator: "Generator", histories: int, commands: int, seconds: float) -> Simulation:
+def _summary(generator: Generator, histories: int, commands: int, seconds: float) -> Simulation:
     outcomes = generator.guide.outcomes.items()
     return Simulation(
         histories,
@@ -280,7 +280,7 @@ def _check_empty_state(setup: Setup) -> None:
 
 def _report(
     finding: Finding,
-    generator: "Generator",
+    generator: Generator,
     replayers: Replayers | None,
     origin: str,
     parent: Path | str | None,

@@ -64,7 +64,7 @@ def _datetimes(values: Sequence[datetime | None]) -> Array:
 def _timedeltas(values: Sequence[timedelta | None]) -> Array:
     try:
         return pa.array(values, pa.duration("us"))
-    except (OverflowError, pa.ArrowInvalid):  # Beyond 292,000 years, days are counted apart.
+    except OverflowError, pa.ArrowInvalid:  # Beyond 292,000 years, days are counted apart.
         parts = [
             None
             if value is None

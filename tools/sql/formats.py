@@ -94,7 +94,7 @@ def _json_value(text: str) -> object:
     """Numbers that JSON lacks, such as nan and inf, stay strings."""
     try:
         return json.loads(text, parse_float=Decimal, parse_int=_integer, parse_constant=str)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return text
 
 

@@ -23,7 +23,7 @@ def integers(values: Sequence[int | None]) -> Array:
     """The first of BIGINT, DECIMAL(38,0) and BIGNUM that holds all of them."""
     try:
         return pa.array(values, pa.int64())
-    except (OverflowError, pa.ArrowTypeError):  # The latter for a bool, which is an int in Python.
+    except OverflowError, pa.ArrowTypeError:  # The latter for a bool, which is an int in Python.
         numbers = [None if value is None else int(value) for value in values]
     present = [number for number in numbers if number is not None]
     if -(2**63) <= min(present) and max(present) < 2**63:

@@ -212,7 +212,7 @@ def _encode(job: Job) -> bytes:
         raise OperatorError("The statement and the directory's name must be valid UTF-8.") from None
 
 
-def _supervise(worker: "subprocess.Popen[bytes]", reports: IO[bytes], limits: SqlLimits) -> Result:
+def _supervise(worker: subprocess.Popen[bytes], reports: IO[bytes], limits: SqlLimits) -> Result:
     """Follow the worker's reports to its result, and check its limits meanwhile."""
     poll = select.poll()
     poll.register(reports, select.POLLIN)

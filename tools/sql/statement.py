@@ -55,7 +55,7 @@ class Needs:
     """The names of its tables, columns and fields, in the case in which it writes them."""
     uncast: frozenset[str] | None = None
     """The columns that it may compare or calculate with as they are, rather than cast first."""
-    if_keys_differ: "Needs | None" = None
+    if_keys_differ: Needs | None = None
     """What it reads of a table with one row for each key, if its ORDER BY ALL begins with the key.
     The other columns then break no ties."""
 
@@ -83,7 +83,7 @@ class Needs:
 EVERYTHING = Needs(None, None)
 
 
-def analyze(database: "duckdb.DuckDBPyConnection", statement: str) -> Needs:
+def analyze(database: duckdb.DuckDBPyConnection, statement: str) -> Needs:
     """Raises OperatorError unless this is one read-only statement; duckdb.Error for bad syntax."""
     parsed = database.extract_statements(statement)
     if len(parsed) != 1:

@@ -58,7 +58,7 @@ def with_stored_places(
         columns = (f'#{at + 1} as "{alias}"' for at, alias in zip(shown, aliases, strict=True))
         relation = database.sql(text).project(", ".join(columns))
         return Extended(relation, all(map(_is_listed, query["select_list"])))
-    except (_Unsupported, RecursionError, duckdb.Error):
+    except _Unsupported, RecursionError, duckdb.Error:
         for name, table in tables.items():
             database.register(name, table)
         return None

@@ -71,7 +71,7 @@ def main() -> int:
     gc.set_threshold(1_000_000)
     try:
         outcome = Report("done", result=execute(job))
-    except (duckdb.OutOfMemoryException, MemoryError):
+    except duckdb.OutOfMemoryException, MemoryError:
         outcome = Report("failed", error=str(out_of_memory(job.memory_bytes)))
     except duckdb.Error as error:
         outcome = Report("failed", error=_explain(error))

@@ -208,7 +208,7 @@ class ColumnReader:
             zone = None if offset_s is None else timezone(timedelta(seconds=offset_s))
             midnight = datetime.combine(day, time(), zone)
             return (midnight + timedelta(microseconds=since_midnight_ns // 1_000)).isoformat()
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             raise CellError(f"{quoted(cell)} is not a valid time") from None
 
 

@@ -27,7 +27,7 @@ class TableError(OperatorError):
     """A file cannot be read, or is ambiguous."""
 
     @classmethod
-    def at(cls, file: object, line: int, reason: str, column: str = "") -> "TableError":
+    def at(cls, file: object, line: int, reason: str, column: str = "") -> TableError:
         """An error that names the line, and the column if there is one."""
         place = f"line {line}, column {column}" if column else f"line {line}"
         ending = "" if "\n" in reason else "."

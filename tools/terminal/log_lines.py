@@ -29,7 +29,7 @@ def is_journal(stream: TextIO) -> bool:
     expected = os.environ.get("JOURNAL_STREAM", "")
     try:
         info = os.fstat(stream.fileno())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     return expected == f"{info.st_dev}:{info.st_ino}"
 
@@ -67,7 +67,7 @@ class LogLines:
     file: Path | None = None
 
     @classmethod
-    def to(cls, stream: TextIO) -> "LogLines":
+    def to(cls, stream: TextIO) -> LogLines:
         """Write to this stream."""
         return cls(stream, is_journal(stream), _file_of(stream))
 
@@ -85,7 +85,7 @@ class LogLines:
         """Write a string unchanged. Raises OSError."""
         try:
             descriptor = self.stream.fileno()
-        except (OSError, ValueError):  # Not a real file, as in tests.
+        except OSError, ValueError:  # Not a real file, as in tests.
             self.stream.write(text)
             return
         errors = self.stream.errors or "strict"

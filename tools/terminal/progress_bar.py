@@ -66,9 +66,9 @@ def waiting(what: str) -> Generator[None]:
 class Bar:
     """A message and a bar on the terminal's last line. Imports rich only when it is first shown."""
 
-    console: "Console | None" = None
+    console: Console | None = None
     """Default: a console for stderr."""
-    _progress: "Progress | None" = field(default=None, init=False)
+    _progress: Progress | None = field(default=None, init=False)
 
     def show(self, message: str, done: int, total: int) -> None:
         """Draw or update it. A total of 0 means unknown."""

@@ -14,7 +14,7 @@ def raise_file_limit() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 
 
-def fastest_loop() -> Callable[[], "asyncio.AbstractEventLoop"] | None:
+def fastest_loop() -> Callable[[], asyncio.AbstractEventLoop] | None:
     """uvloop's constructor, or None for asyncio's own loop."""
     try:
         import uvloop

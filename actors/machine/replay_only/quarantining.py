@@ -174,7 +174,7 @@ class QuarantiningExecutor(Executor):
         """Raise if the handler left a value in the actor's fields that no snapshot can hold."""
         try:
             state.check(instance)
-        except (AttributeError, TypeError, OverflowError):
+        except AttributeError, TypeError, OverflowError:
             if not self._is_watched:  # Strict mode checks the whole actor, and gives more detail.
                 raise
 

@@ -117,7 +117,7 @@ class AccessRequests:
         try:
             actor = self.app.actor_types[actor_type]
             actor.decode_key(key)
-        except (ValueError, KeyError):  # A release has removed its class, or changed its keys.
+        except ValueError, KeyError:  # A release has removed its class, or changed its keys.
             return dict.fromkeys(callers, False)
         rule = actor.audience_of(event)
         if rule.has_sender and sender is not None:
@@ -180,7 +180,7 @@ def verdict(
         request = _decode(body)
         actor, id, key = app.actor_types[request.actor_type], request.message_id, request.key
         actor.decode_key(key)
-    except (ValueError, KeyError):
+    except ValueError, KeyError:
         return Status.BAD_REQUEST, 0, b"this is not the key of an actor"
     reads.add((actor.id, key))
     if id and id not in actor.event_audiences:

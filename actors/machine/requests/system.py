@@ -82,7 +82,7 @@ def answer(
         return Status.UNKNOWN_MESSAGE, 0, b"there is no system request %d" % number
     try:
         request = _decoder(number, version)(body)
-    except (msgspec.MsgspecError, ValueError, RecursionError):
+    except msgspec.MsgspecError, ValueError, RecursionError:
         return Status.BAD_REQUEST, 0, b"system request %d does not decode" % number
     owner, method = handler
     try:
@@ -125,7 +125,7 @@ def inner_command(
         return None
     try:
         request = DECODERS[version](body)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if getattr(request, "post", None) is None:
         return request.command and by_id(request.command, ids)

@@ -49,12 +49,12 @@ class HiddenState:
         self._prints = self._fingerprints()
 
     @staticmethod
-    def of(app: App) -> "HiddenState":
+    def of(app: App) -> HiddenState:
         """The hidden state of an App. Each App is searched only once."""
         known = vars(app.written)
         return known.get("_hidden") or known.setdefault("_hidden", HiddenState(app))
 
-    def __deepcopy__(self, _memo: object) -> "HiddenState":
+    def __deepcopy__(self, _memo: object) -> HiddenState:
         return self  # Old logs hold the error that a handler got from copying its context.
 
     def _find_variables(self) -> Iterator[Variable]:

@@ -24,8 +24,8 @@ Check = Callable[[float], tuple[Departure | None, bool, float]]
 class Watched(Protocol):
     """A client's connection to its replica, which is also an asyncio protocol."""
 
-    greeted: "asyncio.Future[None]"
-    lost: "asyncio.Future[None]"
+    greeted: asyncio.Future[None]
+    lost: asyncio.Future[None]
 
     def ping(self) -> None: ...
     def leave(self, departure: Departure) -> None: ...
@@ -37,8 +37,8 @@ class Watcher:
 
     tls: ssl.SSLContext | None
     token: str = field(repr=False)
-    _alarm: "asyncio.Future[None] | None" = field(default=None, init=False)
-    _tasks: "set[asyncio.Task[None]]" = field(factory=set["asyncio.Task[None]"], init=False)
+    _alarm: asyncio.Future[None] | None = field(default=None, init=False)
+    _tasks: set[asyncio.Task[None]] = field(factory=set["asyncio.Task[None]"], init=False)
 
     async def use(
         self,

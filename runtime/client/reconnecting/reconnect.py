@@ -43,7 +43,7 @@ COLD_S = (1.0, 8.0)
 ADDRESSES_MAX = 64
 
 
-def parse(addresses: "str | Iterable[str | Address]") -> tuple[Address, ...]:
+def parse(addresses: str | Iterable[str | Address]) -> tuple[Address, ...]:
     """`"127.0.0.1:7700,127.0.0.2:7700"`, or a list of such addresses or of (host, port)."""
     listed = addresses.split(",") if isinstance(addresses, str) else list(addresses)
     parsed = tuple(dict.fromkeys(parse_address(address) for address in listed))
@@ -91,7 +91,7 @@ class Addresses:
     def __attrs_post_init__(self) -> None:
         self.given = tuple(self.known)
 
-    def copy(self) -> "Addresses":
+    def copy(self) -> Addresses:
         """What is known so far, for a client that runs beside this one."""
         other = copy(self)
         for each in fields(Addresses):

@@ -19,7 +19,7 @@ from ..outcomes import attach, outcomes_of
 from ..request import Request
 
 Reply = TypeVar("Reply")
-Start = Callable[[bool], AsyncGenerator[None, None]]
+Start = Callable[[bool], AsyncGenerator[None]]
 """Begins `send_all`. The argument says whether the deadline applies to each command."""
 
 
@@ -41,9 +41,9 @@ class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
     def __init__(self, batch: Outcomes, start: Start) -> None:
         self._batch, self._start = batch, start
         self._list = _collect(batch, start)  # It also warns if the replies are never awaited.
-        self._stream: AsyncGenerator[Reply | Exception, None] | None = None
+        self._stream: AsyncGenerator[Reply | Exception] | None = None
 
-    def __aiter__(self) -> AsyncGenerator[Reply | Exception, None]:
+    def __aiter__(self) -> AsyncGenerator[Reply | Exception]:
         if self._list.cr_frame is None or self._list.cr_suspended:  # pyright: ignore
             raise RuntimeError("the replies of ask_many can be read only once")
         self._list.close()
@@ -89,7 +89,7 @@ async def _collect(batch: Outcomes, start: Start) -> list[Any]:
     return batch.outcomes
 
 
-async def _stream(batch: Outcomes, start: Start) -> AsyncGenerator[Any, None]:
+async def _stream(batch: Outcomes, start: Start) -> AsyncGenerator[Any]:
     unread: Iterator[Any] = iter(())
     try:
         async with aclosing(start(True)) as steps:
@@ -106,7 +106,7 @@ async def send_all(
     batch: Batch,
     pairs: Iterable[Item[Any]] | AsyncIterable[Item[Any]],
     watch: Callable[[list[Request]], None],
-) -> AsyncGenerator[None, None]:
+) -> AsyncGenerator[None]:
     """Send the commands, and yield whenever `batch.outcomes` may have grown. `watch` gets each new
     request."""
     if isinstance(pairs, AsyncIterable):
@@ -133,7 +133,7 @@ def _oldest(batch: Batch) -> Request:
 
 async def _from_iterable(
     batch: Batch, pairs: Iterable[Item[Any]], watch: Callable[[list[Request]], None]
-) -> AsyncGenerator[None, None]:
+) -> AsyncGenerator[None]:
     unread, count = iter(pairs), batch.room
     while not batch.is_stopped:
         added = batch.add(unread, count)
@@ -152,7 +152,7 @@ async def _from_iterable(
 
 async def _from_async(
     batch: Batch, pairs: AsyncIterable[Item[Any]], watch: Callable[[list[Request]], None]
-) -> AsyncGenerator[None, None]:
+) -> AsyncGenerator[None]:
     """A task of its own reads the input, so that replies are not held up while that is idle."""
     changed = asyncio.Event()
 

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 class Connection(asyncio.BufferedProtocol):
     """The asyncio protocol that passes a socket's data to its client."""
 
-    def __init__(self, client: "Client") -> None:
+    def __init__(self, client: Client) -> None:
         self.client = client
         self.link = Link()
         self.transport: asyncio.Transport | None = None
@@ -83,7 +83,7 @@ class Connection(asyncio.BufferedProtocol):
             self.transport.abort()
 
 
-def set_done(future: "asyncio.Future[None]") -> None:
+def set_done(future: asyncio.Future[None]) -> None:
     """Complete a future, unless it is done.
 
     Checking `done()` first is not enough. On Ctrl-C asyncio cancels the main task from a signal

@@ -20,7 +20,7 @@ def stream_events(
     flush_soon: Callable[[], None],
     *,
     all_private: bool,
-) -> AsyncGenerator[Event[Any], None]:
+) -> AsyncGenerator[Event[Any]]:
     """Subscribe at once. `flush_soon` has the client send the session's output."""
     subscriptions, arrived = session.subscriptions, asyncio.Event()
     subscription = session.subscribe(
@@ -28,7 +28,7 @@ def stream_events(
     )
     flush_soon()
 
-    async def read() -> AsyncGenerator[Event[Any], None]:
+    async def read() -> AsyncGenerator[Event[Any]]:
         try:
             yield cast(Any, None)  # Consumed below: only a started generator runs its `finally`.
             while True:

@@ -21,7 +21,7 @@ from ...protocol.client_frames import (
 )
 
 
-def _path(path: "Path | str | None") -> Path | None:
+def _path(path: Path | str | None) -> Path | None:
     return Path(path) if path else None
 
 
@@ -37,7 +37,7 @@ class Credentials:
             raise OperatorError(f"A token can have at most {TOKEN_BYTES_MAX} bytes.")
 
     @classmethod
-    def from_environment(cls) -> "Credentials":
+    def from_environment(cls) -> Credentials:
         """Read them from the environment: a token on a command line is visible to every user."""
         return cls(os.environ.get(AUTHORITY_VARIABLE), os.environ.get(TOKEN_VARIABLE, ""))
 

@@ -18,7 +18,7 @@ from ..reconnecting.reconnect import Address
 TAKE_OVER_S = 60.0
 """The age up to which a lookup is taken over. An older one may be stuck, or out of date."""
 
-_unclaimed: "dict[tuple[int, Address], Lookup]" = {}
+_unclaimed: dict[tuple[int, Address], Lookup] = {}
 """The lookups whose outcome nobody has taken yet. The key holds the process id, since a forked
 child lacks their threads."""
 
@@ -29,8 +29,8 @@ class Lookup:
 
     address: Address
     began_s: float = field(factory=time.monotonic)
-    done: "Future[None]" = field(factory=Future[None])
-    _outcome: "Future[list[str]]" = field(factory=Future[list[str]])
+    done: Future[None] = field(factory=Future[None])
+    _outcome: Future[list[str]] = field(factory=Future[list[str]])
 
     def take(self) -> list[str]:
         """The IP addresses, or the error. The next attempt looks them up again."""

@@ -58,19 +58,19 @@ class Admission:
     headroom: Headroom
     send: Producer
     counters: Counters
-    ahead: "CData" = field(init=False, repr=False)
+    ahead: CData = field(init=False, repr=False)
     """The `struct work_ahead`, which the fast path shares."""
     is_queueing: bool = field(default=False, init=False)
     waits_for_timers: bool = field(default=False, init=False)
     """Whether the app's requests wait for a backlog of timers (../proposing/timers_first.py)."""
     wake_ns: int = field(default=0, init=False)
     """When the queue is served next; 0 while it is empty."""
-    _queue: "CData" = field(init=False, repr=False)
-    _work: "CData" = field(init=False, repr=False)
+    _queue: CData = field(init=False, repr=False)
+    _work: CData = field(init=False, repr=False)
     """The `struct work` of the last split."""
     _waits: Histogram = field(init=False, repr=False)
     """Keeps the histogram mapped while C writes to it."""
-    _output: "CData" = field(init=False, repr=False)
+    _output: CData = field(init=False, repr=False)
     _began_ns: int = field(default=0, init=False)
     _served_ns: int = field(default=0, init=False)
     _next_notices_ns: int = field(default=0, init=False)
@@ -125,7 +125,7 @@ class Admission:
         self.wake_ns = now_ns + min(POLL_NS_MIN + (now_ns - self._began_ns) // 2, POLL_NS_MAX)
         return True
 
-    def split(self, split: "CData", now_ns: int, *, refuses_all: bool) -> None:
+    def split(self, split: CData, now_ns: int, *, refuses_all: bool) -> None:
         """Take the run of a `struct wire_split`, and fill its buffers with what may go on."""
         if not self.is_queueing:
             malformed = lib.wire_split_ingress(split)
@@ -146,7 +146,7 @@ class Admission:
             self.ahead.slowest_ns = self.ahead.costliest_ns = 0
         self._serve_queue(split, now_ns, refuses_all=refuses_all)
 
-    def _serve_queue(self, split: "CData", now_ns: int, *, refuses_all: bool) -> None:
+    def _serve_queue(self, split: CData, now_ns: int, *, refuses_all: bool) -> None:
         queue = self._queue
         lib.fair_queue_wait_for_timers(queue, self.waits_for_timers and not refuses_all)
         malformed = lib.fair_queue_take(queue, split, now_ns)

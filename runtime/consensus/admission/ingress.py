@@ -64,7 +64,7 @@ class Ingress:
     gathered_bytes: int = field(init=False)
     backlog_max: Allowance = field(init=False)
     """How much may be proposed and not yet applied."""
-    group: "CData | None" = field(default=None, init=False)
+    group: CData | None = field(default=None, init=False)
     """The state of group commit. It is shared with the fast path, so a wait survives a handover."""
 
     def __attrs_post_init__(self) -> None:

@@ -50,10 +50,10 @@ class IngressSplitter:
     result."""
 
     limits: TransportLimits
-    _call: "CData" = field(init=False)
-    _body: "CData" = field(init=False)
-    _queries: "CData" = field(init=False)
-    _controls: "CData" = field(init=False)
+    _call: CData = field(init=False)
+    _body: CData = field(init=False)
+    _queries: CData = field(init=False)
+    _controls: CData = field(init=False)
     _controls_bytes_max: int = field(init=False)
     _count_max: int = field(init=False)
 
@@ -74,7 +74,7 @@ class IngressSplitter:
         queries_bytes_max: int,
         count_max: int | None = None,
         *,
-        fill: "Callable[[CData], None]",
+        fill: Callable[[CData], None],
         controls: bool = True,
         run_bytes: int | None = None,
     ) -> IngressSplit:
@@ -117,7 +117,7 @@ class Refusal:
     text: bytes
 
     @classmethod
-    def of(cls, reason: int, message: str, slot_bytes_max: int) -> "Refusal":
+    def of(cls, reason: int, message: str, slot_bytes_max: int) -> Refusal:
         """A refusal with as much of the message as fits one slot."""
         room = min(slot_bytes_max - REFUSED_BYTES - 8, TEXT_BYTES_MAX)
         return cls(reason, message.encode()[:room].decode(errors="ignore").encode())

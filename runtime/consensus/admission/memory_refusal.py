@@ -65,7 +65,7 @@ def _harmless(reads: str) -> frozenset[bytes]:
 def _holds_post(version: int, body: bytes) -> bool:
     try:
         return DECODERS[version](body).post is not None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
 
 
@@ -84,7 +84,7 @@ def _is_taken(slot: memoryview, build: ActiveBuild, *, takes_posts: bool) -> boo
     if id == build.cache_id:
         try:
             commands = _decode_execute(body).commands
-        except (msgspec.MsgspecError, ValueError, RecursionError):
+        except msgspec.MsgspecError, ValueError, RecursionError:
             return False
         harmless = _harmless(build.cache_reads)
         return all(words and words[0] in harmless for words in commands)

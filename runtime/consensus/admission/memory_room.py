@@ -92,7 +92,7 @@ class Thresholds(NamedTuple):
     """No such step goes beyond this. The rest is for commands that free memory."""
 
     @classmethod
-    def of(cls, limit: int) -> "Thresholds":
+    def of(cls, limit: int) -> Thresholds:
         """The thresholds for a memory limit."""
         reserve = min(limit // RESERVE_SHARE, RESERVE_BYTES_MAX)
         return cls(

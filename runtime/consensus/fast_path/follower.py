@@ -42,11 +42,11 @@ begins."""
 class FollowerLoop:
     """The struct that C works on (follower_loop.h), and the objects whose state it borrows."""
 
-    consensus: "Consensus"
+    consensus: Consensus
     bell: Waiter
-    _follow: "CData" = field(init=False, repr=False)
+    _follow: CData = field(init=False, repr=False)
     _slots: memoryview = field(init=False, repr=False)
-    _keep_alive: "list[CData]" = field(factory=lambda: list["CData"](), init=False, repr=False)
+    _keep_alive: list[CData] = field(factory=lambda: list["CData"](), init=False, repr=False)
     """Objects to which the struct points, which must live as long as it does."""
     _last: int = field(default=0, init=False)
     """The log's end when the run began."""
@@ -247,7 +247,7 @@ class FollowerLoop:
         deadline_ns = None if now.deadline_ns == slots.NO_DEADLINE else now.deadline_ns
         consensus.applied(now.applied, now.digest, deadline_ns)
 
-    def _replies(self, now: "CData") -> list[tuple[int, int]]:
+    def _replies(self, now: CData) -> list[tuple[int, int]]:
         """(sequence, index) of the acknowledgements that wait for a write."""
         replies: list[tuple[int, int]] = []
         for at in range(now.reply_first, now.reply_first + now.reply_count):

@@ -34,12 +34,12 @@ NUMBERS = (
 """Fields that both structs have, with the names of raft/bulk_steps.py."""
 
 
-def numbers_of(source: "FastPathState | CData") -> dict[str, int]:
+def numbers_of(source: FastPathState | CData) -> dict[str, int]:
     """The numbers that Raft's state and both structs share."""
     return {name: getattr(source, name) for name in NUMBERS}
 
 
-def copy_writes(buffer: "CData", journal: JournalWrites, exported: FastPathState) -> None:
+def copy_writes(buffer: CData, journal: JournalWrites, exported: FastPathState) -> None:
     """Copy the writes that are not confirmed to the beginning of C's circular buffer."""
     handed = {sequence: handed_bytes for handed_bytes, sequence in journal.writes}
     for at, (sequence, last, commit) in enumerate(exported.writes):
@@ -49,7 +49,7 @@ def copy_writes(buffer: "CData", journal: JournalWrites, exported: FastPathState
 
 
 def writes_in(
-    buffer: "CData", capacity: int, first: int, count: int
+    buffer: CData, capacity: int, first: int, count: int
 ) -> list[tuple[int, int, int, int]]:
     """(bytes handed over, sequence, log's end, commit index) of the writes in C's circular
     buffer."""

@@ -44,15 +44,15 @@ _READ = Struct("<QQQQ")
 class LeaderLoop:
     """The struct that C works on (leader_state.h), and the objects whose state it borrows."""
 
-    consensus: "Consensus"
+    consensus: Consensus
     bell: Waiter
-    _lead: "CData" = field(init=False, repr=False)
-    _keep_alive: "list[CData]" = field(factory=lambda: list["CData"](), init=False, repr=False)
+    _lead: CData = field(init=False, repr=False)
+    _keep_alive: list[CData] = field(factory=lambda: list["CData"](), init=False, repr=False)
     """Objects to which the struct points, which must live as long as it does."""
-    _slots: "CData" = field(init=False, repr=False)
-    _queries: "CData" = field(init=False, repr=False)
-    _digests: "CData" = field(init=False, repr=False)
-    _peer_digests: "CData" = field(init=False, repr=False)
+    _slots: CData = field(init=False, repr=False)
+    _queries: CData = field(init=False, repr=False)
+    _digests: CData = field(init=False, repr=False)
+    _peer_digests: CData = field(init=False, repr=False)
     _initial: FastPathState = field(init=False, repr=False)
 
     def __attrs_post_init__(self) -> None:
@@ -89,7 +89,7 @@ class LeaderLoop:
         lead.send_bytes = consensus.rings.send.capacity
         self._bind_metrics(lead, consensus.counters)
 
-    def _bind_metrics(self, lead: "CData", counters: Counters) -> None:
+    def _bind_metrics(self, lead: CData, counters: Counters) -> None:
         for field_, name in (
             ("commands_count", "commands"),
             ("entries_count", "entries"),
@@ -115,7 +115,7 @@ class LeaderLoop:
             self._lead.groups_commits, self.consensus.ingress.group = False, None
         self._lead.calls = ffi.cast("struct shm_calls *", calls)
 
-    def _words(self, words: memoryview) -> "CData":
+    def _words(self, words: memoryview) -> CData:
         pointer = ffi.from_buffer("uint64_t[]", words)
         self._keep_alive.append(pointer)
         return pointer

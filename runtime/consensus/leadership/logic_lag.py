@@ -46,7 +46,7 @@ class Work(NamedTuple):
     entries: int
     ring_bytes: int
 
-    def covers(self, other: "Work") -> bool:
+    def covers(self, other: Work) -> bool:
         """Whether this is at least as far in both."""
         return self.entries >= other.entries and self.ring_bytes >= other.ring_bytes
 

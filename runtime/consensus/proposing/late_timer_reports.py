@@ -30,7 +30,7 @@ REMEDY = "make that method cheaper or rarer, or give its schedule catch_up=False
 class LateTimerReports:
     """The reports of one replica."""
 
-    outlook: "CData"
+    outlook: CData
     """The `struct timer_outlook` that logic writes."""
     report: Callable[[dict[str, Any]], None]
     _reported_wait_ns: int | None = field(default=None, init=False)

@@ -65,7 +65,7 @@ class Phase(Enum):
 class TimersFirst:
     """Whether a leader's requests need an entry ahead of them, or have to wait."""
 
-    outlook: "CData"
+    outlook: CData
     """The `struct timer_outlook` that logic writes."""
     proposer: Proposer
     term: Term

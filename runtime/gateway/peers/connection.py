@@ -69,7 +69,7 @@ class Link:
     dropped_in_a_row: int = field(default=0, init=False)
     input: bytearray = field(factory=bytearray, init=False)
     events: int = field(default=0, init=False)
-    forwarder: "CData | None" = field(default=None, init=False)
+    forwarder: CData | None = field(default=None, init=False)
     """The C code that reads this link, and sends on it while `_queue` is empty (forwarding.py)."""
     queued_bytes: int = field(default=0, init=False)
     _queue: deque[bytes] = field(factory=deque[bytes], init=False)
@@ -112,7 +112,7 @@ class Link:
         """Read once into `input`; returns the bytes read. Raises LinkLost and StreamBroken."""
         try:
             data = self.sock.recv(bytes_max)
-        except (BlockingIOError, InterruptedError):
+        except BlockingIOError, InterruptedError:
             return 0
         except OSError as error:
             raise LinkLost(f"the connection was lost ({error.strerror})") from error
@@ -133,7 +133,7 @@ class Link:
             try:
                 with memoryview(self._wire) as rest:
                     self._sent += self.sock.send(rest[self._sent :])
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 return False
             except OSError as error:
                 raise LinkLost(f"the connection was lost ({error.strerror})") from error

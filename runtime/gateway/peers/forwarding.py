@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 class Forwarding:
     """The forwarders of one event loop; each has an index in the loop's table."""
 
-    gateway: "CData"
-    loop: "CData"
+    gateway: CData
+    loop: CData
     receive: Producer
     replica: int
     read_bytes_max: int

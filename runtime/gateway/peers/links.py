@@ -212,7 +212,7 @@ class Peers:
                 self._flush(link)
         return moved
 
-    def start_forwarding(self, gateway: "CData", loop: "CData") -> None:
+    def start_forwarding(self, gateway: CData, loop: CData) -> None:
         """Let the gateway's event loop forward common-case messages."""
         own, bytes_max = self.own.source, self._receiver.read_bytes_max
         self.forwarding = Forwarding(gateway, loop, self.receive, own, bytes_max)
@@ -502,7 +502,7 @@ class Peers:
         for _ in range(ACCEPTS_PER_POLL):
             try:
                 sock, caller = self.listener.accept()
-            except (BlockingIOError, InterruptedError, ConnectionAbortedError):
+            except BlockingIOError, InterruptedError, ConnectionAbortedError:
                 return
             except OSError as error:
                 self._reports.report_problem(

@@ -81,6 +81,6 @@ def _answers(
                     received += piece
     except NotAPeer as refusal:
         return f"this one is {identity.origin[:8]}" in str(refusal)
-    except (OSError, ssl.SSLError, UnicodeError):
+    except OSError, ssl.SSLError, UnicodeError:
         pass
     return False

@@ -93,7 +93,7 @@ class CommandTable:
     """The app's own commands."""
 
     @classmethod
-    def of(cls, app: App) -> "CommandTable":
+    def of(cls, app: App) -> CommandTable:
         """The commands of this app. Raises OperatorError if it has none."""
         offers_cache = cache.Execute in {route.message for route in app.commands.values()}
         if not offers_cache and not app.resp_commands:
@@ -110,7 +110,7 @@ class CommandTable:
                 )
         return cls(offers_cache, tuple(app.resp_commands.values()))
 
-    def add_to(self, gateway: "CData", limits: GatewayLimits) -> int:
+    def add_to(self, gateway: CData, limits: GatewayLimits) -> int:
         """Add RESP with these commands to the gateway's protocols, and return its number there."""
         resp_limits = self._limits()
         resp_limits.output_bytes_pause = limits.output_bytes_max // 4
@@ -126,7 +126,7 @@ class CommandTable:
                 )
         return number
 
-    def add_peer(self, gateway: "CData", number: int, serves: str, resp: str) -> None:
+    def add_peer(self, gateway: CData, number: int, serves: str, resp: str) -> None:
         """Record another replica's addresses for leftfold clients and Redis clients."""
         lib.resp_set_peer(gateway, number, serves.encode(), resp.encode())
 
@@ -153,7 +153,7 @@ class CommandTable:
                     yield _row(name, -1, kind=lib.RESP_FOREIGN, fields=fields)
         yield from map(_app_row, self.commands)
 
-    def _limits(self) -> "CData":
+    def _limits(self) -> CData:
         converted = ffi.new("struct resp_limits *")
         converted.request_bytes_max = REQUEST_BYTES_MAX
         converted.requests_bytes_max = REQUESTS_BYTES_MAX

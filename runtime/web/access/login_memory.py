@@ -32,7 +32,7 @@ class Verified(NamedTuple):
 class SharedCheck:
     """A call of the caller function, which goes on for as long as any request waits for it."""
 
-    task: "asyncio.Task[Principal | BaseException | None]"
+    task: asyncio.Task[Principal | BaseException | None]
     waiting: int = 0
 
     async def outcome(self) -> Principal | BaseException | None:

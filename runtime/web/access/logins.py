@@ -270,7 +270,7 @@ class LoginWatch:
     _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
     _renewal: tuple[float, float] = field(default=(0.0, 0.0), init=False)
     """An expiry, and how long before it a new token is asked for."""
-    _checking: "asyncio.Task[None] | None" = field(default=None, init=False)
+    _checking: asyncio.Task[None] | None = field(default=None, init=False)
 
     def start(self) -> None:
         """Schedule the next check, and the expiry."""

@@ -81,7 +81,7 @@ class Policy:
         active: AccessRules | None = None,
         *,
         has_own_list: bool = False,
-    ) -> "Policy":
+    ) -> Policy:
         """`active` has the cluster's rules, if they are known. They also narrow what is exposed,
         except for what the web server lists in an App of its own."""
         own = access_rules(exposure.app).as_declared()

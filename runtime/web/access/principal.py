@@ -51,6 +51,6 @@ class Principal:
             return digest(self.account("").encode(errors="surrogatepass"))
         return self.caller.encode()
 
-    def continues(self, earlier: "Principal") -> bool:
+    def continues(self, earlier: Principal) -> bool:
         """Whether it differs in its expiry at most."""
         return evolve(self, expires_s=earlier.expires_s) == earlier

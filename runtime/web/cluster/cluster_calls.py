@@ -72,7 +72,7 @@ class Call(msgspec.Struct, eq=False):
 
     number: int
     frames: bytes
-    answer: "asyncio.Future[Response]"
+    answer: asyncio.Future[Response]
     sent_at_s: float
     recallable: SlotType | None = None
     """The type of an HTTP client's request, until it has been recalled from the leader's queue."""

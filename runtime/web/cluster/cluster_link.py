@@ -58,7 +58,7 @@ class ClusterListener(Protocol):
 class _Connection(asyncio.Protocol):
     """One connection: it splits the bytes into frames."""
 
-    def __init__(self, link: "ClusterLink") -> None:
+    def __init__(self, link: ClusterLink) -> None:
         self.link = link
         self.transport: asyncio.Transport | None = None
         self.greeting = Greeting()

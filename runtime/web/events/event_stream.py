@@ -357,7 +357,7 @@ class Cursor:
         after: Position,
         caller: bytes = b"",
         checks: ReaderChecks | None = None,
-    ) -> "Cursor":
+    ) -> Cursor:
         """A cursor for the events after a position."""
         return cls(stream, topic, stream.serial_after(after), after, caller, checks)
 

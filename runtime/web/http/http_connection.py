@@ -75,14 +75,14 @@ class HttpServer:
     metrics: ServerMetrics = field(factory=ServerMetrics)
     loop: asyncio.AbstractEventLoop = field(factory=asyncio.get_running_loop, init=False)
     context: contextvars.Context = field(factory=contextvars.copy_context, init=False)
-    connections: set["HttpConnection"] = field(factory=set, init=False)
+    connections: set[HttpConnection] = field(factory=set, init=False)
     sockets: OpenSockets = field(factory=OpenSockets, init=False)
     bodies_bytes: int = field(default=0, init=False)
-    uploads: dict["HttpConnection", float] = field(factory=dict, init=False)
+    uploads: dict[HttpConnection, float] = field(factory=dict, init=False)
     """The connections on which a large body is arriving, and since when. The oldest comes first."""
     is_stopping: bool = field(default=False, init=False)
 
-    def make_room(self, size: int, connection: "HttpConnection") -> bool:
+    def make_room(self, size: int, connection: HttpConnection) -> bool:
         """Refuse slow uploads until so many more bytes fit. Returns whether they do."""
         while self.bodies_bytes + size > BODIES_BYTES_MAX:
             oldest = next(iter(self.uploads), connection)

@@ -34,7 +34,7 @@ class IdempotencyKeys:
     calls: ClusterCalls
     _probe_at_s: OrderedDict[bytes, float] = field(factory=OrderedDict[bytes, float], init=False)
     """For each caller without keys: when its next unknown key is passed on."""
-    _batch: "tuple[list[bytes], asyncio.Task[list[bool]]] | None" = field(default=None, init=False)
+    _batch: tuple[list[bytes], asyncio.Task[list[bool]]] | None = field(default=None, init=False)
     """The keys of the next lookup, and the task that will send it."""
 
     async def needs_probe(self, key: bytes, account: bytes) -> bool:

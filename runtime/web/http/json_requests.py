@@ -90,7 +90,7 @@ def key_of(kind: type, segment: str) -> bytes:
     try:
         text = unquote(segment, errors="strict")
         key = encode_key(kind, bytes.fromhex(text) if kind is bytes else kind(text))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise bad_request(
             f"{segment[:80]!r} is not a valid key: it must be {kind.__name__}."
         ) from None

@@ -25,7 +25,7 @@ class OpenSockets:
 
     idle: OrderedDict[object, Close] = field(factory=OrderedDict[object, Close], init=False)
     """By its holder, the function that closes each idle socket. The longest idle comes first."""
-    handshakes: "set[asyncio.Task[None]]" = field(factory=set, init=False)
+    handshakes: set[asyncio.Task[None]] = field(factory=set, init=False)
     """For each socket that has no protocol yet, the task that establishes its connection."""
     _count: int = field(default=0, init=False)
 

@@ -28,7 +28,7 @@ VERSIONS = ("1.1", "1.0")
 class RequestReader:
     """Add to `unread`, and call `next_request`. The methods named `on_` are httptools' callbacks."""
 
-    def __init__(self, connection: "HttpConnection", body_bytes_max: int) -> None:
+    def __init__(self, connection: HttpConnection, body_bytes_max: int) -> None:
         self.unread = b""
         self.is_within_request = False
         self.has_ended = False

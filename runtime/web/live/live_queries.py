@@ -82,7 +82,7 @@ class LiveQuery:
 
     request: Request
     watches_count: int = 0
-    newest: "Watch | None" = None
+    newest: Watch | None = None
     """The watch that was answered last. A new one may share its result."""
     is_personal: bool = False
     """Whether its last run could not be shared with other callers."""
@@ -92,7 +92,7 @@ class LiveQuery:
 class Watch:
     """A live query of one page."""
 
-    page: "Page"
+    page: Page
     number: int
     query: LiveQuery
     result: Result | None = None

@@ -47,7 +47,7 @@ class Reads:
     ranges: tuple[IndexRange, ...] = ()
 
     @classmethod
-    def of(cls, tracked: Tracked | None) -> "Reads":
+    def of(cls, tracked: Tracked | None) -> Reads:
         """Convert the cluster's description, if there is one."""
         if tracked is None:
             return cls(frozenset([ANYTHING]))
@@ -75,7 +75,7 @@ class Report:
     """By the number of an index: its changed entries, sorted."""
 
     @classmethod
-    def of(cls, after: int, changes: Changes) -> "Report":
+    def of(cls, after: int, changes: Changes) -> Report:
         """Convert the cluster's description."""
         touched = [ANYTHING, *(("type", id) for id in changes.actor_types)]
         if changes.actors is None:

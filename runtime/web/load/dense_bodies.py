@@ -112,7 +112,7 @@ class DenseBodies:
         finally:
             del reading  # Its exception refers to this frame, and that cycle would keep the values.
 
-    def _end_turn(self, reading: "asyncio.Future[T]") -> None:
+    def _end_turn(self, reading: asyncio.Future[T]) -> None:
         self._room.finish(None)
         reading.exception()  # Or asyncio would log the Problem of a client that has hung up.
 

@@ -113,7 +113,7 @@ class Overload:
 
     calls: ClusterCalls
     live: LiveQueries
-    browsers: Mapping[bytes, "BrowserConnection"]
+    browsers: Mapping[bytes, BrowserConnection]
     """By session in the cluster."""
     pages: WaitingRoom = field(factory=WaitingRoom, init=False)
     http: WaitingRoom = field(factory=WaitingRoom, init=False)
@@ -133,9 +133,9 @@ class Overload:
     """When the latest HTTP requests were answered."""
     _lags_s: deque[float] = field(factory=lambda: deque(maxlen=LAG_TICKS), init=False)
     _lag_s: float = field(default=0.0, init=False)
-    _late_s: dict["BrowserConnection", float] = field(factory=dict, init=False)
+    _late_s: dict[BrowserConnection, float] = field(factory=dict, init=False)
     """The pages that are behind, with the time of the last sign of that."""
-    _outdated: dict["BrowserConnection", tuple[int, float]] = field(factory=dict, init=False)
+    _outdated: dict[BrowserConnection, tuple[int, float]] = field(factory=dict, init=False)
     """The pages that wait for live answers: the index of their last ones, and since when."""
 
     @cached_property
@@ -175,7 +175,7 @@ class Overload:
             self._period, self._ticked_s = Period(now_s), now_s
             self._tick_later()
 
-    def closed(self, page: "BrowserConnection") -> None:
+    def closed(self, page: BrowserConnection) -> None:
         """A page is gone."""
         self._late_s.pop(page, None)
 
@@ -210,7 +210,7 @@ class Overload:
         try:
             if not await self.http.wait_for_turn(user, now_s):
                 raise TurnedAway
-        except (TurnedAway, asyncio.CancelledError):
+        except TurnedAway, asyncio.CancelledError:
             self._period.ended += 1
             raise
 
@@ -308,7 +308,7 @@ class Overload:
                 del self._late_s[page]
                 page.set_late(False)
 
-    def _note_late(self, page: "BrowserConnection", now_s: float) -> None:
+    def _note_late(self, page: BrowserConnection, now_s: float) -> None:
         if page not in self._late_s:
             page.set_late(True)
         self._late_s[page] = now_s

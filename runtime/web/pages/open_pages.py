@@ -43,30 +43,30 @@ class OpenPages:
     overload: Overload
     silence: SilenceWatch
     metrics: ServerMetrics
-    by_address: dict[bytes, "BrowserConnection"]
+    by_address: dict[bytes, BrowserConnection]
     """By session in the cluster."""
     build: int | None = field(default=None, init=False)
     """The checksum that pages are told."""
     newest_index: int = field(default=0, init=False)
     """The newest log index that the current connection to the cluster has reported. By it, a page
     tells its own replies from those that a duplicate of its tab has left in the session."""
-    syncing: set["BrowserConnection"] = field(factory=set, init=False)
+    syncing: set[BrowserConnection] = field(factory=set, init=False)
     """Those that wait for their live queries to reach an index."""
-    _by_visitor: dict[tuple[bytes, bytes], "BrowserConnection"] = field(factory=dict, init=False)
+    _by_visitor: dict[tuple[bytes, bytes], BrowserConnection] = field(factory=dict, init=False)
     """By caller and visitor."""
     _has_leader: bool = field(default=False, init=False)
     """Whether a request was answered on this connection. A follower accepts the connection too,
     so pages are not welcomed before that."""
-    _to_flush: dict["BrowserConnection", None] = field(factory=dict, init=False)
+    _to_flush: dict[BrowserConnection, None] = field(factory=dict, init=False)
     _is_flush_due: bool = field(default=False, init=False)
 
-    def all(self) -> list["BrowserConnection"]:
+    def all(self) -> list[BrowserConnection]:
         """A copy, so that they may close meanwhile."""
         return [*self.by_address.values()]
 
     # Connections
 
-    def greeted(self, page: "BrowserConnection") -> None:
+    def greeted(self, page: BrowserConnection) -> None:
         """A browser has named its session. Any earlier connection of that page is closed."""
         _take_over(self._by_visitor, (page.caller, page.visitor), page)
         _take_over(self.by_address, page.address, page)
@@ -76,12 +76,12 @@ class OpenPages:
         elif self.gate.is_open:
             self._send_welcome(page)
 
-    def moved(self, page: "BrowserConnection", former_address: bytes) -> None:
+    def moved(self, page: BrowserConnection, former_address: bytes) -> None:
         """A browser goes on in another session."""
         self._detach(former_address, page)
         _take_over(self.by_address, page.address, page)
 
-    def closed(self, page: "BrowserConnection") -> None:
+    def closed(self, page: BrowserConnection) -> None:
         """A connection that was greeted is gone."""
         self.presence.disconnect(page.owner)
         self.syncing.discard(page)
@@ -89,7 +89,7 @@ class OpenPages:
         _release(self._by_visitor, (page.caller, page.visitor), page)
         self._detach(page.address, page)
 
-    def _detach(self, address: bytes, page: "BrowserConnection") -> None:
+    def _detach(self, address: bytes, page: BrowserConnection) -> None:
         """The gateway has room for only so many routes, and would keep this one as long as the link."""
         _release(self.by_address, address, page)
         if address not in self.by_address:
@@ -97,7 +97,7 @@ class OpenPages:
 
     # Output
 
-    def flush_soon(self, page: "BrowserConnection") -> None:
+    def flush_soon(self, page: BrowserConnection) -> None:
         """Send a browser's queued output at the end of this loop iteration."""
         if not self._is_flush_due:
             self._is_flush_due = True
@@ -151,19 +151,19 @@ class OpenPages:
             for page in self.all():
                 self._send_welcome(page)
 
-    def _send_welcome(self, page: "BrowserConnection") -> None:
+    def _send_welcome(self, page: BrowserConnection) -> None:
         limits = self.link.window, self.calls.frame_bytes_max
         schema, caller = msgspec.Raw(self.gate.exposure.schema), page.caller.decode()
         page.send_text(Welcome(self.link.cluster, *limits, schema, caller, self.newest_index))
 
-    def send_build(self, page: "BrowserConnection") -> None:
+    def send_build(self, page: BrowserConnection) -> None:
         """Tell a page which build is active, if it has asked and that is known."""
         if page.follows_builds and self.build is not None:
             page.send_text(Build(self.build))
 
     # Replies
 
-    def send_reply(self, page: "BrowserConnection", kind: int, frame: bytes) -> None:
+    def send_reply(self, page: BrowserConnection, kind: int, frame: bytes) -> None:
         """Pass on a REPLY or an ANSWER."""
         _, _, id, _, number, index, ordinal, status, version = REPLY.unpack_from(frame)
         self.newest_index = max(self.newest_index, index)
@@ -179,9 +179,7 @@ class OpenPages:
         elif visible:
             page.send_query_answer(visible)
 
-    def send_live(
-        self, page: "BrowserConnection", outcomes: dict[int, Outcome], index: int
-    ) -> bool:
+    def send_live(self, page: BrowserConnection, outcomes: dict[int, Outcome], index: int) -> bool:
         """Send a page all of these answers; or none, if something has to wait for a newer build.
         An answer must not overtake the withheld reply to a command that it reflects."""
         if self.replies.has_withheld:
@@ -221,12 +219,12 @@ class OpenPages:
         return frame
 
 
-def _take_over(held: dict[K, "BrowserConnection"], key: K, page: "BrowserConnection") -> None:
+def _take_over(held: dict[K, BrowserConnection], key: K, page: BrowserConnection) -> None:
     if (earlier := held.get(key)) is not None:
         earlier.refuse("A newer connection has taken over this session.")
     held[key] = page
 
 
-def _release(held: dict[K, "BrowserConnection"], key: K, page: "BrowserConnection") -> None:
+def _release(held: dict[K, BrowserConnection], key: K, page: BrowserConnection) -> None:
     if held.get(key) is page:
         del held[key]

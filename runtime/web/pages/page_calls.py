@@ -79,7 +79,7 @@ class PageCalls:
     writable: asyncio.Event
     """Set while the cluster accepts more requests."""
 
-    async def take(self, page: "BrowserConnection", batch: list[Frame], may_be_dense: bool) -> None:
+    async def take(self, page: BrowserConnection, batch: list[Frame], may_be_dense: bool) -> None:
         """Returns once the frames are sent or held back, and there is room for more."""
         request = FrameBatch(self, page, batch, may_be_dense)
         if request.has_only_pings:  # They are answered during an outage too.
@@ -88,18 +88,18 @@ class PageCalls:
             await self.gate.admit(request)
             await page.requests.wait_for_room()
 
-    def frame_bytes_max(self, page: "BrowserConnection") -> int:
+    def frame_bytes_max(self, page: BrowserConnection) -> int:
         """The largest frame that leaves room for the page's caller."""
         return self.calls.frame_bytes_max - len(page.caller)
 
-    def frames_in(self, page: "BrowserConnection", message: bytes) -> list[Frame]:
+    def frames_in(self, page: BrowserConnection, message: bytes) -> list[Frame]:
         """The requests in a binary message. Raises Violation."""
         bytes_max = self.frame_bytes_max(page)
         return frames_of(message, page.session, bytes_max, self.calls.key_bytes_max)
 
     def pass_on(
         self,
-        page: "BrowserConnection",
+        page: BrowserConnection,
         frame: Frame,
         call: Call | None,
         findings: Findings,
@@ -127,13 +127,13 @@ class PageCalls:
         return self._command(page, frame, permit)
 
     def _valid(
-        self, page: "BrowserConnection", route: Route, frame: Frame, checked: Checked | None
+        self, page: BrowserConnection, route: Route, frame: Frame, checked: Checked | None
     ) -> Frame | Outcome:
         if checked is not None and checked[0] is route:  # A release has new routes.
             return checked[1]
         return checked_frame(route, frame, self.frame_bytes_max(page))
 
-    def _without_call(self, page: "BrowserConnection", frame: Frame) -> bytes:
+    def _without_call(self, page: BrowserConnection, frame: Frame) -> bytes:
         if frame.kind == SlotType.PING:
             head = HEADER.pack(HEADER.size + len(frame.body), SlotType.PONG, frame.message_id)
             page.send_frame(head + frame.body)
@@ -146,14 +146,14 @@ class PageCalls:
             return b""
         return frames.open_session(page.address, page.caller, frame.session_kind, frame.number)
 
-    def _query(self, page: "BrowserConnection", frame: Frame, permit: Permit) -> bytes:
+    def _query(self, page: BrowserConnection, frame: Frame, permit: Permit) -> bytes:
         kind, id, number, _, version, key, body = frame
         if kind != SlotType.QUERY:
             page.subscriptions.watch(frame)
             return b""
         return frames.query(id, page.address, number, key, body, version, page.caller, permit.stamp)
 
-    def _command(self, page: "BrowserConnection", frame: Frame, permit: Permit) -> bytes:
+    def _command(self, page: BrowserConnection, frame: Frame, permit: Permit) -> bytes:
         kind, id, number, unanswered, version, key, body = frame
         if kind != SlotType.COMMAND:
             id, version, key = SYSTEM, message_version(SetWill), NO_KEY
@@ -164,7 +164,7 @@ class PageCalls:
         unanswered = min(unanswered, STAMPED_UNANSWERED_MAX) | permit.stamp
         return frames.command(id, page.address, number, unanswered, key, body, version)
 
-    def _will(self, page: "BrowserConnection", frame: Frame, permit: Permit) -> SetWill:
+    def _will(self, page: BrowserConnection, frame: Frame, permit: Permit) -> SetWill:
         key_type = cast(Any, permit.route.actor.key.__name__)
         command = EncodedCommand(key_type, frame.key, frame.message_id, frame.version, frame.body)
         will = self.presence.will_for(frame.kind, command, page.owner, page.presence_owners)
@@ -174,14 +174,14 @@ class PageCalls:
 
     # Refusals
 
-    def _fail(self, page: "BrowserConnection", frame: Frame, outcome: Outcome) -> bytes:
+    def _fail(self, page: BrowserConnection, frame: Frame, outcome: Outcome) -> bytes:
         status, body = outcome.status, outcome.body
         refusal = Refusal(status, self.replies.reason(status, body).decode())
         details = rejection_frame(self.gate.exposure.rejection(status, body))
         return self._refuse(page, frame, refusal, details)
 
     def _refuse(
-        self, page: "BrowserConnection", frame: Frame, refusal: Refusal, details: bytes = b""
+        self, page: BrowserConnection, frame: Frame, refusal: Refusal, details: bytes = b""
     ) -> bytes:
         """A session's numbers have no gaps, so an empty command takes the place of a refused one. If
         another web server has passed the real one on before, the cluster repeats its reply."""
@@ -195,7 +195,7 @@ class PageCalls:
         page.failures.add(frame.number, refusal.status, refusal.reason, details)
         return frames.command(SYSTEM, page.address, frame.number, frame.unanswered, NO_KEY, b"")
 
-    def take_refusal(self, page: "BrowserConnection", refused: bytes) -> None:
+    def take_refusal(self, page: BrowserConnection, refused: bytes) -> None:
         """The page retries what the cluster has refused, except that full memory fails a command."""
         refusal = frames.decode(refused)
         assert isinstance(refusal, frames.Refused)
@@ -212,7 +212,7 @@ class FrameBatch(GateRequest[None]):
     """Consecutive frames of one page."""
 
     def __init__(
-        self, parts: PageCalls, page: "BrowserConnection", batch: list[Frame], may_be_dense: bool
+        self, parts: PageCalls, page: BrowserConnection, batch: list[Frame], may_be_dense: bool
     ) -> None:
         super().__init__(page.client)
         self._parts, self._page, self._may_be_dense = parts, page, may_be_dense
@@ -285,7 +285,7 @@ def _call_in(frame: Frame) -> Call | None:
 
 def _pass_on_later(
     parts: PageCalls,
-    page: "BrowserConnection",
+    page: BrowserConnection,
     frame: Frame,
     call: Call | None,
     findings: Findings,

@@ -64,7 +64,7 @@ class Sources:
 class PageSubscriptions:
     """The subscriptions of one WebSocket."""
 
-    page: "BrowserConnection"
+    page: BrowserConnection
     gate: Gate
     sources: Sources
     events: PageEvents

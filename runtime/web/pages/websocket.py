@@ -79,14 +79,14 @@ class WebSocket:
     writer: AbstractStreamWriter
     limits: WebLimits
     on_writable: Callable[[], None] = lambda: None
-    draining: "asyncio.Task[None] | None" = field(default=None, init=False)
+    draining: asyncio.Task[None] | None = field(default=None, init=False)
     """Set while the browser has too much unread output."""
     _corked: bytes | None = field(default=None, init=False)
     _silent_checks: int | None = field(default=None, init=False)
     """None unless the web server is waiting for a message."""
 
     @classmethod
-    async def accept(cls, request: Request, limits: WebLimits) -> "WebSocket":
+    async def accept(cls, request: Request, limits: WebLimits) -> WebSocket:
         """Complete the handshake. Raises Problem if it is invalid, and ConnectionError."""
         response = web.WebSocketResponse(
             max_msg_size=limits.message_bytes_max + 1, compress=False, autoping=False
@@ -169,7 +169,7 @@ class WebSocket:
     async def _drain(self) -> None:
         try:
             await asyncio.wait_for(self.writer.drain(), self.limits.slow_s_max)
-        except (TimeoutError, ConnectionError):
+        except TimeoutError, ConnectionError:
             self.transport.abort()
         self.draining = None
         self.on_writable()

@@ -25,7 +25,7 @@ COOKIE_ESCAPE = re.compile(r"\\(?P<octal>[0-3][0-7]{2})|\\(?P<character>.)")
 class Request(msgspec.Struct, eq=False):
     """A request that has arrived in full. Its path and query string are still percent-encoded."""
 
-    connection: "HttpConnection"
+    connection: HttpConnection
     method: str
     path: str
     query_string: str
@@ -37,7 +37,7 @@ class Request(msgspec.Struct, eq=False):
     """Whether the connection ends after the response."""
     body: bytes = b""
     """Only a POST keeps its body: no other route reads one, and a stream would hold it for hours."""
-    problem: "Problem | None" = None
+    problem: Problem | None = None
     """Why it could not be read. Such a request reaches no route."""
     awaits_continue: bool = False
     """Whether it has arrived without the "100 Continue" that it asked for."""

@@ -10,7 +10,7 @@ from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag, IntEnum, StrEnum
 from itertools import product
-from typing import Annotated, Any, ClassVar, Literal, NamedTuple, Optional
+from typing import Annotated, Any, ClassVar, Literal, NamedTuple
 from uuid import UUID
 
 import attrs
@@ -231,7 +231,7 @@ def test_any_value_in_any_field_ends_as_with_msgspec_or_is_left_to_it(hint, trap
             written = codec_for(cls).encode(cls(value, 7))
             try:
                 body = encode(cls(value, 7))
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 assert written is None, value
                 continue
             assert written in (None, body), value
@@ -307,7 +307,7 @@ class Validated:
 
 @dataclass
 class Chain:
-    rest: Optional["Chain"]
+    rest: "Chain" | None
 
 
 @dataclass

@@ -104,7 +104,7 @@ def test_only_the_nearest_float_is_proved_to_be_it(name: str, count: int) -> Non
     for arguments in hard_cases(name, count):
         try:
             plain = original(*arguments)
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             continue
         if not (plain and all(arguments)):
             continue

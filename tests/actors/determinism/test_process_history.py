@@ -1,6 +1,5 @@
 """A command's outcome does not depend on what its process did before, or a test says so."""
 
-import sys
 from types import ModuleType
 
 import pytest
@@ -118,11 +117,7 @@ def test_a_set_whose_order_does_not_matter_is_not_reported() -> None:
     fold.check_replay()
 
 
-def test_none_counts_only_where_its_hash_is_an_address() -> None:
+def test_the_hash_of_none_is_no_address() -> None:
     fold = Folded(App(actors=[SafeOrder]))
     assert len(fold.at(SafeOrder, "a").with_none()) == 5
-    if sys.version_info >= (3, 12):
-        fold.check_replay()
-        return
-    with pytest.raises(AssertionError, match="set that holds None"):
-        fold.check_replay()
+    fold.check_replay()

@@ -46,7 +46,7 @@ def first_problem(rules, value):
         try:
             if holds(value):
                 continue
-        except (TypeError, ValueError, ArithmeticError):
+        except TypeError, ValueError, ArithmeticError:
             pass
         if isinstance(value, str | list | dict):
             return f" must {demand}, and is a {type(value).__name__} of length {len(value)}"

@@ -71,7 +71,7 @@ CASES = [
 def passes(function, value):
     try:
         function(value)
-    except (pydantic.ValidationError, Rejected):
+    except pydantic.ValidationError, Rejected:
         return False
     except ActorFailed as error:
         assert "must" in str(error)

@@ -1,7 +1,5 @@
 """From cluster version 12 on, a constraint counts wherever it is declared."""
 
-import sys
-
 import pytest
 from samples.releases import release  # noqa: F401 (a fixture)
 
@@ -88,9 +86,10 @@ CASES = [
     ("Prices", [5], [5, -5]),
     ("Limit", *ORDERS),
     ("Order | LimitOrder", *ORDERS),
+    ("Annotated[Count, Lt(9)]", 5, -5),
+    ("Counts", [5], [5, 5]),
+    ("Counts", [5], [-5]),
 ]
-if sys.version_info >= (3, 12):
-    CASES += [("Annotated[Count, Lt(9)]", 5, -5), ("Counts", [5], [5, 5]), ("Counts", [5], [-5])]
 
 
 def app_with(release, hint, valid, invalid):

@@ -520,29 +520,27 @@ def test_modules_may_name_each_others_types(load, first, imports, note):
     fold.check_replay()
 
 
-if sys.version_info >= (3, 15):
+def test_a_library_that_no_handler_names_stays_lazy_but_is_recorded(load):
+    shop = load("lazy import wave, absent\nlazy import cronsim\n" + METHOD.format("(self)"))
 
-    def test_a_library_that_no_handler_names_stays_lazy_but_is_recorded(load):
-        shop = load("lazy import wave, absent\nlazy import cronsim\n" + METHOD.format("(self)"))
+    assert type(vars(shop)["wave"]) is type(vars(shop)["cronsim"]) is not ModuleType
+    assert "cronsim" in SourceArchive.of(shop.app, "shop:app").extras.libraries
 
-        assert type(vars(shop)["wave"]) is type(vars(shop)["cronsim"]) is not ModuleType
-        assert "cronsim" in SourceArchive.of(shop.app, "shop:app").extras.libraries
 
-    def test_a_lazy_import_that_a_handler_needs_must_succeed(load):
-        source = "lazy from tills import Sold\n" + METHOD.format(
-            "(self): self.context.emit(Sold())#"
-        )
+def test_a_lazy_import_that_a_handler_needs_must_succeed(load):
+    source = "lazy from tills import Sold\n" + METHOD.format("(self): self.context.emit(Sold())#")
 
-        with pytest.raises(DefinitionError, match=r"Shop.put uses Sold, whose lazy import fails"):
-            load(source, tills="from shop import app")
+    with pytest.raises(DefinitionError, match=r"Shop.put uses Sold, whose lazy import fails"):
+        load(source, tills="from shop import app")
 
-    def test_an_app_works_if_all_imports_are_lazy(load):
-        shop = load(RECORDS + EARLIER + LATER)
-        program = "import shop, leftfold; print(leftfold.Folded(shop.app).app.schema())"
-        command = [sys.executable, "-X", "lazy_imports=all", "-c", program]
 
-        done = subprocess.run(
-            command, cwd=Path(shop.__file__).parent, capture_output=True, text=True, check=False
-        )
+def test_an_app_works_if_all_imports_are_lazy(load):
+    shop = load(RECORDS + EARLIER + LATER)
+    program = "import shop, leftfold; print(leftfold.Folded(shop.app).app.schema())"
+    command = [sys.executable, "-X", "lazy_imports=all", "-c", program]
 
-        assert done.stdout == f"{shop.app.schema()}\n", done.stderr
+    done = subprocess.run(
+        command, cwd=Path(shop.__file__).parent, capture_output=True, text=True, check=False
+    )
+
+    assert done.stdout == f"{shop.app.schema()}\n", done.stderr

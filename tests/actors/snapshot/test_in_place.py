@@ -36,7 +36,7 @@ def has_large_integer(body):
     found = []
     try:
         msgspec.msgpack.decode(body, ext_hook=lambda *_: found.append(True))
-    except (TypeError, msgspec.DecodeError):
+    except TypeError, msgspec.DecodeError:
         return False  # A key is a record.
     return bool(found)
 

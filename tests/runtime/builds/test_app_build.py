@@ -120,8 +120,8 @@ SHIPPED_CODE = {
     "ledger": "5f493d7a164d64a5",
     "tickets": "98b88bde0b85fff7",
     "exchange": "4ded9715a4207999",
-    "cache": "017186036900761c",
-    "fix": "ad3a75cea998b5e9",
+    "cache": "f983520a39756635",
+    "fix": "b8e355cf56a22835",
     "fx": "af7cdace58d1ed38",
 }
 

@@ -33,7 +33,7 @@ def connection(client, listening_on="127.0.0.1", dialed=None):
         listener = socket.create_server(
             (listening_on, 0), family=family, dualstack_ipv6=bool(dialed)
         )
-    except (OSError, ValueError):
+    except OSError, ValueError:
         client.close()
         pytest.skip("this machine has no IPv6")
     with listener, client:

@@ -180,7 +180,7 @@ def test_a_failure_at_any_step_does_not_lose_the_note(tmp_path: Path, call: str)
         failing = FailingDisk(call, errno.EIO, count)
         try:
             repairable(directory, disk=failing.disk()).abandon()
-        except (OperatorError, JournalFailed):
+        except OperatorError, JournalFailed:
             assert (directory / NOTE_NAME).exists() or count == 1
         else:
             assert count > 1, "nothing failed"

@@ -53,7 +53,7 @@ def check(data):
 def check_marks(body):
     try:
         entries = decode_entries(body)
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         with suppress(ValueError):
             marked_names(body)
         with suppress(ValueError):

@@ -60,7 +60,7 @@ class Type:
                     return
             except Wrong as inner:
                 error = inner
-            except (ValueError, TypeError, ArithmeticError):
+            except ValueError, TypeError, ArithmeticError:
                 continue
         raise error
 

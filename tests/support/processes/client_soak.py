@@ -143,7 +143,7 @@ def interrupt_calls(clients: list[BlockingClient], record: Record, until_s: floa
             signal.setitimer(signal.ITIMER_REAL, random.uniform(1e-5, 3e-3))
             reply = client.ask(key, Do(number), deadline_s=CALL_S)
             armed = False
-        except (Alarm, KeyboardInterrupt):
+        except Alarm, KeyboardInterrupt:
             armed = False
         if reply is None:
             record.write("perhaps", key, number)

@@ -118,7 +118,7 @@ class Cluster:
         process."""
         try:
             return dict(Counters.read(self.path(id) / "counters")["consensus"].counters)
-        except (OSError, ShmError):  # The replica has only just started.
+        except OSError, ShmError:  # The replica has only just started.
             return {"role": 0, "term": 0, "snapshot_index": 0, "log_first_index": 0}
 
     def leader(self, among: set[int] | None = None) -> int:

@@ -97,7 +97,7 @@ class RunningReplica:
         """The content of replica.json, if it exists."""
         try:
             record: dict[str, Any] = json.loads((self.directory / "replica.json").read_text())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return {}
         return record if record["pids"]["supervisor"] == self.process.pid else {}
 

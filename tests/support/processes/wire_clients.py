@@ -38,7 +38,7 @@ def port_of(directory: Path) -> int | None:
     """The port of the replica in this directory; None while it accepts no clients."""
     try:
         record = json.loads((directory / "replica.json").read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return None
     port: int | None = record["port"] if record["state"] == "ready" else None
     return port

@@ -76,7 +76,7 @@ class Crowd:
         try:
             await send(desk, message, deadline_s=self.draw_deadline_s())
             outcome = SERVED
-        except (Overloaded, QueryOverloaded):
+        except Overloaded, QueryOverloaded:
             outcome = OVERLOADED
         except ClientError as error:
             outcome = NOT_RUN if error.applied is False else UNKNOWN

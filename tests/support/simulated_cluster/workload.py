@@ -218,7 +218,7 @@ class Workload:
                 except Unknown as unknown:
                     self.cluster.reached["unknown outcome"] += 1
                     return await client.resolve(unknown)
-            except (Disconnected, DiskFull, MemoryFull):  # None was applied.
+            except Disconnected, DiskFull, MemoryFull:  # None was applied.
                 require(client.session.dead is None, f"a session has ended: {client.session.dead}")
                 await asyncio.sleep(0.3)
             except AnswerForgotten:
@@ -248,7 +248,7 @@ class Workload:
             total = await client.query(key, self.app.Tally.read(), deadline_s=2)
         except NoSuchActor:
             total = 0
-        except (TimedOut, DiskFull, MemoryFull):
+        except TimedOut, DiskFull, MemoryFull:
             return None
         returned_ns = self.cluster.loop.now_ns
         self.history.append(checker.Operation("read", None, total, called_ns, returned_ns, key))

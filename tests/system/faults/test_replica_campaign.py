@@ -358,5 +358,5 @@ def ask_all(
                         reply = client.receive()
                         assert isinstance(reply, frames.Reply) and reply.request == number
                         replies.append(reply)
-        except (OSError, KeyError):
+        except OSError, KeyError:
             continue

@@ -206,7 +206,7 @@ def test_acknowledged_increments_survive_kill_9(tmp_path: Path) -> None:
                         for _ in range(20):
                             pipe.incr(f"n{number}")
                         acknowledged[number] = pipe.execute()[-1]
-                except (redis.ConnectionError, redis.TimeoutError, redis.ResponseError):
+                except redis.ConnectionError, redis.TimeoutError, redis.ResponseError:
                     continue
 
     try:

@@ -107,7 +107,7 @@ def _closed_loop(
     host: str,
     port: int,
     sessions: int,
-    calls_for: "Callable[[FramesConnection], Iterable[Call]]",
+    calls_for: Callable[[FramesConnection], Iterable[Call]],
     window: int,
 ) -> dict[str, Any]:
     """Send everything, with up to `window` commands of each session in flight."""
@@ -134,8 +134,8 @@ class Replies:
     """Counts the replies, by session."""
 
     sessions: int
-    highest: "CData" = field(init=False)
-    tally: "CData" = field(init=False)
+    highest: CData = field(init=False)
+    tally: CData = field(init=False)
 
     def __attrs_post_init__(self) -> None:
         self.highest = ffi.new("uint64_t[]", self.sessions)
@@ -143,7 +143,7 @@ class Replies:
         self.tally = ffi.new("struct wire_tally *", fields)
 
 
-def connect_frames(host: str, port: int, sessions: int) -> "tuple[list[FramesConnection], Replies]":
+def connect_frames(host: str, port: int, sessions: int) -> tuple[list[FramesConnection], Replies]:
     """Open one connection per session; also return their reply counter."""
     prefix = secrets.token_bytes(8)
     names = [prefix + number.to_bytes(8, "little") for number in range(sessions)]
@@ -202,12 +202,12 @@ class FramesConnection(LoadConnection):
 
     session: bytes
     decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
-    received: "CData | None" = field(default=None, init=False)
+    received: CData | None = field(default=None, init=False)
     view: memoryview = field(default=memoryview(b""), init=False)
     partial_bytes: int = field(default=0, init=False)
 
     @classmethod
-    def connect(cls, host: str, port: int, session: bytes, index: int) -> "FramesConnection":
+    def connect(cls, host: str, port: int, session: bytes, index: int) -> FramesConnection:
         """Connect, exchange HELLO and WELCOME, and open the session."""
         connected = connect_socket(host, port)
         connection = cls(connected, index, 0, session)
@@ -222,7 +222,7 @@ class FramesConnection(LoadConnection):
             raise OperatorError(f"The cluster did not open a session: {opened}.")
         return connection
 
-    def next_frame(self) -> "frames.Frame":
+    def next_frame(self) -> frames.Frame:
         """Wait for one frame."""
         while True:
             data = self.link.recv(65536)

@@ -48,7 +48,7 @@ class Schedule:
     seconds: int
 
     @classmethod
-    def of(cls, per_second: float, seconds: int) -> "Schedule":
+    def of(cls, per_second: float, seconds: int) -> Schedule:
         """The schedule for this rate. Below one command per millisecond and connection there is
         only one connection.
         """
@@ -73,8 +73,8 @@ class OpenLoop:
 
     connections: Sequence[FramesConnection | RespConnection]
     replies: Replies
-    schedule: "Schedule"
-    took_ns: "array[int]" = field(factory=lambda: array("q"), init=False)
+    schedule: Schedule
+    took_ns: array[int] = field(factory=lambda: array("q"), init=False)
     elapsed_ns: int = field(default=0, init=False)
     """The time from the first burst to the last reply."""
     stall_ns: int = field(default=0, init=False)
@@ -83,7 +83,7 @@ class OpenLoop:
     @classmethod
     def connect(
         cls, host: str, port: int, accounts: int, per_second: float, seconds: int
-    ) -> "OpenLoop":
+    ) -> OpenLoop:
         """Connect, and encode enough transfers for `seconds` at this rate."""
         schedule = Schedule.of(per_second, seconds)
         connections, replies = connect_frames(host, port, schedule.connections)
@@ -95,7 +95,7 @@ class OpenLoop:
         return cls(connections, replies, schedule)
 
     @classmethod
-    def connect_resp(cls, host: str, port: int, per_second: float, seconds: int) -> "OpenLoop":
+    def connect_resp(cls, host: str, port: int, per_second: float, seconds: int) -> OpenLoop:
         """Connect to a server that speaks Redis's protocol, and encode enough INCR commands."""
         schedule = Schedule.of(per_second, seconds)
         connections, replies = connect_resp(host, port, schedule.connections)
@@ -126,7 +126,7 @@ class OpenLoop:
         for connection in self.connections:
             connection.close()
 
-    def _run(self) -> "list[tuple[int, int, int]]":
+    def _run(self) -> list[tuple[int, int, int]]:
         """Return (time since the start, connection, last request answered) for each read."""
         arrivals: list[tuple[int, int, int]] = []
         links = [connection.link for connection in self.connections]
@@ -165,7 +165,7 @@ class OpenLoop:
                 raise OperatorError(f"No reply for {STALLED_S:.0f} s.")
         return arrivals
 
-    def _compute_latencies(self, arrivals: "list[tuple[int, int, int]]") -> None:
+    def _compute_latencies(self, arrivals: list[tuple[int, int, int]]) -> None:
         done = [0] * len(self.connections)
         burst, interval_ns = self.schedule.burst, self.schedule.interval_ns
         for at_ns, connection, replied in arrivals:

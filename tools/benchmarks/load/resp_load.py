@@ -22,7 +22,7 @@ class RespConnection(LoadConnection):
     buffer: bytearray = field(factory=lambda: bytearray(BUFFER_BYTES), init=False)
 
     @classmethod
-    def connect(cls, host: str, port: int, index: int) -> "RespConnection":
+    def connect(cls, host: str, port: int, index: int) -> RespConnection:
         """Connect; the protocol has no handshake."""
         return cls(connect_socket(host, port), index, WINDOW)
 

@@ -54,7 +54,7 @@ class LocalDeployment:
     """The free port that stands for each of PORTS."""
 
     @classmethod
-    def write(cls, project: Path, app: str, machines: int, *options: str) -> "LocalDeployment":
+    def write(cls, project: Path, app: str, machines: int, *options: str) -> LocalDeployment:
         """Generate the files, and a certificate for the site. Raises OperatorError."""
         hosts = tuple(f"127.0.0.{number}" for number in range(1, machines + 1))
         options += tuple(f"--host={host}" for host in hosts)

@@ -49,7 +49,7 @@ def measure(system: str, per_second: float, count: int) -> Curve:
     return Curve(system, sorted(took[WARM_UP:]))
 
 
-def through_ring(per_second: float, count: int) -> "array[int]":
+def through_ring(per_second: float, count: int) -> array[int]:
     """The latencies through leftfold's ring."""
     channel = RingPlace()
     try:
@@ -74,7 +74,7 @@ def through_ring(per_second: float, count: int) -> "array[int]":
         channel.remove()
 
 
-def through_queue(system: str, per_second: float, count: int) -> "array[int]":
+def through_queue(system: str, per_second: float, count: int) -> array[int]:
     """The latencies through a queue with put() and get()."""
     queue = faster_fifo() if system == ONE else SPAWN.Queue()
     took: array[int] = array("q")

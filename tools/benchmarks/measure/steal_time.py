@@ -20,7 +20,7 @@ class CpuTicks:
     total: int
 
     @classmethod
-    def now(cls) -> "CpuTicks":
+    def now(cls) -> CpuTicks:
         """Read them from the kernel."""
         # The columns after steal repeat time that the earlier ones already include.
         ticks = [int(column) for column in STAT.read_text().split()[1 : _STEAL_COLUMN + 1]]

@@ -176,7 +176,7 @@ class Order(Actor[Key3], indexes=[Index("warehouse", "district", "customer", "ke
     line_count: int = 0
     all_local: bool = True
 
-    def lines(self) -> list["OrderLine"]:
+    def lines(self) -> list[OrderLine]:
         return OrderLine.find(key__startswith=self.key, order_by="key")
 
     @invariant

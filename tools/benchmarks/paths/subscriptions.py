@@ -86,7 +86,7 @@ async def _subscribe(address: Address, keys: list[str]) -> None:
         await asyncio.gather(*(anext(client.subscribe(actor=Account, key=key)) for key in keys))
 
 
-def _wait(address: Address, parent: "Connection[Any, Any]") -> None:
+def _wait(address: Address, parent: Connection[Any, Any]) -> None:
     """Report the longest wait for a deposit: in a quiet second, and then until the parent asks."""
     with BlockingClient(*address) as client:
 

@@ -77,7 +77,7 @@ def measure_upgrade(project: Path, subject: Subject, actors: int) -> Iterator[Ro
 
 
 @contextmanager
-def _loaded(project: Path, subject: Subject, actors: int) -> Generator["Bench"]:
+def _loaded(project: Path, subject: Subject, actors: int) -> Generator[Bench]:
     project.mkdir()
     (project / "measured.py").write_text(subject.source)
     replica = Child(APP, project / "data", environment={"PYTHONPATH": str(project)})

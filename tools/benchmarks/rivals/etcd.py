@@ -202,7 +202,7 @@ def _is_complete(answer: bytes) -> bool:
     return len(rest) == int(length)
 
 
-def _ask(host: str, port: int, path: str, data: bytes) -> "dict[str, Any] | None":
+def _ask(host: str, port: int, path: str, data: bytes) -> dict[str, Any] | None:
     link = http.client.HTTPConnection(host, port, timeout=1.0)
     try:
         link.request("POST", path, data, HEADERS)
@@ -212,7 +212,7 @@ def _ask(host: str, port: int, path: str, data: bytes) -> "dict[str, Any] | None
             return None
         status: dict[str, Any] = json.loads(read)
         return status
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
     finally:
         link.close()

@@ -47,7 +47,7 @@ def missing() -> str | None:
     return "redis-server and redis-benchmark are not installed: apt install redis-server"
 
 
-def synced_server(directory: Path, *, logs: bool = True) -> "tuple[Server, int]":
+def synced_server(directory: Path, *, logs: bool = True) -> tuple[Server, int]:
     """An unstarted server that syncs before it replies, or has no log, and its port."""
     program = shutil.which("redis-server")
     assert program is not None

@@ -76,7 +76,7 @@ def type_files(root: Path) -> Iterator[tuple[Path, bool]]:
     for path in (file for file in _files_under(root) if file.suffix == ".ts"):
         try:
             text = path.read_text(encoding="utf-8")
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         if text.partition("\n")[0].endswith(SIGNATURE):
             yield path, BIGINT_LINE.format("true") in text

@@ -32,7 +32,7 @@ def _imports_in(file: Path, package: tuple[str, ...]) -> Iterator[str]:
     """Also the names in `from module import name`, which may be modules."""
     try:
         tree = ast.parse(file.read_bytes())
-    except (OSError, SyntaxError, ValueError):  # Whatever imports the file reports that.
+    except OSError, SyntaxError, ValueError:  # Whatever imports the file reports that.
         return
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):

@@ -94,7 +94,7 @@ def guard_founding(config: ReplicaConfig, location: str, cluster: str) -> Replic
     return evolve(config, objection_to_founding=objection)
 
 
-def keep_looking(supervisor: "Supervisor", location: str) -> None:
+def keep_looking(supervisor: Supervisor, location: str) -> None:
     """If the backups could not be listed, try again in the background, and ask the supervisor to
     restart the replica with the answer. The thread must start no process: that would die with it."""
 

@@ -56,7 +56,7 @@ PROGRESS = {
 }
 
 
-def _terminal() -> "PlainConsole | None":
+def _terminal() -> PlainConsole | None:
     """A console if stderr is a terminal. A service starts sooner without importing rich."""
     if not sys.stderr.isatty():
         return None
@@ -70,7 +70,7 @@ class Display:
     """Shows a replica's events in human-readable form."""
 
     directory: Path
-    errors: "PlainConsole | None" = field(factory=_terminal)
+    errors: PlainConsole | None = field(factory=_terminal)
     lines: LogLines = field(factory=lambda: LogLines.to(sys.stderr))
     stdout: LogLines = field(factory=lambda: LogLines.to(sys.stdout))
     at_s: float = field(default=0.0, init=False)

@@ -21,7 +21,7 @@ class Agreement:
     _other: socket.socket
 
     @staticmethod
-    def pair() -> "tuple[Agreement, Agreement]":
+    def pair() -> tuple[Agreement, Agreement]:
         """Both ends. Make them before the sides are forked, and close each `own` afterwards."""
         first, second = socket.socketpair()
         return Agreement(first, second), Agreement(second, first)

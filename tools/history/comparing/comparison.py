@@ -42,7 +42,7 @@ class Side:
     """Whether to replay with the log's builds instead of the app in `sources`."""
 
     @contextmanager
-    def trace(self, verb: str, *numbers: int | None) -> Generator["WorkerOutput"]:
+    def trace(self, verb: str, *numbers: int | None) -> Generator[WorkerOutput]:
         """Start a worker for this side and yield its output. The worker is stopped when the block
         exits."""
         arguments = [str(number) for number in numbers if number is not None]
@@ -67,7 +67,7 @@ class Side:
         return partial(worker.start_forks, module, identity, self.sources, arguments)
 
     @contextmanager
-    def trace_forks(self, start: StartForks, count: int) -> Generator[list["WorkerOutput"]]:
+    def trace_forks(self, start: StartForks, count: int) -> Generator[list[WorkerOutput]]:
         """Like `trace`, for a worker that has several forks."""
         with ExitStack() as stack:
             files = [stack.enter_context(tempfile.TemporaryFile()) for _ in range(count)]
@@ -95,7 +95,7 @@ class WorkerOutput:
     """What a side's worker writes. Raises OperatorError when the worker fails."""
 
     side: Side
-    process: "subprocess.Popen[bytes] | worker.Fork"
+    process: subprocess.Popen[bytes] | worker.Fork
     errors: BinaryIO
     _finished: bool = field(default=False, init=False)
 

@@ -56,7 +56,7 @@ def has_invariants(machine: Machine) -> bool:
     """Whether the active build declares any, even wrongly."""
     try:
         return len(Invariants(machine.app)) > 0
-    except (DefinitionError, NameError):
+    except DefinitionError, NameError:
         return True
 
 

@@ -53,7 +53,7 @@ def start(
     stdin: int = subprocess.DEVNULL,
     inherited: Sequence[int] = (),
     folder: str = "history.comparing",
-) -> "subprocess.Popen[bytes]":
+) -> subprocess.Popen[bytes]:
     """Start a module in a folder of tools/ as a program, in the directory of the sources.
 
     `errors` is a file descriptor, or subprocess.PIPE.
@@ -73,7 +73,7 @@ def start(
 class Fork:
     """A fork of a worker, with those parts of a `Popen` that its reader needs."""
 
-    worker: "subprocess.Popen[bytes] | ForkedProcess"
+    worker: subprocess.Popen[bytes] | ForkedProcess
     stdin: BinaryIO
     stdout: BinaryIO
     status: BinaryIO
@@ -126,7 +126,7 @@ class Channels:
             channels.ours.append([stdin[1], stdout[0], status[0]])
         return channels
 
-    def forks_of(self, worker: "subprocess.Popen[bytes] | ForkedProcess") -> list[Fork]:
+    def forks_of(self, worker: subprocess.Popen[bytes] | ForkedProcess) -> list[Fork]:
         """The forks, once this worker has inherited the channels."""
         for descriptor in chain(*self.theirs):
             os.close(descriptor)
@@ -152,7 +152,7 @@ def start_forks(
     return channels.forks_of(process)
 
 
-def start_own_forks(main: Callable[["Forker"], int], errors: Sequence[int]) -> list[Fork]:
+def start_own_forks(main: Callable[[Forker], int], errors: Sequence[int]) -> list[Fork]:
     """Like `start_forks`, but with a fork of this process as the worker. This process must be a
     worker itself."""
     channels = Channels.open(errors)
@@ -250,6 +250,6 @@ def take_stdin() -> BinaryIO:
     return stream
 
 
-def error_text(process: "subprocess.Popen[bytes] | Fork", errors: bytes) -> str:
+def error_text(process: subprocess.Popen[bytes] | Fork, errors: bytes) -> str:
     """Why the process failed."""
     return errors.decode(errors="replace").strip() or f"it {ending_of(process.returncode or 0)}"

@@ -75,7 +75,7 @@ class Condition:
     first_failure: str = field(default="", init=False)
 
     @classmethod
-    def compile(cls, text: str, app: App, others: Iterable[App] = ()) -> "Condition":
+    def compile(cls, text: str, app: App, others: Iterable[App] = ()) -> Condition:
         """Compile the text. Raises OperatorError if it is not an expression over the names of the
         app, or of the `others` that replay parts of the log."""
         try:
@@ -111,7 +111,7 @@ class Condition:
         self.evaluated += 1
         try:
             return bool(eval(self.code, names))
-        except (NoSuchKey, NameError):  # Another build of the app has the class.
+        except NoSuchKey, NameError:  # Another build of the app has the class.
             return False
         except Exception as error:  # noqa: BLE001 - whatever an expression raises.
             self.failed += 1

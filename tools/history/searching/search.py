@@ -79,7 +79,7 @@ def find_first(
 
 
 def _search(
-    search: "Search",
+    search: Search,
     history: History,
     app: App,
     index: int,

@@ -44,7 +44,7 @@ def targets_of(app: App, migration: Route) -> set[Field]:
     return {field for field, uses in body.uses().items() if uses <= assigned}
 
 
-def _body_of(app: App, migration: Route) -> "_Body | None":
+def _body_of(app: App, migration: Route) -> _Body | None:
     function = parsed(mark_of(migration).source)
     if function is None:
         return None

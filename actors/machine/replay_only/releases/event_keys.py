@@ -115,7 +115,7 @@ def _former_key_test(former: FormerKeyType, new: App) -> KeyTest | None:
         try:
             actor.decode_key(stored)
             key = msgspec.json.decode(stored) if was["is_tuple"] else stored.decode()
-        except (ValueError, msgspec.DecodeError):
+        except ValueError, msgspec.DecodeError:
             return set()
         problems = meanings.problems({KEY: key}, {KEY: key})
         return {problem for problem in problems if problem.harm is Harm.MISREAD}

@@ -51,7 +51,7 @@ class KeyCheck:
     meanings: Meanings
 
     @staticmethod
-    def between(old: ActorType, new: ActorType) -> "KeyCheck | None":
+    def between(old: ActorType, new: ActorType) -> KeyCheck | None:
         """The check for these classes; None if no key needs to be looked at."""
         if old.key is not new.key:
             return None  # The conversion refuses the build.

@@ -40,7 +40,7 @@ class _Record:
 
     name: str
     lost: list[str] = Factory(list[str])
-    inner: "dict[str, list[_Part]]" = Factory(dict[str, "list[_Part]"])
+    inner: dict[str, list[_Part]] = Factory(dict[str, "list[_Part]"])
     """By field, the places at which its value may hold other objects."""
 
 

@@ -95,10 +95,10 @@ class _Choice:
     plain_classes: tuple[type, ...]
     tag: str | None = None
     tests: list[Test] = Factory(list[Test])
-    record: "_Record | None" = None
-    items: "list[_Choice]" = Factory(list["_Choice"])
+    record: _Record | None = None
+    items: list[_Choice] = Factory(list["_Choice"])
     """The type of all items. Those of a dict are pairs."""
-    positions: "list[list[_Choice]]" = Factory(list[list["_Choice"]])
+    positions: list[list[_Choice]] = Factory(list[list["_Choice"]])
 
 
 @define(eq=False)

@@ -49,7 +49,7 @@ RECURRENCE = frozenset(("cron", "every", "schedule"))
 class MigrationReview:
     """The judge of the pending migrations of one handover."""
 
-    handover: "Handover"
+    handover: Handover
     run: MigrationRun
 
     def judge(self) -> None:

@@ -29,7 +29,7 @@ class StoredClasses:
     takes_any_text: bool = True
     """False up to cluster version 9, where a text that is no number fails a Decimal's check."""
 
-    def find(self, table: str, id: int | str) -> "StoredClass | None":
+    def find(self, table: str, id: int | str) -> StoredClass | None:
         """The class with this id in the schema's table "actors" or "messages"."""
         return StoredClass(self, table, str(id)) if str(id) in self.schema[table] else None
 
@@ -112,7 +112,7 @@ class StoredClass:
         """Whether its objects are written with the oldest names of their fields."""
         return self.table == "messages"
 
-    def nested(self, name: str) -> "StoredClass":
+    def nested(self, name: str) -> StoredClass:
         """A class that one of its types names."""
         return StoredClass(self.build, "classes", name)
 

@@ -49,7 +49,7 @@ SETS: tuple[Any, ...] = (set, frozenset)
 
 
 @contextmanager
-def serving_former_state(former: "FormerState | None") -> Generator[None]:
+def serving_former_state(former: FormerState | None) -> Generator[None]:
     """Migrations run in this block. Under older rules there is no former state."""
     Migrating.previous = former
     try:
@@ -81,7 +81,7 @@ class FormerKey(SimpleNamespace):
     def __hash__(self) -> int:  # pyright: ignore[reportIncompatibleVariableOverride]
         return hash(self._rank())  # The hash of None may be an address.
 
-    def __lt__(self, other: "FormerKey") -> bool:
+    def __lt__(self, other: FormerKey) -> bool:
         """For an app whose sets are read in sorted order (codec/set_order.py)."""
         return self._rank() < other._rank()
 
@@ -281,7 +281,7 @@ class FormerState:
             fields = self._fields(record)
             try:
                 return decode(encode(fields))
-            except (TypeError, msgspec.ValidationError):  # A member or an item has no namesake.
+            except TypeError, msgspec.ValidationError:  # A member or an item has no namesake.
                 return namespace(**fields)
 
         comparison = FieldComparison(old, new, compares_names=self._by_name)

@@ -65,7 +65,7 @@ def _stripped(message: M, removed: Removed) -> M | None:
         return None
     try:
         fields = msgspec.msgpack.decode(message.body, type=dict[str, msgspec.Raw])
-    except (msgspec.DecodeError, UnicodeError, RecursionError):  # A will holds what a client sent.
+    except msgspec.DecodeError, UnicodeError, RecursionError:  # A will holds what a client sent.
         return None
     if gone.isdisjoint(fields):
         return None

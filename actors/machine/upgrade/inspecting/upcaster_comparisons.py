@@ -165,7 +165,7 @@ def _in_source(old: Schema, was: Schema, upcaster: Any) -> Iterator[Misuse]:
     """Look at each comparison of a constant with `fields["name"]`, or with a variable that holds it."""
     try:
         definition = ast.parse(dedent(source_of(inspect.unwrap(upcaster)))).body[0]
-    except (SyntaxError, TokenError, IndexError):  # It may be a lambda, or have no source.
+    except SyntaxError, TokenError, IndexError:  # It may be a lambda, or have no source.
         return
     if not isinstance(definition, ast.FunctionDef):
         return

@@ -78,7 +78,7 @@ class Declarations:
     """For a message: the changes of type that may be changes of unit (unit_changes.py)."""
 
     @staticmethod
-    def of(removed: frozenset[str], versions: Versions, stored_version: int) -> "Declarations":
+    def of(removed: frozenset[str], versions: Versions, stored_version: int) -> Declarations:
         """The declarations that apply to objects of this version."""
         steps = versions.steps.items()
         upcasters: list[Any] = [lift for step, (_, lift) in steps if step >= stored_version]

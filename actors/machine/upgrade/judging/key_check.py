@@ -55,7 +55,7 @@ class KeyCheck:
     change: ClassChange
 
     @staticmethod
-    def between(old: ActorType, new: ActorType, *, by_name: bool = False) -> "KeyCheck | None":
+    def between(old: ActorType, new: ActorType, *, by_name: bool = False) -> KeyCheck | None:
         """The check for these classes; None if no key needs to be looked at."""
         if old.key is not new.key:
             return None  # The judge refuses the build.

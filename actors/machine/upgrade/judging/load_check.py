@@ -114,7 +114,7 @@ class LoadCheck:
     def _changes_in(self, owner: StoredClass, body: bytes, loaded: object) -> list[ValueChange]:
         try:
             written = _native.with_sorted_sets(encode, loaded)
-        except (TypeError, ValueError, OverflowError):  # adoption.py refuses what a hook has left.
+        except TypeError, ValueError, OverflowError:  # adoption.py refuses what a hook has left.
             return []
         if written == body:
             return []

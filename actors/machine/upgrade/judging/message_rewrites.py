@@ -40,7 +40,7 @@ class MessageRewrites:
     """What one release does to the bytes of the stored messages."""
 
     builds: BuildPair
-    _rewriters: "dict[int, _Rewriter | None]" = Factory(dict[int, "_Rewriter | None"])
+    _rewriters: dict[int, _Rewriter | None] = Factory(dict[int, "_Rewriter | None"])
     _planned: list[tuple[Part, Any, list[Message | None]]] = Factory(
         list[tuple[Part, Any, list[Message | None]]]
     )
@@ -98,12 +98,12 @@ class MessageRewrites:
         rewriter = self._rewriter_for(message.id)
         return rewriter and _unless_unreadable(rewriter.rewritten, message)
 
-    def _rewriter_for(self, id: int) -> "_Rewriter | None":
+    def _rewriter_for(self, id: int) -> _Rewriter | None:
         if id not in self._rewriters:
             self._rewriters[id] = self._new_rewriter(id)
         return self._rewriters[id]
 
-    def _new_rewriter(self, id: int) -> "_Rewriter | None":
+    def _new_rewriter(self, id: int) -> _Rewriter | None:
         builds = self.builds
         if id not in builds.old.messages or id not in builds.new.messages:
             return None
@@ -193,11 +193,11 @@ class _Rewriter:
         return self._old.version if message.version is None else message.version
 
     @cached_property
-    def _old(self) -> "_Editor":
+    def _old(self) -> _Editor:
         return _Editor(self.change.root.old)
 
     @cached_property
-    def _new(self) -> "_Editor":
+    def _new(self) -> _Editor:
         return _Editor(self.change.root.new)
 
 

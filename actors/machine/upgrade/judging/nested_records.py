@@ -26,10 +26,10 @@ class _Shape:
 
     classes: dict[str, str] = Factory(dict[str, str])
     """The keys of the classes that the value itself may have, by tag."""
-    key: "_Shape | None" = None
-    value: "_Shape | None" = None
-    item: "_Shape | None" = None
-    positions: "dict[int, _Shape]" = Factory(dict[int, "_Shape"])
+    key: _Shape | None = None
+    value: _Shape | None = None
+    item: _Shape | None = None
+    positions: dict[int, _Shape] = Factory(dict[int, "_Shape"])
 
 
 class RecordFinder:

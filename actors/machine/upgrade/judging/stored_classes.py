@@ -31,7 +31,7 @@ class StoredClasses:
     description: Description | None = None
     """Without an App, what has described the classes, if they exist."""
 
-    def find(self, table: str, id: int | str) -> "StoredClass | None":
+    def find(self, table: str, id: int | str) -> StoredClass | None:
         """The class with this id in the schema's table "actors" or "messages"."""
         return StoredClass(self, table, str(id)) if str(id) in self.schema[table] else None
 
@@ -132,7 +132,7 @@ class StoredClass:
         """Whether its objects are written with the oldest names of their fields."""
         return self.table == "messages"
 
-    def nested(self, name: str) -> "StoredClass":
+    def nested(self, name: str) -> StoredClass:
         """A class that one of its types names."""
         return StoredClass(self.build, "classes", name)
 

@@ -86,10 +86,10 @@ class Choice:
     plain_classes: tuple[type, ...]
     tag: str | None = None
     tests: list[Test] = Factory(list[Test])
-    record: "Record | None" = None
-    items: "list[Choice]" = Factory(list["Choice"])
+    record: Record | None = None
+    items: list[Choice] = Factory(list["Choice"])
     """The type of all items. Those of a dict are pairs."""
-    positions: "list[list[Choice]]" = Factory(list[list["Choice"]])
+    positions: list[list[Choice]] = Factory(list[list["Choice"]])
 
 
 @define(eq=False)

@@ -22,7 +22,7 @@ class UnitChanges:
     """The names in their `reinterprets`, which include the messages that may keep their numbers."""
 
     @classmethod
-    def between(cls, old: StoredClasses, new: StoredClasses, app: App) -> "UnitChanges":
+    def between(cls, old: StoredClasses, new: StoredClasses, app: App) -> UnitChanges:
         """`app` is the new build."""
         retypings: set[Retyping] = set()
         reinterpreted: set[str] = set()

@@ -114,7 +114,7 @@ def _code_of_upcaster(upcaster: Any) -> str:
     functions = with_helpers([inspect.unwrap(upcaster)])
     try:
         bodies = [identity_of(source_of(function)) for function in functions]
-    except (SyntaxError, TokenError):  # A lambda may begin in the middle of a statement.
+    except SyntaxError, TokenError:  # A lambda may begin in the middle of a statement.
         return ""
     values = (value for function in functions for value in values_named_by(function))
     constants = {ascii(value) for value in values if type(value) in (int, float, str, Decimal)}

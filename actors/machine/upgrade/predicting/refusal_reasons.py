@@ -31,7 +31,7 @@ class RefusalReasons:
     _state: State
 
     @classmethod
-    def of(cls, old: App, new: App, state: State, record: BuildRecord) -> "RefusalReasons | None":
+    def of(cls, old: App, new: App, state: State, record: BuildRecord) -> RefusalReasons | None:
         """None if the judge of this build stops at its first reason. Both Apps have the ids of the
         log."""
         rules = Rules(record.rules)

@@ -285,7 +285,7 @@ def test_a_flooding_peer_is_disconnected_without_affecting_the_others() -> None:
             while not any("floods this replica with messages" in message for message in one.logged):
                 try:
                     sent += caller.send(flood[sent % len(flood) :])
-                except (BlockingIOError, ConnectionError):
+                except BlockingIOError, ConnectionError:
                     pass
                 running.step(0.05)
                 assert sent < 100 * DROPPED_IN_A_ROW_MAX * 48, (
