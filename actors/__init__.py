@@ -27,8 +27,7 @@ access/             who may call a method (`allow=`), and who may receive an eve
 indexes/            indexes and lookups
 schema/             an app's routes and schema, and what a change of its classes breaks
 app_modules/        its annotations, imports and packages
-mistakes/           refuses code that would not do what it does in plain Python
-notices/            warnings to its author
+checks/             refuses or warns about code that would not do what it does in plain Python
 
 How a command runs:
 
@@ -39,6 +38,10 @@ table/              Table, a dict for large state
 determinism/        what a handler may call
 clock/              log time as datetimes, and schedules
 native/             the glue between CPython and the C files of all these folders
+
+How one build follows another:
+
+releases/           judges a new build, converts the state for it, and predicts both
 
 What goes in and out:
 

@@ -34,6 +34,7 @@ import attrs
 from .access import Allow, Guard, guard_of, set_class_guard
 from .access.private_events import AudienceOption, set_audience_option
 from .app_modules.class_scope import referent, signature_of
+from .checks.notices.refusals import all_at_once, going_on, refuse_new_code
 from .codec.message_codec import row_codec
 from .determinism.handler_code import check_factories, check_method
 from .effect import is_effect
@@ -41,7 +42,6 @@ from .errors import DefinitionError
 from .fields.aliases import without_alias
 from .fields.default_values import with_own_defaults
 from .fields.field_rules import check_body, check_fields, check_types
-from .fields.refusals import all_at_once, going_on, refuse_new_code
 from .message import check_id, is_message, message_class, note_key
 from .versions import Versions, check_version, upcasters, versions_of
 

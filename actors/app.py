@@ -19,6 +19,12 @@ import msgspec
 
 from .actor import RESULT_KINDS, Declaration, Method
 from .app_modules.own_packages import declare_own
+from .checks.mistakes import refuse_mistakes
+from .checks.mistakes.marked_methods import check_marked_methods
+from .checks.mistakes.result_methods import check_result_methods
+from .checks.mistakes.stray_migrations import mark_picked_up, stray_migrations
+from .checks.notices.limit_warnings import RESULT_REMEDY
+from .checks.notices.refusals import all_at_once, refuse_new_code, stop_if_refused
 from .codec.integers import decoder
 from .codec.set_order import holds_sets
 from .determinism.handler_code import check_method
@@ -26,7 +32,6 @@ from .determinism.secure_random import uses_secure_rng
 from .errors import DefinitionError, Rejected
 from .fields.field_rules import check_types
 from .fields.hooks import state_decoder
-from .fields.refusals import all_at_once, refuse_new_code, stop_if_refused
 from .fields.required_fields import check_fields_get_values
 from .fields.text_keys import Key
 from .indexes.domains import domains_of
@@ -34,15 +39,10 @@ from .indexes.indexes import indexed_fields
 from .limits import MESSAGE_BYTES_MAX, RAISED_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
-from .mistakes import refuse_mistakes
-from .notices.limit_warnings import RESULT_REMEDY
 from .plain.constants import Constants
 from .plain.contents import Contents
-from .plain.marked_methods import check_marked_methods
 from .plain.mentions import classes_named_by
 from .plain.migration_order import check_predecessors_exist, migrations_among
-from .plain.result_methods import check_result_methods
-from .plain.stray_migrations import mark_picked_up, stray_migrations
 from .post import KEY_TYPES, Returned, decode_post
 from .protocol import wordings
 from .protocol.assigned_ids import ACTOR, Claim, assign

@@ -34,6 +34,16 @@ from .access.private_events import (
     named_receivers,
     with_sender,
 )
+from .checks.notices.limit_warnings import (
+    AUDIENCE_REMEDY,
+    BYTES_REMEDY,
+    CLASS_AUDIENCE_REMEDY,
+    CLASS_AUDIENCE_RISK,
+    DEPTH_REMEDY,
+    KEY_REMEDY,
+    OUTPUTS_REMEDY,
+    near_limit,
+)
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.read_time import ReadTime
 from .clock.schedules import mark_of, new_schedule
@@ -61,16 +71,6 @@ from .machine_state.timer_causes import cause_of, due_ns_of, inherited_cause
 from .machine_state.timers import Schedule, Timer
 from .machine_state.wills import OnBehalf
 from .message import Command, as_inherited, message_id
-from .notices.limit_warnings import (
-    AUDIENCE_REMEDY,
-    BYTES_REMEDY,
-    CLASS_AUDIENCE_REMEDY,
-    CLASS_AUDIENCE_RISK,
-    DEPTH_REMEDY,
-    KEY_REMEDY,
-    OUTPUTS_REMEDY,
-    near_limit,
-)
 from .post import (
     CLUSTER_NAME,
     CLUSTER_NAME_RULE,

@@ -23,8 +23,8 @@ from uuid import UUID, uuid5
 
 import attrs
 
+from .checks.notices.refusals import refuse_new_code
 from .errors import ContextMisuse, DefinitionError
-from .fields.refusals import refuse_new_code
 from .limits import SECOND_NS
 from .message import message
 

@@ -26,12 +26,12 @@ import attrs
 
 from . import _native
 from .access import Allow, guard_of
+from .checks.notices.refusals import all_at_once
 from .codec.message_codec import FIELDS_MAX
 from .errors import DefinitionError
 from .fields.annotations import PLAIN, prepare_annotations
 from .fields.default_values import with_own_defaults
 from .fields.field_rules import check_body, check_fields, check_types
-from .fields.refusals import all_at_once
 from .versions import Versions, check_version, first_version_of, versions_of
 
 Reply_co = TypeVar("Reply_co", covariant=True)

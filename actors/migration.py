@@ -2,7 +2,7 @@
 
 A migration is an internal command without a key, so its name gets an id from the log when its build
 becomes active, and keeps it forever (protocol/assigned_ids.py). That is the record of its having run.
-machine/machine.py runs them, and machine/upgrade/converting/former_state.py gives them what their build removes.
+machine/machine.py runs them, and releases/converting/former_state.py gives them what their build removes.
 """
 
 import inspect
@@ -152,7 +152,7 @@ class FormerTimer:
 
 
 class PreviousBuild(Protocol):
-    """What the previous build has left (machine/upgrade/converting/former_state.py)."""
+    """What the previous build has left (releases/converting/former_state.py)."""
 
     def fields_of(self, actor: Any) -> Any: ...
     def take_timers(self, actor: Any, method: str) -> list[FormerTimer]: ...

@@ -10,7 +10,7 @@
 
 Each call becomes one entry of a recorded log. Commands behave as they do on a replica. In addition,
 strict mode raises StrictViolation for a query that writes to the state, and for a write that
-bypasses the undo log. Warnings to the author (notices/app_warnings.py) are issued as Python warnings once
+bypasses the undo log. Warnings to the author (checks/notices/app_warnings.py) are issued as Python warnings once
 their entry is in the log.
 """
 
@@ -33,6 +33,13 @@ from ..runtime.client.positions import position_in
 from .access import check_caller
 from .access.private_events import decode_audience, is_from_class, sender_in
 from .app import App
+from .checks.notices.app_warnings import AppWarning as AppWarning  # noqa: PLC0414 (a released name)
+from .checks.notices.app_warnings import Listener, ReleaseWarning, warn
+from .checks.notices.limit_warnings import KEY_REMEDY, NEAR_LIMIT, REQUEST_REMEDY
+from .checks.warnings.hidden_state import HiddenState
+from .checks.warnings.issuing import issue, issuing_warnings
+from .checks.warnings.missed_runs import MISSED_RUNS
+from .checks.warnings.unanswered_effects import warn_of_unanswered
 from .clock.instants import datetime_of, instant_ns
 from .codec.message_sizes import outside_bytes_max
 from .codec.parser_limits import too_deep
@@ -49,23 +56,10 @@ from .machine.interruptions import Checkpoint, EntryStart, LoggedEntry, replayed
 from .machine.jobs.waits import Waits
 from .machine.machine import Machine, Outputs
 from .machine.requests.system import QUERIES
-from .machine.upgrade.predicting.access_changes import widenings_between
-from .machine.upgrade.predicting.advice import (
-    advice_for,
-    warn_of_broken_methods,
-)
-from .machine.upgrade.predicting.screening import objection_to
-from .machine.warnings.hidden_state import HiddenState
-from .machine.warnings.issuing import issue, issuing_warnings
-from .machine.warnings.missed_runs import MISSED_RUNS
-from .machine.warnings.unanswered_effects import warn_of_unanswered
 from .machine_state.jobs import BATCH_STEPS_MAX, Job
 from .machine_state.pending_effects import EFFECT, PendingEffect, decode_effect
 from .machine_state.state import Quarantine
 from .message import Command, message_version
-from .notices.app_warnings import AppWarning as AppWarning  # noqa: PLC0414 (a released name)
-from .notices.app_warnings import Listener, ReleaseWarning, warn
-from .notices.limit_warnings import KEY_REMEDY, NEAR_LIMIT, REQUEST_REMEDY
 from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
 from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord, dropping_actors, refusing
@@ -87,6 +81,12 @@ from .protocol.slot_layout import (
     slots_of,
 )
 from .protocol.time_bodies import Paced, encode_batch
+from .releases.predicting.access_changes import widenings_between
+from .releases.predicting.advice import (
+    advice_for,
+    warn_of_broken_methods,
+)
+from .releases.predicting.screening import objection_to
 from .replies.rejections import decode_rejection
 from .schema.routes import encode_body, key_and_message, reply_types
 from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released name)

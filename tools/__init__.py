@@ -9,7 +9,7 @@ commands/          one file per command, named after it
 history/           reads logs and snapshots, and replays them to any position
 sql/               runs SQL over the state and the log, in a worker process with DuckDB
 mirror/            keeps PostgreSQL tables equal to the state
-tables/            reads CSV and JSON files of rows, for the commands that load them
+input_files/       reads CSV and JSON files of rows, for the commands that load them
 corrections/       sets values in bulk, from a file
 console/           the page of `leftfold console`, and the index behind it
 simulation/        `leftfold.testing.simulate`: its processes and files
@@ -17,7 +17,7 @@ replicas/          starts replicas, finds them, and sends them an operator's req
 backups/           backups and their series, and what a restore forgets
 deployment/        the files that `leftfold deploy` fills in, and the script that builds wheels
 metrics/           a replica's metrics, for people and for other tools
-orders/            order flow for the exchange: from files, or generated
+demo_traffic/      order flow for the exchange: from files, or generated
 terminal/          terminal output and option handling that the commands share
 benchmarks/        programs that measure leftfold and compare it with other systems
 typing/            symlinks that show type checkers one package `leftfold`, and a stub for posix_ipc

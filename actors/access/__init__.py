@@ -27,9 +27,9 @@ from uuid import UUID
 from attrs import frozen
 
 from ..app_modules.class_scope import signature_of
+from ..checks.notices.refusals import refuse
 from ..determinism.handler_code import check_method
 from ..errors import ContextMisuse, DefinitionError
-from ..fields.refusals import refuse
 from ..protocol.rules import Definitions
 
 Allow = Literal["owner", "users", "anyone"] | Callable[[Any], object] | Callable[[], object]

@@ -15,7 +15,6 @@ A method or a field is never the type that was meant, so annotations do not see 
 import annotationlib
 import builtins
 import inspect
-import sys
 import types
 import typing
 from collections.abc import Callable, Mapping

@@ -1,7 +1,7 @@
 """Which size limit applies, and the words in which the machine and every client refuse a request."""
 
+from ..checks.notices.limit_warnings import REQUEST_REMEDY
 from ..limits import MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
-from ..notices.limit_warnings import REQUEST_REMEDY
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import FRAME_BYTES_MAX, SMALL_FRAME_BYTES_MAX
 

@@ -9,9 +9,9 @@ from collections.abc import Iterable
 from typing import Any, ClassVar, cast
 
 from .. import _native
+from ..checks.notices.app_warnings import running_line
 from ..codec.records import field_names, is_record
 from ..codec.set_order import in_order
-from ..notices.app_warnings import running_line
 from .python_versions import RUNNING
 
 

@@ -14,7 +14,7 @@ from typing import Any
 from attrs import define, field
 
 from .. import _native
-from ..notices.app_warnings import Place
+from ..checks.notices.app_warnings import Place
 
 Debugger = Callable[[FrameType], bool]
 """Is given the frame that has called `breakpoint()`. Returns whether Python's own hook is to run."""

@@ -34,7 +34,7 @@ from typing import Any
 from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
 from ..app_modules.own_packages import is_declared_own
-from ..notices.app_warnings import Place, running_line, warn
+from ..checks.notices.app_warnings import Place, running_line, warn
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
 from ..protocol.file_paths import is_installed
@@ -100,8 +100,9 @@ CACHED_FUNCTIONS = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
 """Functions that are also exempt, because the process caches their first result."""
 IO_PACKAGES = frozenset({"tempfile", "subprocess", "urllib"})
 """These packages make different calls on first use than later, so all of them count as I/O."""
-MACHINE = __name__.removesuffix("determinism.handler_calls") + "machine."
-"""The package whose frames are below a handler's."""
+ACTORS = __name__.removesuffix("determinism.handler_calls")
+MACHINE = f"{ACTORS}machine.", f"{ACTORS}releases.", f"{ACTORS}checks.warnings."
+"""The packages whose frames are below those of the app's code."""
 
 _application_packages: set[str] = set()
 """The packages that define actors."""

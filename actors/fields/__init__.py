@@ -11,7 +11,6 @@ required_fields.py  actors' fields without a default
 hooks.py            what `__post_init__` may change when an object is decoded
 constructors.py     how to call a class with its fields
 arguments.py        builds a request's arguments with those constructors
-refusals.py         reports all that is wrong with the classes at once
 text_keys.py        tuples and enums as the keys of actors
 
 Declared types are enforced where values enter and leave. A replica's decoder calls no constructor, so

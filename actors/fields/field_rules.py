@@ -16,6 +16,7 @@ import attrs
 import msgspec.inspect
 
 from ..app_modules.class_scope import own_annotations
+from ..checks.notices.refusals import going_on, refuse, refuse_new_code
 from ..codec.containers import MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import FIELD_TYPES, SCALARS, has_only_scalars
 from ..codec.records import field_names, is_frozen
@@ -25,7 +26,6 @@ from ..protocol.rules import Definitions
 from ..table import Table, table_hint
 from .annotations import GENERIC, generic_fields, prepare_annotations
 from .default_values import DefaultValue, can_change
-from .refusals import going_on, refuse, refuse_new_code
 
 LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
 

@@ -12,11 +12,11 @@ from uuid import UUID
 import attrs
 from msgspec import inspect
 
+from ..checks.notices.refusals import refuse
 from ..codec.containers import DequeType, MappingType, NamedTupleType
 from ..codec.field_types import BY_INFO
 from ..codec.unions import expanded
 from ..table import Table, table_hint
-from .refusals import refuse
 
 NOT_SET = "the field has no default, and the creating command has not set it"
 ZEROS: dict[type, object] = {

@@ -9,7 +9,7 @@ from functools import lru_cache
 from itertools import pairwise
 from types import CodeType
 
-from ..notices.app_warnings import Place, running_handler, warn
+from ..checks.notices.app_warnings import Place, running_handler, warn
 
 LATE_REJECTION = "W215"
 

@@ -14,12 +14,12 @@ import attrs
 from attrs import define
 
 from .. import _native
+from ..checks.notices.limit_warnings import near_limit
 from ..codec.records import field_names
 from ..errors import ContextMisuse, LimitExceeded
 from ..fields.text_keys import text_of_key
 from ..machine.replay_only.former_shortcuts import FormerShortcuts
 from ..machine_state.state import State
-from ..notices.limit_warnings import near_limit
 from ..protocol.rules import Rules
 from ..schema.routes import ActorType
 from .advice import advice_for

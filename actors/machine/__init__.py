@@ -35,11 +35,9 @@ withdrawn_methods.py  keeps pages from what a release no longer exposes
 adoption.py        converts actors from older cluster versions for transactions
 self_test.py       checks that the patches to CPython work
 jobs/              one command for many actors
-upgrade/           hands the state to another build of the App
-warnings/          finds code that would not do what its author expects
 recording/         what web servers and tools observe
 requests/          requests that the machine answers itself
-replay_only/       the executor for cluster versions 1 to 5, and the frozen verdicts on builds
+replay_only/       the executor for cluster versions 1 to 5, and other frozen behavior
 
 Fast paths in C
 ---------------
@@ -92,10 +90,6 @@ recording/slot_columns.c
                    splits an entry into columns, for SQL and the console
                    repeats tools/history/steps.py
                    tests/tools/history/test_batches.py
-upgrade/converting/build_change.c
-                   gives actors the classes of another build
-                   repeats the encoding and decoding in upgrade/converting/build_change.py
-                   tests/actors/machine/upgrade/test_preparation.py
 
 Only in C
 ---------

@@ -8,13 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from .. import _native
-from ..clock.read_time import ReadTime
-from ..codec.message_sizes import arguments_too_large
-from ..codec.parser_limits import describe_with_limit
-from ..errors import Rejected
-from ..limits import ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
-from ..machine_state.state import State
-from ..notices.limit_warnings import (
+from ..checks.notices.limit_warnings import (
     ACTORS_REMEDY,
     KEY_REMEDY,
     REPLY_REMEDY,
@@ -22,6 +16,12 @@ from ..notices.limit_warnings import (
     near_limit,
     near_size_limit,
 )
+from ..clock.read_time import ReadTime
+from ..codec.message_sizes import arguments_too_large
+from ..codec.parser_limits import describe_with_limit
+from ..errors import Rejected
+from ..limits import ANSWER_BYTES_MAX, MESSAGE_BYTES_MAX, OUTSIDE_BYTES_MAX
+from ..machine_state.state import State
 from ..protocol import wordings
 from ..protocol.client_errors import Forbidden
 from ..protocol.failure import Code, WrongReply, describe_error, encoded_text, reason_of

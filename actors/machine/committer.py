@@ -11,6 +11,7 @@ from msgspec import UNSET
 
 from .. import _native
 from ..access.private_events import CURRENT_AUDIENCE
+from ..checks.warnings import strict_mode
 from ..context import (
     CancelJob,
     CancelTimer,
@@ -40,7 +41,6 @@ from .program import Program
 from .recording.observers import Observers
 from .recording.witness import Witness
 from .transaction_context import TransactionContext
-from .warnings import strict_mode
 
 
 class Committer:

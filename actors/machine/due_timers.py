@@ -20,6 +20,7 @@ from typing import NamedTuple
 from attrs import define, field
 
 from ..app import App
+from ..checks.warnings.missed_runs import warn_of_missed_runs
 from ..clock.schedules import take_run
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.state import State
@@ -32,7 +33,6 @@ from .answers import SKIPPED_TEXT
 from .execution import Executor
 from .recording.activities import Activity
 from .requests.effects import Effects
-from .warnings.missed_runs import warn_of_missed_runs
 
 ENTRY_ROOM = 1 << 16
 """The room in a paced entry, in units so small that every timer takes at least one."""

@@ -12,12 +12,12 @@ from typing import Any
 from msgspec import inspect
 
 from ..app import App
+from ..checks.notices.app_warnings import line_naming, place_of
 from ..codec.parser_limits import describe_with_limit
 from ..codec.records import field_names
 from ..determinism.advice import CALENDAR_REMEDY, CLOCK
 from ..errors import ContextMisuse
 from ..fields.constraints import members
-from ..notices.app_warnings import line_naming, place_of
 from ..protocol.failure import RefusedCall, WrongReply, WrongValue
 from ..protocol.file_paths import file_name
 from ..schema.routes import Route

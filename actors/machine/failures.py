@@ -17,6 +17,7 @@ from typing import Any, NamedTuple, cast
 from attrs import frozen
 
 from .. import _native
+from ..determinism.handler_calls import MACHINE
 from ..errors import Rejected
 from ..fields.text_keys import Key
 from ..protocol.failure import Code, describe_error, encoded_text, reason_of
@@ -27,7 +28,6 @@ RECENT_MAX = 4_096
 OWN_FOLDER = __file__.rpartition("machine")[0]
 FRAMES_MAX = 30
 ACTORS_SHOWN_MAX = 3
-OWN = __name__.removesuffix("failures")
 
 
 def stack_of(error: BaseException) -> tuple[tuple[str, int, str], ...]:
@@ -35,7 +35,7 @@ def stack_of(error: BaseException) -> tuple[tuple[str, int, str], ...]:
     stack = [
         (frame.f_code.co_filename, line, frame.f_code.co_qualname)
         for frame, line in walk_tb(error.__traceback__)
-        if not str(frame.f_globals.get("__name__")).startswith(OWN)
+        if not str(frame.f_globals.get("__name__")).startswith(MACHINE)
     ]
     return tuple(stack[-FRAMES_MAX:])
 

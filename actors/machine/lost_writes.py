@@ -11,10 +11,10 @@ from functools import partial
 from typing import Any, cast
 
 from .. import _native
+from ..checks.notices.app_warnings import line_naming, place_of
 from ..codec.records import field_names, is_record
 from ..errors import ContextMisuse
 from ..fields.default_values import can_change
-from ..notices.app_warnings import line_naming, place_of
 from ..protocol.file_paths import file_name
 from ..table import Table
 

@@ -12,7 +12,7 @@ client that got no answer asks again under the same request number, and gets the
 The machine orders the work, and an executor does it. Each executor serves one `Program`, and is
 replaced along with it. The `Cursor` and the `Observers` last as long as the machine.
 
-An entry may hand the state to another build of the application (upgrade/activation.py). The logic
+An entry may hand the state to another build of the application (releases/activation.py). The logic
 process reads the log, waits for time, and sends the outputs.
 """
 
@@ -25,6 +25,8 @@ from attrs import Factory, define
 
 from .. import _native
 from ..app import App
+from ..checks.warnings.declaration_warnings import warn_about_declarations
+from ..checks.warnings.shared_counts import SharedCounts
 from ..clock.read_time import ReadTime
 from ..context import Context
 from ..determinism.secure_random import mix_entropy
@@ -50,6 +52,11 @@ from ..protocol.slot_layout import (
     reply_slot,
 )
 from ..protocol.time_bodies import Batch, Entropy, JobBatch, Sweep, TimeBody, TimersOnly
+from ..releases import activation
+from ..releases.converting.build_change import Indexes
+from ..releases.converting.preparation import Preparation
+from ..releases.report import ReleaseReport
+from ..releases.transfer import Transfer
 from ..schema.routes import Route
 from ..snapshot import comparison, reader, writer
 from ..snapshot.reader import LoadBuild
@@ -69,13 +76,6 @@ from .requests.access_verdicts import AccessRequests
 from .session_slots import REFUSALS, SessionSlots
 from .time_consumers import TimeEntry
 from .transaction_executor import TransactionExecutor
-from .upgrade import activation
-from .upgrade.converting.build_change import Indexes
-from .upgrade.converting.preparation import Preparation
-from .upgrade.report import ReleaseReport
-from .upgrade.transfer import Transfer
-from .warnings.declaration_warnings import warn_about_declarations
-from .warnings.shared_counts import SharedCounts
 from .withdrawn_methods import WITHDRAWN, cancel_withdrawn_wills, is_withdrawn
 
 T = TypeVar("T")

@@ -10,12 +10,12 @@ from functools import partial
 
 from .. import _native
 from ..access import USERS, Guard
+from ..checks.notices.app_warnings import Listener
+from ..checks.warnings.broken_guards import warn_if_broken
 from ..clock.read_time import ReadTime
 from ..errors import StrictViolation
 from ..fields.required_fields import without_unset_fields
-from ..notices.app_warnings import Listener
 from ..schema.routes import ActorType, Route, decode_key
-from .warnings.broken_guards import warn_if_broken
 
 Instances = Mapping[bytes, object]
 

@@ -18,7 +18,7 @@ from ..machine_state.pending_effects import CANCELLED_NS
 from ..machine_state.state import State
 from ..protocol.rules import Rules
 from ..protocol.time_bodies import Sweep
-from .upgrade.converting.build_change import rules_of
+from ..releases.converting.build_change import rules_of
 
 KEPT_SHARE = 4
 OWED_PER_ENTRY = 1_000

@@ -354,7 +354,7 @@ int can_surely_create(const struct transaction *self, const struct actors *actor
 PyObject *create_from_python(PyObject *module, PyObject *arguments);
 PyObject *delete_actor(PyObject *context, PyObject *const *arguments, Py_ssize_t count, PyObject *keywords);
 
-/* upgrade/converting/build_change.c */
+/* releases/converting/build_change.c */
 
 /* For each actor type in `marks`, add the keys of the touched actors to a pair of Tables: changed, and deleted. */
 int mark_touched(struct transaction *self);

@@ -19,6 +19,16 @@ from attrs import Factory, define, field, setters
 
 from .. import _native
 from ..app import App
+from ..checks.notices.app_warnings import UNKNOWN
+from ..checks.notices.limit_warnings import (
+    ACTORS_REMEDY,
+    CHANGES_REMEDY,
+    DEPTH_REMEDY,
+    LEVELS_REMEDY,
+    OUTPUTS_REMEDY,
+    near_limit,
+)
+from ..checks.warnings import strict_mode
 from ..codec.message_codec import codec_for
 from ..codec.subclasses import holds_subclass, may_hold_subclasses, refuse_subclasses
 from ..codec.unions import UNTOUCHED
@@ -38,15 +48,6 @@ from ..machine_state.jobs import Origin
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.timers import Timer
 from ..message import is_boxed
-from ..notices.app_warnings import UNKNOWN
-from ..notices.limit_warnings import (
-    ACTORS_REMEDY,
-    CHANGES_REMEDY,
-    DEPTH_REMEDY,
-    LEVELS_REMEDY,
-    OUTPUTS_REMEDY,
-    near_limit,
-)
 from ..plain.missing_actor import MissingActor
 from ..plain.unsent import unsent_error
 from ..protocol.client_errors import Forbidden
@@ -63,7 +64,6 @@ from .cancellations import Cancellations
 from .jobs.starting import JobStarter
 from .nested_guards import admits, not_allowed_to_call
 from .recording.creation_log import CreationLog
-from .warnings import strict_mode
 
 T = TypeVar("T")
 Touched = list[tuple[ActorType, bytes, Any]]

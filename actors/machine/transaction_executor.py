@@ -29,6 +29,10 @@ import msgspec
 from .. import _native
 from ..access import Guard
 from ..access.private_events import only_the_owner
+from ..checks.notices.app_warnings import warn
+from ..checks.notices.limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
+from ..checks.warnings import strict_mode
+from ..checks.warnings.broken_guards import warn_if_broken
 from ..clock.instants import MICROSECOND, instant_ns
 from ..codec.message_codec import codec_for
 from ..codec.records import field_names
@@ -43,8 +47,6 @@ from ..machine_state.state import State
 from ..machine_state.ticks import TICK_NS_MAX
 from ..machine_state.timers import INDEX_SHIFT, LATE_INDEX, LATE_SHIFT, ORDINAL_SHIFT, Timer, Timers
 from ..message import is_boxed, message_version
-from ..notices.app_warnings import warn
-from ..notices.limit_warnings import HOLDS_REMEDY, TIMERS_REMEDY
 from ..protocol.client_errors import Forbidden
 from ..protocol.failure import Code, RefusedCall, describe_error
 from ..protocol.file_paths import file_name
@@ -65,8 +67,6 @@ from .jobs.timer_jobs import NoJobsLeft, postpone
 from .simple_effects import describe_effects
 from .targets import Target
 from .transaction_context import TransactionContext
-from .warnings import strict_mode
-from .warnings.broken_guards import warn_if_broken
 
 T = TypeVar("T")
 Judge = Callable[[list[Output]], None]

@@ -26,7 +26,7 @@ from typing import Any
 import msgspec
 from attrs import Factory, define, field, fields, frozen
 
-from ..notices.app_warnings import running_handler
+from ..checks.notices.app_warnings import running_handler
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import Rules
 from ..table import Table

@@ -41,7 +41,7 @@ class Quarantine:
 
 @frozen
 class AppliedMigration:
-    """What the log remembers of a migration that has run (machine/upgrade/inspecting/code_reading.py)."""
+    """What the log remembers of a migration that has run (releases/inspecting/code_reading.py)."""
 
     code: str
     """A hash of its body; empty if that is unknown."""
@@ -53,7 +53,7 @@ class AppliedMigration:
 
 @frozen
 class FormerEventClass:
-    """An event class as an earlier build had it (machine/replay_only/releases/former_events.py)."""
+    """An event class as an earlier build had it (releases/frozen/former_events.py)."""
 
     message_id: int
     version: int
@@ -69,7 +69,7 @@ class FormerEventClass:
 
 @frozen
 class FormerKeyType:
-    """The type that a class's keys had in an earlier build (machine/replay_only/releases/event_keys.py)."""
+    """The type that a class's keys had in an earlier build (releases/frozen/event_keys.py)."""
 
     actor_type: int
     until_index: int

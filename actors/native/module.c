@@ -24,7 +24,7 @@
  *   MessageCodec    codec/message_codec.c             reads and writes messages of simple fields
  *   mark_defaults   codec/default_marks.c             the arguments that a request's sender has omitted
  *   Message         codec/message_base.c              the base of all message classes: fast construction
- *   convert_instances  machine/upgrade/converting/build_change.c         actors for another build of the application
+ *   convert_instances  releases/converting/build_change.c         actors for another build of the application
  *   take_commands   machine/recording/slot_columns.c            an entry's commands and events in columns, for the tools
  *   compare_actors  machine/recording/field_changes.c           the fields that a command has changed, for the console
  *   fits_in_place   snapshot/in_place.c               whether a value of the state has exactly its declared types

@@ -8,11 +8,8 @@ pickling.py      lets `pickle` find those classes
 mentions.py      finds the events and effects that an actor's code names
 constants.py     the records that an app's modules hold, and so no actor does
 unsent.py        refuses code that builds a message and drops it
-marked_methods.py  refuses methods and decorators whose source shows a mistake
-result_methods.py  refuses @on_result methods that would mistake or miss an outcome
 missing_actor.py what `at` returns for an actor that has to be created explicitly
 migration_order.py  the order in which migrations run
-stray_migrations.py finds the migrations that no App has picked up
 proxy.py         what a client's `at` returns
 
 Each method gets a message class, so the machine, the clients and the tools see no second kind of

@@ -31,12 +31,12 @@ from ..access import Allow, admits_all_of, class_guard, guard_of, set_class_guar
 from ..access.private_events import AudienceOption, set_audience_option
 from ..actor import Declaration, Mark, Method, checked_method, define_actor
 from ..app_modules.class_scope import signature_of
+from ..checks.notices.refusals import all_at_once, going_on, refuse, refuse_new_code
 from ..context import Context
 from ..errors import ContextMisuse
 from ..fields.aliases import has_default, without_alias
 from ..fields.default_values import with_own_defaults
 from ..fields.field_rules import check_nothing_cached
-from ..fields.refusals import all_at_once, going_on, refuse, refuse_new_code
 from ..fields.text_keys import text_key_for
 from ..indexes.indexes import Index
 from ..message import check_id, former_names, is_message, message_class

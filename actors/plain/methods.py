@@ -32,6 +32,7 @@ from .. import _native
 from ..access import Allow, guard_of
 from ..actor import Mark, Method, check_plain_function
 from ..app_modules.class_scope import signature_of, type_parameters
+from ..checks.notices.refusals import refuse_new_code
 from ..codec.message_codec import kinds_of
 from ..codec.records import field_names
 from ..context import Context
@@ -39,7 +40,6 @@ from ..determinism.handler_code import check_method
 from ..errors import DefinitionError, Rejected
 from ..fields.constraints import checker, checker_under
 from ..fields.default_values import can_change
-from ..fields.refusals import refuse_new_code
 from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY

@@ -13,8 +13,8 @@ from types import CodeType, FunctionType
 from typing import Any
 
 from .. import _native
+from ..checks.notices.app_warnings import Place, line_naming, place_of
 from ..errors import ContextMisuse, DefinitionError
-from ..notices.app_warnings import Place, line_naming, place_of
 from ..protocol.file_paths import file_name
 
 

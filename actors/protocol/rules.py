@@ -185,14 +185,14 @@ class Rules:
     """An effect's result or a returned post whose method rejects is kept for an operator to retry.
     Before, it was forgotten."""
     upcasters_tried = Rule(7)
-    """A build is refused if an upcaster computes with the text of a Decimal (machine/upgrade/inspecting/upcaster_trials.py).
+    """A build is refused if an upcaster computes with the text of a Decimal (releases/inspecting/upcaster_trials.py).
     Before, the result was stored."""
     lookups_planned = Rule(7)
     """A lookup chooses its index by counts, and has `count`, `__in` and several fields to order by
     (indexes/lookups.py). Before, it failed if the index of its order led through too many actors."""
     values_kept = Rule(8)
     """A build is refused if it would drop stored values without consent, if an upcaster invents a
-    field, or if a migration would run twice (machine/replay_only/releases/version_9.py). A build whose activation
+    field, or if a migration would run twice (releases/frozen/version_9.py). A build whose activation
     was skipped waits for an operator. Before, all these builds were activated.
 
     From this version on, a list or dict of over 4,096 items also survives an upgrade that gives its
@@ -241,7 +241,7 @@ class Rules:
     was guarded."""
     limits_adjustable = Rule(8)
     """A build may raise limits, a timer may be replaced at their limit, and the error of a limit names
-    a remedy (notices/limit_warnings.py). Before, limits were fixed with the cluster."""
+    a remedy (checks/notices/limit_warnings.py). Before, limits were fixed with the cluster."""
     datetime_folds_dropped = Rule(8)
     """A datetime in UTC is stored with `fold=0`, as a snapshot restores it. Before, it kept `fold=1`
     until a replica restored it."""
@@ -258,8 +258,8 @@ class Rules:
     longer calls them fields."""
     stored_values_checked = Rule(9)
     """A change of build checks the meaning of every stored value, consent is for one field, and a
-    rollback is judged by the values (machine/replay_only/releases/version_9.py). Each converted value has its
-    declared type. Before, the verdicts were those of machine/replay_only/releases/version_8.py.
+    rollback is judged by the values (releases/frozen/version_9.py). Each converted value has its
+    declared type. Before, the verdicts were those of releases/frozen/version_8.py.
 
     The check covers effects, ended jobs, dropped timers and results, retained events with their
     keys, wills and kept replies. A member of an enum must keep its name or leave an alias, and a
@@ -269,7 +269,7 @@ class Rules:
     their declared type, as in `fees: Decimal = 0`, in one pass over all actors."""
     migrations_reviewed = Rule(9)
     """A build is refused if a migration overtakes a backfill, or overlooks values or a schedule
-    (machine/replay_only/releases/migration_review.py). Before, that went unnoticed.
+    (releases/frozen/migration_review.py). Before, that went unnoticed.
 
     A migration satisfies `after=`, or allows a removal, only once its jobs are complete, and not
     after its release was rolled back. Copying `User.city` to `Address.city` does not allow the
@@ -284,7 +284,7 @@ class Rules:
     So do the effects of a retried dead letter. After a rollback to version 8, a timer that was
     changed no longer has its original keys."""
     refusals_remembered = Rule(9)
-    """The state names a refused build, which then waits for an operator (machine/upgrade/activation.py).
+    """The state names a refused build, which then waits for an operator (releases/activation.py).
     Before, a restart or a new leader could try it again.
 
     With 1,000 actors or more, it also took effect as soon as commands had corrected the data."""
@@ -308,7 +308,7 @@ class Rules:
     a condition on `x` (machine/replay_only/former_shortcuts.py)."""
     strict_releases = Rule(10)
     """A build with `App(strict_releases=True)` is judged by what it declares
-    (machine/upgrade/judging/). Before, all builds were judged by machine/replay_only/releases/."""
+    (releases/judging/). Before, all builds were judged by releases/frozen/."""
     upcasts_followed = Rule(10)
     """A build is refused if a migration asks `former` for a value that an upcaster has changed.
     Before, it got the unconverted value."""
@@ -329,7 +329,7 @@ class Rules:
     values_compared = Rule(11)
     """A strict build is refused if loading would change a stored value, or if a retained event no
     longer fits. Enums and NamedTuples are read by name, and a removed field leaves every stored
-    message (machine/upgrade/). Before, a value counted as kept if it could be decoded.
+    message (releases/). Before, a value counted as kept if it could be decoded.
 
     A build is also refused if it renames a NamedTuple's field without `Was`, and a message may hold
     a NamedTuple whose field has `Was`. A pending message keeps its defaults, and a rollback that
@@ -374,7 +374,7 @@ class Rules:
     past_migrations_return = Rule(12)
     """A migration that the active build lists in `past_migrations`, and that a release brings back,
     obeys `after_rollback`, and needs it if that release also takes a name off `removed`
-    (machine/upgrade/judging/migration_rules.py). Before, it was skipped."""
+    (releases/judging/migration_rules.py). Before, it was skipped."""
     hooks_follow_renames = Rule(12)
     """A field that a hook initializes keeps its stored value when `Was` renames it. Before, it
     counted as new, so the hook overwrote it."""
@@ -498,7 +498,7 @@ class Rules:
     """A change of only the data files can be rolled back, and its refusal is remembered. Before, a
     rollback passed over it, and returned to the code before the latest release of code."""
     all_releases_strict = Rule(16)
-    """Every build is judged by what it declares (machine/upgrade/judging/), and one whose upcaster
+    """Every build is judged by what it declares (releases/judging/), and one whose upcaster
     retypes a number is refused if stored messages have that change too. Before, only a build with
     `App(strict_releases=True)` was, and such messages kept their numbers."""
     values_unchanged = Rule(16)

@@ -17,13 +17,13 @@ import msgspec
 
 from .. import _native
 from ..app_modules.class_scope import signature_of
+from ..checks.notices.app_warnings import warn
 from ..codec.integers import decode_untyped, decoder, encode, encode_64_bits
 from ..codec.json_values import to_plain
 from ..codec.message_codec import CLASSES_MAX, codec_for
 from ..errors import Rejected, annotated_fields, is_field_name
 from ..fields.field_rules import check_types
 from ..message import make_message
-from ..notices.app_warnings import warn
 from ..protocol.failure import WrongReply, describe_error, encoded_text, reason_of, supply_reason
 from ..protocol.rejection import DETAILS_FOLLOW, Details, details_in, reason_in
 from ..protocol.rules import code_of_a_log

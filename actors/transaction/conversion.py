@@ -16,10 +16,10 @@ from typing import Annotated, Any, Union, cast, get_args, get_origin
 
 import msgspec
 
+from ..checks.notices.app_warnings import running_handler
 from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import field_names, is_record
-from ..notices.app_warnings import running_handler
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..table import Table

@@ -35,8 +35,8 @@ from typing import Any
 from attrs import define, field, frozen
 
 from ...actors.app import App
+from ...actors.checks.notices.app_warnings import Place
 from ...actors.clock import schedules
-from ...actors.notices.app_warnings import Place
 from ...actors.protocol.syntax import significant, words
 from ..errors import OperatorError
 

@@ -24,9 +24,9 @@ from attrs import frozen
 
 from ...actors import App
 from ...actors.app_modules.lazy_imports import import_own_modules
+from ...actors.checks.notices.app_warnings import NOT_THE_APP
+from ...actors.checks.notices.refusals import Refused, all_at_once
 from ...actors.errors import DefinitionError
-from ...actors.fields.refusals import Refused, all_at_once
-from ...actors.notices.app_warnings import NOT_THE_APP
 from ...actors.settings import AppSettings, use_settings
 from ..errors import OperatorError
 from ..missing_packages import how_to_install

@@ -14,9 +14,9 @@ from pathlib import Path
 from attrs import frozen
 
 from ...actors.app import App
+from ...actors.checks.notices.app_warnings import Place
+from ...actors.checks.notices.refusals import all_at_once, refuse_new_code
 from ...actors.errors import DefinitionError
-from ...actors.fields.refusals import all_at_once, refuse_new_code
-from ...actors.notices.app_warnings import Place
 from ..errors import OperatorError
 from .code_hash import INSTALLED, OWN, AppModule, Code, code_hash, roots_of, statements_in
 from .load_app import settings_of

@@ -35,8 +35,8 @@ from typing import Any
 
 from leftfold.names import names_of
 
+from ...actors.checks.notices.limit_warnings import SESSIONS_REMEDY
 from ...actors.errors import Rejected
-from ...actors.notices.limit_warnings import SESSIONS_REMEDY
 from ...actors.protocol.client_errors import ClientError as ClientError  # noqa: PLC0414
 from ...actors.protocol.client_errors import Forbidden as Forbidden  # noqa: PLC0414
 from ...actors.protocol.client_errors import RequestFailed as RequestFailed  # noqa: PLC0414

@@ -32,8 +32,8 @@ from itertools import islice
 from typing import Any
 
 from ...actors._native import SessionCore
+from ...actors.checks.notices.limit_warnings import KEY_REMEDY
 from ...actors.codec.message_sizes import frame_too_large
-from ...actors.notices.limit_warnings import KEY_REMEDY
 from ...actors.protocol.slot_layout import COMMAND, REPLY, SlotType, Status
 from ..protocol import client_frames as frames
 from ..protocol.client_frames import KEY_BYTES_MAX, Position

@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol
 
 from attrs import Factory, define, evolve, field, frozen
 
-from ...actors.notices.limit_warnings import NEAR_LIMIT
+from ...actors.checks.notices.limit_warnings import NEAR_LIMIT
 from ...shm import Consumer, Counters, Histogram, Producer, Waiter
 from .._native import ffi, lib
 from ..metrics.definitions import GATEWAY_COUNTERS

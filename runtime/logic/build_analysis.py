@@ -8,15 +8,15 @@ import json
 from contextlib import suppress
 
 from ...actors.app import App
+from ...actors.checks.warnings.declaration_warnings import analyze_declarations
+from ...actors.checks.warnings.hidden_state import HiddenState
 from ...actors.errors import DefinitionError
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.converting.build_change import ids_with
-from ...actors.machine.upgrade.judges import cache_changed_classes
-from ...actors.machine.upgrade.predicting.access_changes import widenings_between
-from ...actors.machine.upgrade.predicting.declared_access import access_of
-from ...actors.machine.warnings.declaration_warnings import analyze_declarations
-from ...actors.machine.warnings.hidden_state import HiddenState
 from ...actors.protocol.build_record import BuildRecord
+from ...actors.releases.converting.build_change import ids_with
+from ...actors.releases.judges import cache_changed_classes
+from ...actors.releases.predicting.access_changes import widenings_between
+from ...actors.releases.predicting.declared_access import access_of
 from ..builds.import_effects import in_child
 from ..errors import OperatorError
 from ..replica.reporting import reporting

@@ -12,10 +12,10 @@ from attrs import define, evolve, field, frozen
 from ...actors.app import App
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.activities import TimeRow
-from ...actors.machine.upgrade.converting.build_change import Indexes
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.slot_layout import HANDLER_WORDS, EntryKind
+from ...actors.releases.converting.build_change import Indexes
 from ...shm import Counters
 from ..protocol import slots
 from ..protocol.build_names import Build

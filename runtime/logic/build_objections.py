@@ -12,8 +12,8 @@ from pathlib import Path
 from attrs import frozen
 
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.predicting.schema_check import SAVED_NAME, check_saved
 from ...actors.protocol.build_record import BuildRecord
+from ...actors.releases.predicting.schema_check import SAVED_NAME, check_saved
 from ...actors.schema.compatibility import decode_schema
 from ...actors.schema.field_compatibility import Schema
 from ..replica.durable_files import sync_directory

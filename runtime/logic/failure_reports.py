@@ -16,10 +16,10 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
+from ...actors.checks.notices.app_warnings import Listener, Place
+from ...actors.checks.notices.limit_warnings import NEAR_LIMIT
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.determinism.breakpoints import BREAKPOINTS
-from ...actors.notices.app_warnings import Listener, Place
-from ...actors.notices.limit_warnings import NEAR_LIMIT
 from ...actors.protocol.plain_text import one_line
 from ..error_log import ErrorLog, ErrorReport
 from ..replica.reporting import reporting
@@ -182,7 +182,7 @@ class FailureReports:
         if (now_ns := self.clock_ns()) < self._warnings_due_ns:
             return
         self._warnings_due_ns = now_ns + TRACEBACK_NS  # In case the report is lost.
-        from ...actors.machine.warnings.hidden_state import (
+        from ...actors.checks.warnings.hidden_state import (
             HiddenState,  # Tools import this file too.
         )
 

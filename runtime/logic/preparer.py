@@ -1,5 +1,5 @@
 """Prepares the state for another build between entries, when consensus asks for that, and frees
-what a switch leaves behind (actors/machine/upgrade/converting/preparation.py).
+what a switch leaves behind (actors/releases/converting/preparation.py).
 
 A slice ends after a few milliseconds, and one runs after each run of entries. If commands change actors
 faster than that, the slices grow. If the backlog still does not end, the replica calls itself ready
@@ -17,11 +17,11 @@ from enum import Enum, auto
 from attrs import define, evolve, field
 
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.converting.build_change import Indexes
-from ...actors.machine.upgrade.converting.preparation import Leftovers, Preparation, is_large
-from ...actors.machine.upgrade.predicting.screening import mistakes_in, with_other_reasons
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
+from ...actors.releases.converting.build_change import Indexes
+from ...actors.releases.converting.preparation import Leftovers, Preparation, is_large
+from ...actors.releases.predicting.screening import mistakes_in, with_other_reasons
 from ..errors import OperatorError
 from ..protocol.build_names import Build
 from ..protocol.preparation import Goal, Progress, Stage

@@ -12,7 +12,7 @@ from itertools import chain
 from ...actors.app import App
 from ...actors.errors import SnapshotRefused
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.predicting.schema_check import findings_for
+from ...actors.releases.predicting.schema_check import findings_for
 from ...actors.schema.compatibility import decode_schema
 from ...actors.snapshot.format import read_header
 

@@ -5,11 +5,11 @@ from typing import Any
 
 from ...actors.app import App
 from ...actors.machine.machine import Machine
-from ...actors.machine.upgrade.activation import ABORTED
-from ...actors.machine.upgrade.predicting import advice
-from ...actors.machine.upgrade.predicting.access_changes import widenings_between
-from ...actors.machine.upgrade.predicting.conversion_check import release_findings
-from ...actors.machine.upgrade.predicting.older_clients import added_arguments
+from ...actors.releases.activation import ABORTED
+from ...actors.releases.predicting import advice
+from ...actors.releases.predicting.access_changes import widenings_between
+from ...actors.releases.predicting.conversion_check import release_findings
+from ...actors.releases.predicting.older_clients import added_arguments
 from ..replica.reporting import reporting
 
 NAMED_MAX = 10

@@ -72,7 +72,7 @@ class Build:
 
     def with_screening(self) -> Build:
         """This build with one more name, which tells leaders that logic may object to it
-        (actors/machine/upgrade/predicting/screening.py)."""
+        (actors/releases/predicting/screening.py)."""
         return self._with_suffix(SCREENING)
 
     @property

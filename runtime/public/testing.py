@@ -1,9 +1,9 @@
 """What tests import: `from leftfold.testing import Folded, Scenario, simulate`."""
 
+from leftfold.actors.checks.notices.app_warnings import AppWarning, ReleaseWarning
 from leftfold.actors.errors import StrictViolation
 from leftfold.actors.invariants import BrokenInvariant
 from leftfold.actors.limits import Limits
-from leftfold.actors.notices.app_warnings import AppWarning, ReleaseWarning
 from leftfold.actors.simulation.scenario import Scenario
 from leftfold.actors.testing import CommandFailed, Folded, UpgradeRefused, carry
 from leftfold.runtime.builds.other_release import import_release

@@ -359,9 +359,9 @@ def _run_journal(context: ProcessContext) -> int:
 
 
 def _run_logic(context: ProcessContext) -> int:
+    from ...actors.checks.notices.app_warnings import Listener
     from ...actors.determinism.python_versions import untested
     from ...actors.machine.self_test import check_interpreter
-    from ...actors.notices.app_warnings import Listener
     from ...raft import Role
     from ..logic.forked_child import ForkedChild
     from ..logic.handler_logs import HandlerLogs, show_all_levels

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from leftfold import Actor, App, Folded, command, query
-from leftfold.actors.notices.app_warnings import WARNINGS_MAX, Listener, warn
+from leftfold.actors.checks.notices.app_warnings import WARNINGS_MAX, Listener, warn
 from leftfold.runtime.logic.failure_reports import FailureReports
 from leftfold.testing import AppWarning, SimulationFailed, simulate
 

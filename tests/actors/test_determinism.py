@@ -22,8 +22,8 @@ ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
     ("warnings/hidden_state.py", "random"),  # Only to recognize an app's own generator.
     ("transaction/set_pop.py", "weakref"),  # Only to free a cache, which changes no result.
-    ("mistakes/app_code.py", "weakref"),  # Likewise.
-    ("mistakes/references.py", "random"),  # Only to recognize an app's own generator.
+    ("reading/app_code.py", "weakref"),  # Likewise.
+    ("reading/references.py", "random"),  # Only to recognize an app's own generator.
     ("mistakes/shared_objects.py", "random"),
     ("cache/execution.py", "random"),
     ("game/__init__.py", "random"),
@@ -36,7 +36,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("transaction/conversion.py", "datetime"),  # Likewise.
     ("inspecting/upcaster_trials.py", "datetime"),  # Likewise.
     ("judging/type_changes.py", "datetime"),  # Likewise.
-    ("releases/meanings.py", "datetime"),  # Likewise.
+    ("frozen/meanings.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
     ("actors/migration.py", "datetime"),

@@ -9,9 +9,9 @@ import pytest
 
 from leftfold import Actor, App, Effect, Folded, Rejected, command, effect, event, query, timer
 from leftfold.actors import _native, cache
+from leftfold.actors.checks.warnings import shared_counts
 from leftfold.actors.errors import DefinitionError
 from leftfold.actors.limits import Limits
-from leftfold.actors.machine.warnings import shared_counts
 from leftfold.actors.machine_state.streams import Source
 from leftfold.actors.machine_state.wills import WillOwner
 from leftfold.actors.protocol.slot_layout import Status

@@ -12,7 +12,7 @@ from leftfold.actors.cache.keyspace import Keyspace
 from leftfold.actors.codec.message_codec import table_paths
 from leftfold.actors.exchange.order_book import Book
 from leftfold.actors.schema.routes import encode_body
-from leftfold.tools.orders.order_flow import generate
+from leftfold.tools.demo_traffic.order_flow import generate
 
 LINES = (
     *(

@@ -26,8 +26,8 @@ from leftfold import (
 )
 from leftfold.actors.errors import StateNotEncodable, StrictViolation
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade.converting import build_change
 from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
+from leftfold.actors.releases.converting import build_change
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.testing import SESSION
 

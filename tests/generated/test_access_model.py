@@ -16,7 +16,7 @@ from access_model.planted import PLANTED, SKIPPED_CHECKS
 from campaign_length import as_option, fresh_seeds, rounds
 from paths import APPS
 
-from leftfold.actors.fields.refusals import listing_mistakes
+from leftfold.actors.checks.notices.refusals import listing_mistakes
 
 pytestmark = pytest.mark.campaign
 

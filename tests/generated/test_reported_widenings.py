@@ -9,8 +9,8 @@ from access_model.model import GUEST, RELAYS, Login, Room, World
 from campaign_length import fresh_seeds, rounds
 
 from leftfold import Folded
-from leftfold.actors.machine.upgrade.predicting.access_changes import widenings, widenings_between
-from leftfold.actors.machine.upgrade.predicting.schema_check import to_freeze
+from leftfold.actors.releases.predicting.access_changes import widenings, widenings_between
+from leftfold.actors.releases.predicting.schema_check import to_freeze
 
 CALLERS = GUEST, "owen", "member", "colleague", "staffer", "stranger"
 

@@ -41,7 +41,7 @@ from leftfold.tools.terminal.spellings import with_positionals
 ELSEWHERE = {
     r"api: ": "project/test_docstrings.py::test_the_example_runs",
     r"effects: # alarms.py": "system/test_outside.py::test_the_webhook_of_the_manual",
-    r"cli: time_ns,": "tools/orders/test_order_table.py::test_the_example_is_right",
+    r"cli: time_ns,": "tools/demo_traffic/test_order_table.py::test_the_example_is_right",
     r"installation: leftfold demo": "tools/commands/test_demo.py::test_orders_come_from_a_csv_file",
     r"README: make demo": "tools/commands/test_demo.py::test_of_three_replicas",
     r"determinism: leftfold quarantined": "simulated/test_differing_replicas.py::test_an_operator",

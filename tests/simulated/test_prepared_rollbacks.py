@@ -9,7 +9,7 @@ from simulated_cluster import Cluster, build_of
 from simulated_cluster.cluster import Refused
 from simulated_cluster.slow_preparation import one_slice_per_request
 
-from leftfold.actors.machine.upgrade.converting import preparation
+from leftfold.actors.releases.converting import preparation
 from leftfold.runtime.consensus import preparations
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.logic import preparer

@@ -7,7 +7,7 @@ import pytest
 from simulated_cluster import Cluster, build_of
 from simulated_cluster.slow_preparation import one_slice_per_request
 
-from leftfold.actors.machine.upgrade.converting import preparation
+from leftfold.actors.releases.converting import preparation
 from leftfold.actors.system_messages.operator_requests import (
     Attribution,
     Correct,

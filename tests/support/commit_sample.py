@@ -25,7 +25,7 @@ INTERPRETER_TESTS = (
     "tests/actors/fields/",
     "tests/actors/machine/replay_only/",
     "tests/actors/machine/test_leaks.py",
-    "tests/actors/machine/warnings/",
+    "tests/actors/checks/warnings/",
     "tests/actors/plain/",
     "tests/actors/schema/test_newer_syntax.py",
     "tests/actors/snapshot/",

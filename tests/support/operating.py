@@ -11,7 +11,7 @@ from leftfold.actors.testing import SESSION, slots_of
 from leftfold.runtime.streams.recognition import Intent
 from leftfold.tools.corrections.bulk import BulkCorrection
 from leftfold.tools.corrections.row_files import RowFile
-from leftfold.tools.tables.columns import TableOptions
+from leftfold.tools.input_files.columns import TableOptions
 
 
 def send(fold, wrapper):

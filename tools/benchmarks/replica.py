@@ -24,8 +24,8 @@ from rich.table import Table
 
 from ...runtime.client.blocking_client import BlockingClient
 from ...shm import Counters
-from ..orders import send_orders as traffic
-from ..orders.order_flow import read_pitch, to_command
+from ..demo_traffic import send_orders as traffic
+from ..demo_traffic.order_flow import read_pitch, to_command
 from ..replicas.child_process import Child
 from .load import frames_load as load
 from .load import plain_ledger_app

@@ -26,10 +26,9 @@ from rich.table import Table
 from ...actors.examples.exchange import Depth
 from ...runtime.errors import OperatorError
 from ...runtime.replica.durable_files import contents_of
-from ..history.comparing.digest_worker import LogDigest, digest_log
-from ..orders.order_source import OrderSource, generated_orders, orders_of_file
-from ..orders.order_table import COLUMNS_TEXT, EXAMPLE
-from ..orders.send_orders import (
+from ..demo_traffic.order_source import OrderSource, generated_orders, orders_of_file
+from ..demo_traffic.order_table import COLUMNS_TEXT, EXAMPLE
+from ..demo_traffic.send_orders import (
     PIPELINE,
     SESSIONS,
     SendResult,
@@ -37,6 +36,7 @@ from ..orders.send_orders import (
     query_books,
     send,
 )
+from ..history.comparing.digest_worker import LogDigest, digest_log
 from ..replicas.child_process import Child
 from ..replicas.temporary_directory import temporary_directory
 from ..terminal.console import stdout_console

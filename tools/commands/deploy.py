@@ -20,7 +20,7 @@ from typing import Annotated, Any, Literal
 from attrs import asdict, evolve
 from cyclopts import Parameter
 
-from ...actors.machine.warnings.declaration_warnings import declaration_warnings
+from ...actors.checks.warnings.declaration_warnings import declaration_warnings
 from ...runtime.builds.load_app import load_app
 from ...runtime.errors import OperatorError
 from ...runtime.replica.settings_file import SettingsFile

@@ -15,11 +15,11 @@ from ...runtime.streams.importer import Importer
 from ...runtime.streams.recognition import Intent
 from ...runtime.streams.records import MessageReader
 from ...runtime.streams.stream import short_name, stream_at
+from ..input_files.columns import LastRow, TableOptions
+from ..input_files.garbage import collect_rarely
+from ..input_files.notation import DateOrder, DecimalSign
+from ..input_files.table_messages import TableMessages, TableSource
 from ..replicas.find_cluster import find_cluster
-from ..tables.columns import LastRow, TableOptions
-from ..tables.garbage import collect_rarely
-from ..tables.notation import DateOrder, DecimalSign
-from ..tables.table_messages import TableMessages, TableSource
 from ..terminal.plurals import counted
 from ..terminal.progress_bar import progress
 from ..terminal.service import Service

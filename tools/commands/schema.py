@@ -6,7 +6,7 @@
     leftfold schema show bank:app       print the messages, the actors and their fields
 
 The file remembers the ids of removed classes, so that no other class reuses them.
-actors/machine/upgrade/predicting/schema_check.py decides what a change breaks; this module has the commands and I/O.
+actors/releases/predicting/schema_check.py decides what a change breaks; this module has the commands and I/O.
 """
 
 import contextlib
@@ -21,24 +21,24 @@ from cyclopts import App as Commands
 from cyclopts import Parameter
 
 from ...actors import App
+from ...actors.checks.warnings.declaration_warnings import declaration_warnings
 from ...actors.errors import DefinitionError
-from ...actors.machine.upgrade.predicting.access_changes import widenings
-from ...actors.machine.upgrade.predicting.advice import advice_for
-from ...actors.machine.upgrade.predicting.declared_access import access_of, saved_access
-from ...actors.machine.upgrade.predicting.older_clients import client_warnings
-from ...actors.machine.upgrade.predicting.rollback_conditions import (
+from ...actors.releases.predicting.access_changes import widenings
+from ...actors.releases.predicting.advice import advice_for
+from ...actors.releases.predicting.declared_access import access_of, saved_access
+from ...actors.releases.predicting.older_clients import client_warnings
+from ...actors.releases.predicting.rollback_conditions import (
     Condition,
     full_schema,
     rollback_conditions,
 )
-from ...actors.machine.upgrade.predicting.schema_check import (
+from ...actors.releases.predicting.schema_check import (
     SAVED_NAME,
     check_saved,
     findings_for,
     is_frozen,
     to_freeze,
 )
-from ...actors.machine.warnings.declaration_warnings import declaration_warnings
 from ...actors.schema.compatibility import Incompatibility, compare, decode_schema, is_named
 from ...actors.schema.schema import reply_text, text_of
 from ...runtime.builds.load_app import load_app

@@ -25,11 +25,11 @@ from ...runtime.errors import OperatorError
 from ...runtime.streams.recognition import Intent
 from ..corrections.bulk import BulkCorrection
 from ..corrections.row_files import RowFile
+from ..input_files.columns import LastRow, TableOptions
+from ..input_files.garbage import collect_rarely
+from ..input_files.notation import DateOrder, DecimalSign
 from ..replicas.find_cluster import find_cluster
 from ..replicas.operator_client import OperatorClient, attribution, operator_client
-from ..tables.columns import LastRow, TableOptions
-from ..tables.garbage import collect_rarely
-from ..tables.notation import DateOrder, DecimalSign
 from ..terminal.plurals import counted
 from ..terminal.spellings import Directory
 

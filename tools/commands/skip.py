@@ -11,7 +11,7 @@ import time
 from contextlib import suppress
 from typing import Any
 
-from ...actors.machine.upgrade.activation import ABORTED
+from ...actors.releases.activation import ABORTED
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.slots import CONTROL_SKIP, CONTROL_STATUS
 from ..history.log_position import parse_command

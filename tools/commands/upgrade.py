@@ -14,7 +14,7 @@ from typing import Annotated, Any
 
 import msgspec
 
-from ...actors.fields.refusals import listing_mistakes
+from ...actors.checks.notices.refusals import listing_mistakes
 from ...actors.protocol import error_texts
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.build_names import Build

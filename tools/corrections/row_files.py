@@ -4,7 +4,7 @@ The column `key` names the actor, and each other column a place in it. A column 
 value that the place must have now, and a column `skip PLACE` says whether the row leaves it out. In a
 place, `[item_key]` stands for that column's value.
 
-tools/tables/ reads the file. The values stay text here: only the cluster knows their types
+tools/input_files/ reads the file. The values stay text here: only the cluster knows their types
 (actors/machine/requests/cell_values.py).
 """
 
@@ -18,11 +18,11 @@ import msgspec
 from attrs import define, field, frozen
 
 from ...actors.system_messages.operator_requests import CellKind, Columns
-from ..tables.columns import ColumnReader, TableOptions
-from ..tables.csv_table import Cells, Table, csv_line, find_table, plain_name
-from ..tables.json_rows import JsonRows
-from ..tables.notation import label, quoted
-from ..tables.text_file import TableError, TextFile, is_json
+from ..input_files.columns import ColumnReader, TableOptions
+from ..input_files.csv_table import Cells, Table, csv_line, find_table, plain_name
+from ..input_files.json_rows import JsonRows
+from ..input_files.notation import label, quoted
+from ..input_files.text_file import TableError, TextFile, is_json
 
 KEY, ITEM_KEY, IF, SKIP = "key", "item_key", "if ", "skip "
 COLUMN = re.compile(r"((?:if|skip) +)?([^.\[]*)(.*)", re.IGNORECASE | re.DOTALL)

@@ -18,7 +18,7 @@ from duckdb.sqltypes import DuckDBPyType
 from ...actors.codec.json_values import INTEGER_CHARACTERS_MAX
 from ...actors.protocol.plain_text import json_for_terminals
 from ...runtime.errors import OperatorError
-from ..tables.formulas import escape_formula
+from ..input_files.formulas import escape_formula
 from .nested_types import mapped
 from .runner import Column
 from .stored_places import MARK, MARKED_TYPE, unmarked

@@ -9,6 +9,7 @@ from attrs import define
 
 from ... import _native
 from ...app import App
+from ...checks.notices.limit_warnings import DEBTS_REMEDY, JOBS_REMEDY, near_limit
 from ...codec.records import field_names
 from ...context import NoFinalMethod
 from ...errors import ContextMisuse, LimitExceeded, Rejected
@@ -19,7 +20,6 @@ from ...machine_state.jobs import MISSES_SHOWN, RUN_KEYS, Miss, StoredCall, Stor
 from ...machine_state.state import State
 from ...machine_state.timers import Timer
 from ...message import as_inherited
-from ...notices.limit_warnings import DEBTS_REMEDY, JOBS_REMEDY, near_limit
 from ...protocol import wordings
 from ...protocol.error_texts import problem_of_lookup
 from ...protocol.failure import Undecodable
@@ -89,7 +89,7 @@ class JobStarter:
 
     def _check_overtakes_no_backfill(self) -> None:
         """Backfills run in their order, but filters are applied at once. The judge of a release
-        (upgrade/judging/migration_rules.py) sees only the backfills of other migrations."""
+        (releases/judging/migration_rules.py) sees only the backfills of other migrations."""
         if not self.rules.lost_work_noticed or self.running_job is not None:
             return
         jobs = (each for each in self.outputs if type(each) is StoredJob)

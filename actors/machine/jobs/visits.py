@@ -13,12 +13,12 @@ from functools import partial
 from attrs import define, field
 
 from ... import _native
+from ...checks.notices.app_warnings import place_of
 from ...context import JobSteps
 from ...errors import ContextMisuse, NoTimersLeft, Rejected
 from ...limits import NOTE_BYTES_MAX
 from ...machine_state.jobs import Miss, StoredCall, StoredJob
 from ...machine_state.state import State
-from ...notices.app_warnings import place_of
 from ...protocol.failure import encoded_text, reason_of, shortened
 from ...protocol.file_paths import file_name
 from ...protocol.rules import Rules

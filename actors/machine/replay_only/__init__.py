@@ -1,9 +1,8 @@
 """The frozen behavior of earlier cluster versions, for the entries that older releases wrote.
 
 No leader serves under these versions (runtime/consensus/version_floor.py). A difference of only a few
-lines is a branch on a rule instead, next to today's behavior.
+lines is a branch on a rule instead, next to today's behavior. The verdicts on builds are in releases/frozen/.
 
-releases/            the verdicts of versions 7 to 9 on a change of build
 listed_timers.py     fires the timers of an entry of versions 1 to 14
 former_shortcuts.py  lookups of versions 7 to 9, for a field with a name like `x__gt`
 

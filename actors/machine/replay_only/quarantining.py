@@ -19,6 +19,7 @@ from collections.abc import Callable
 from typing import Any, TypeVar
 
 from ... import _native
+from ...checks.warnings import strict_mode
 from ...context import Send
 from ...errors import NoHoldsLeft, NoTimersLeft, Rejected, StrictViolation
 from ...machine_state.state import Quarantine
@@ -29,7 +30,6 @@ from .. import quarantines
 from ..answers import OK, Answer
 from ..execution import CODES, FATAL, Executor
 from ..targets import Target
-from ..warnings import strict_mode
 from .context import Context
 from .shared_limits import SavedActors, sets_timers
 

@@ -27,6 +27,7 @@ from typing import Any
 from attrs import define, evolve
 
 from ...app import App
+from ...checks.notices.limit_warnings import RESULT_REMEDY, near_limit
 from ...codec.message_sizes import outside_bytes_max
 from ...codec.parser_limits import describe_with_limit
 from ...effect import Cancelled, EffectOptions, GaveUp, options_of, patience_ns, without_truth
@@ -46,7 +47,6 @@ from ...machine_state.pending_effects import (
 from ...machine_state.state import State
 from ...machine_state.timers import Dropped, Timer
 from ...message import is_boxed
-from ...notices.limit_warnings import RESULT_REMEDY, near_limit
 from ...plain.contents import ignore_result
 from ...protocol.failure import shortened
 from ...schema.routes import encode_body, reply_types

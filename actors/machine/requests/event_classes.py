@@ -11,10 +11,10 @@ from attrs import define
 
 from ...app import App
 from ...machine_state.state import State
+from ...releases.judging.stored_classes import StoredClass, StoredClasses
 from ...schema.field_compatibility import Schema
 from ...system_messages.system_requests import FormerClass, FormerClasses, ReadFormerClasses
 from ..execution import Executor
-from ..upgrade.judging.stored_classes import StoredClass, StoredClasses
 
 
 @define(eq=False)

@@ -12,6 +12,7 @@ from ...machine_state.jobs import RUN_KEYS, Miss, StoredCall, StoredJob, runs_of
 from ...machine_state.state import State
 from ...protocol import wordings
 from ...protocol.failure import shortened
+from ...releases.converting.stored_messages import UNREADABLE_VERSION
 from ...snapshot.jobs import current_call
 from ...snapshot.writer import named
 from ...system_messages import job_requests as requests
@@ -20,7 +21,6 @@ from ..execution import Executor
 from ..jobs.pacing import awaited_hold
 from ..jobs.starting import check_debts
 from ..jobs.waits import Waits
-from ..upgrade.converting.stored_messages import UNREADABLE_VERSION
 from .operator_commands import FORBIDDEN_BY_THE_APP, check_action
 
 ROWS_MAX = 16

@@ -22,6 +22,7 @@ from ...codec.records import field_names, is_record
 from ...errors import Rejected
 from ...machine_state.state import State
 from ...protocol.failure import shortened
+from ...releases.converting.lost_fields import NO_DEFAULT, default_of
 from ...schema.extreme_numbers import REMEDY, is_extreme_for
 from ...schema.routes import ActorType
 from ...system_messages.operator_requests import (
@@ -38,7 +39,6 @@ from ...system_messages.operator_requests import (
 )
 from ...table import Table
 from ..execution import Executor
-from ..upgrade.converting.lost_fields import NO_DEFAULT, default_of
 from .cell_values import cell_readings, kind_of
 from .operator_commands import FORBIDDEN_BY_THE_APP
 from .places import MISSING, Place, ScalarField, digest_of, field_refusing, scalar_fields

@@ -21,8 +21,8 @@ from zlib import crc32
 import msgspec
 from attrs import define, field
 
+from ....actors.checks.notices.limit_warnings import REQUEST_REMEDY
 from ....actors.message import ID_MAX, Command, message_version
-from ....actors.notices.limit_warnings import REQUEST_REMEDY
 from ....actors.protocol.slot_layout import COMMAND, REPLY, SlotType, Status
 from ....actors.schema.routes import encode_body, reply_types
 from ....actors.system_messages.system_requests import NO_KEY, SYSTEM

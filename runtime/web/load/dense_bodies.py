@@ -15,9 +15,9 @@ from urllib.parse import unquote_to_bytes
 
 from attrs import define, field
 
+from ....actors.checks.notices.limit_warnings import REQUEST_REMEDY
 from ....actors.codec.integers import decode_untyped
 from ....actors.limits import MESSAGE_BYTES_MAX
-from ....actors.notices.limit_warnings import REQUEST_REMEDY
 from ..cluster.cluster_calls import TurnedAway
 from ..config import BODIES_BYTES_MAX, SMALL_BODY_BYTES
 from ..wire.http_messages import too_large

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 from multidict import CIMultiDict
 
-from ....actors.notices.limit_warnings import REQUEST_REMEDY
+from ....actors.checks.notices.limit_warnings import REQUEST_REMEDY
 
 if TYPE_CHECKING:
     from ..http.http_connection import HttpConnection

@@ -4,8 +4,8 @@ import pytest
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import ActorFailed, Folded, Rejected
-from leftfold.actors.machine.warnings.declaration_warnings import stored_violations
-from leftfold.actors.notices.app_warnings import AppWarning
+from leftfold.actors.checks.notices.app_warnings import AppWarning
+from leftfold.actors.checks.warnings.declaration_warnings import stored_violations
 
 # ruff: noqa: F811 (tests take that fixture)
 

@@ -3,7 +3,7 @@
 import pytest
 
 from leftfold import Actor, App, DefinitionError, Folded, command
-from leftfold.actors.fields.refusals import (
+from leftfold.actors.checks.notices.refusals import (
     all_at_once,
     listing_mistakes,
     refuse_new_code,

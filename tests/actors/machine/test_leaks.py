@@ -26,7 +26,9 @@ from leftfold.actors.testing import CommandFailed, Folded
 from leftfold.tools.benchmarks import everyday
 from leftfold.tools.benchmarks.load.everyday_app import Delivery, Order, SendReceipt, Voucher
 
-pytestmark = pytest.mark.filterwarnings("ignore::leftfold.actors.notices.app_warnings.AppWarning")
+pytestmark = pytest.mark.filterwarnings(
+    "ignore::leftfold.actors.checks.notices.app_warnings.AppWarning"
+)
 
 REPEATS, ROUNDS = 12, 4
 LONG_KEY = "a key that is too long to be kept inline"

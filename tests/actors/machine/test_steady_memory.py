@@ -20,11 +20,11 @@ from leftfold.actors.limits import ANSWER_BYTES_MAX, Limits
 from leftfold.actors.machine.execution import INDIRECT_MAX
 from leftfold.actors.machine.failures import RECENT_MAX
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade.converting import preparation
 from leftfold.actors.machine_state.jobs import ENDED_MAX
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.releases.converting import preparation
 from leftfold.actors.system_messages.system_requests import DiscardDroppedTimers
 from leftfold.testing import CommandFailed
 
@@ -35,7 +35,7 @@ SMALLEST_ALLOCATION_BYTES = 32
 pytestmark = [
     pytest.mark.long,
     pytest.mark.skipif(not hasattr(LIBC, "mallinfo2"), reason="needs glibc 2.33"),
-    pytest.mark.filterwarnings("ignore::leftfold.actors.notices.app_warnings.AppWarning"),
+    pytest.mark.filterwarnings("ignore::leftfold.actors.checks.notices.app_warnings.AppWarning"),
 ]
 clear_caches = getattr(sys, "_clear_internal_caches", None) or sys._clear_type_cache
 

@@ -6,14 +6,14 @@ from unittest.mock import Mock
 import attrs
 
 from leftfold import Actor, App, Folded, command
+from leftfold.actors.checks.warnings import declaration_warnings
 from leftfold.actors.codec.message_codec import codec_for
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade.judging import build_pair, stored_classes
-from leftfold.actors.machine.warnings import declaration_warnings
 from leftfold.actors.message import ID_MAX
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.releases.judging import build_pair, stored_classes
 from leftfold.runtime.logic.build_analysis import analyze_app, analyze_release
 from leftfold.runtime.logic.upgrade_reports import report_upgrade, upgrade_warnings
 

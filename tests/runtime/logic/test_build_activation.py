@@ -12,10 +12,10 @@ from harnesses.logic_rings import LogicRings
 
 from leftfold.actors import ledger
 from leftfold.actors.errors import ActorsError
-from leftfold.actors.machine.upgrade.converting import build_change
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
 from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
+from leftfold.actors.releases.converting import build_change
 from leftfold.actors.schema.routes import encode_body
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.protocol import client_frames as frames

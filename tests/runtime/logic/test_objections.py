@@ -6,9 +6,9 @@ import pytest
 from samples.accounts import account, started, upcaster
 from samples.releases import release, strict  # noqa: F401 (fixtures)
 
-from leftfold.actors.machine.upgrade.converting.preparation import SMALL_ACTORS
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.releases.converting.preparation import SMALL_ACTORS
 from leftfold.runtime.logic.preparer import Preparer
 from leftfold.runtime.protocol.build_names import Build
 from leftfold.runtime.replica.running_command import WORDS

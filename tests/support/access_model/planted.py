@@ -13,8 +13,10 @@ from unittest import mock
 
 from attrs import evolve
 
-from leftfold.actors import context, mistakes
+from leftfold.actors import context
 from leftfold.actors.access import Admits, private_events
+from leftfold.actors.checks import mistakes
+from leftfold.actors.checks.mistakes import open_access
 from leftfold.actors.clock.read_time import ReadTime
 from leftfold.actors.fields.constraints import Constraint
 from leftfold.actors.machine import machine, transaction_context
@@ -25,7 +27,6 @@ from leftfold.actors.machine.requests.tracked_queries import TrackedQueries
 from leftfold.actors.machine.requests.web_requests import WebRequests
 from leftfold.actors.machine_state.first_events import FirstEvents
 from leftfold.actors.machine_state.wills import Wills
-from leftfold.actors.mistakes import open_access
 from leftfold.actors.protocol.rules import Rules
 from leftfold.actors.system_messages.web_requests import Existence, FindActor
 from leftfold.runtime.client import asyncio_client, callers

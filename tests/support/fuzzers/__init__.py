@@ -34,5 +34,7 @@ TARGETS = {
     "fix_fields": Target(),
     "client": Target(("runtime.client", "runtime.protocol", "actors.rejections")),
     "http_requests": Target(("runtime.web.http.request_reader", "runtime.web.wire.http_messages")),
-    "tables": Target(("tools.tables", "tools.corrections", "actors.machine.requests.cell_values")),
+    "tables": Target(
+        ("tools.input_files", "tools.corrections", "actors.machine.requests.cell_values")
+    ),
 }

@@ -22,8 +22,8 @@ from leftfold.actors.schema.routes import encode_body
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.records import MessageReader
 from leftfold.tools.corrections.row_files import RowFile
-from leftfold.tools.tables.columns import TableOptions
-from leftfold.tools.tables.table_messages import TableMessages
+from leftfold.tools.input_files.columns import TableOptions
+from leftfold.tools.input_files.table_messages import TableMessages
 
 
 class Payee(Actor[str]):

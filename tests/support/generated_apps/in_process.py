@@ -8,7 +8,7 @@ from unittest import mock
 
 from leftfold import ActorFailed, Folded, Rejected
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade.converting import preparation
+from leftfold.actors.releases.converting import preparation
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.actors.system_messages.effect_requests import RetryGivenUp
 from leftfold.testing import BrokenInvariant, Scenario, carry

@@ -17,7 +17,7 @@ from attrs import frozen
 from samples.releases import FROZEN
 
 from leftfold.actors import testing
-from leftfold.actors.machine.upgrade.predicting.rollback_conditions import (
+from leftfold.actors.releases.predicting.rollback_conditions import (
     full_schema,
     rollback_conditions,
 )

@@ -17,8 +17,8 @@ from leftfold import BlockingClient
 from leftfold.actors.system_messages.operator_requests import PrepareCall
 from leftfold.runtime.fix.wire import frame
 from leftfold.testing import FixMember
-from leftfold.tools.tables.csv_table import SEPARATORS, csv_line
-from leftfold.tools.tables.formulas import escape_formula
+from leftfold.tools.input_files.csv_table import SEPARATORS, csv_line
+from leftfold.tools.input_files.formulas import escape_formula
 
 from .cases import CONFIDANT
 from .field_types import without_none

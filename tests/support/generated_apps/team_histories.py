@@ -15,8 +15,8 @@ from unittest import mock
 from attrs import evolve, frozen
 
 from leftfold import App, Folded
-from leftfold.actors.machine.upgrade.predicting import conversion_check
-from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
+from leftfold.actors.releases.predicting import conversion_check
+from leftfold.actors.releases.predicting.schema_check import findings_for, to_freeze
 from leftfold.testing import UpgradeRefused
 
 CLASSES = "Booking", "Tenant"

@@ -20,8 +20,8 @@ APPS = {
     "actors/examples/box_office/pages/sale.js": "leftfold.actors.box_office:app",
     "actors/examples/cards/pages/game.js": "leftfold.actors.cards:app",
     "actors/examples/game/pages/index.html.js": "leftfold.actors.game:app",
-    "tools/commands/parts/demo_fx.html.js": "leftfold.tools.orders.live_fx:app",
-    "tools/commands/parts/demo_web.html.js": "leftfold.tools.orders.live_exchange:app",
+    "tools/commands/parts/demo_fx.html.js": "leftfold.tools.demo_traffic.live_fx:app",
+    "tools/commands/parts/demo_web.html.js": "leftfold.tools.demo_traffic.live_exchange:app",
 }
 """The app that each page calls. A page that is missing here fails to find leftfold.js."""
 INLINE_SCRIPT = re.compile(r"<script(?![^>]*application/json)[^>]*>(.*?)</script>", re.DOTALL)

@@ -4,9 +4,9 @@ import pytest
 
 from leftfold import Folded
 from leftfold.actors import testing
-from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
 from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.releases.predicting.schema_check import findings_for, to_freeze
 from leftfold.testing import UpgradeRefused
 
 

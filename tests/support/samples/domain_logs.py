@@ -19,7 +19,7 @@ from leftfold.actors.app import App
 from leftfold.actors.machine.machine import Machine, Outputs
 from leftfold.actors.message import Command
 from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
-from leftfold.tools.orders.order_flow import Action, generate, read_pitch, to_command
+from leftfold.tools.demo_traffic.order_flow import Action, generate, read_pitch, to_command
 
 PITCH = DATA / "pitch-example.txt"
 PITCH_ABSENT = f"{PITCH} is absent; LEFTFOLD_DATA names the folder of the real input"

@@ -15,7 +15,7 @@ from unittest import mock
 from attrs import frozen
 from generated_apps.open_bugs import OPEN_BUGS
 
-from leftfold.actors.machine.upgrade.converting import preparation
+from leftfold.actors.releases.converting import preparation
 from leftfold.runtime.replica.config import KIB
 
 from . import time_rules

@@ -6,9 +6,9 @@ from leftfold.actors.context import Context, JobSteps
 from leftfold.actors.machine.due_timers import DueTimers
 from leftfold.actors.machine.jobs import pacing
 from leftfold.actors.machine.replay_only.listed_timers import fire_listed
-from leftfold.actors.machine.upgrade.converting import stored_messages
 from leftfold.actors.machine_state.jobs import BATCH_STEPS_MAX, Jobs
 from leftfold.actors.protocol.rules import Rules
+from leftfold.actors.releases.converting import stored_messages
 from leftfold.actors.snapshot import writer
 from leftfold.raft import core, repair
 from leftfold.runtime.consensus.fast_path.leader import LeaderLoop

@@ -39,9 +39,9 @@ from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.config import TransportLimits
 from leftfold.runtime.replica.topology import PROCESSES
 from leftfold.shm import Counters
+from leftfold.tools.demo_traffic.order_flow import read_pitch, to_command
 from leftfold.tools.history import fold
 from leftfold.tools.history.log_reader import open_history
-from leftfold.tools.orders.order_flow import read_pitch, to_command
 
 pytestmark = pytest.mark.campaign
 

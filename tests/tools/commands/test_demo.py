@@ -14,8 +14,8 @@ from processes.turns import CLUSTER_TURNS
 from leftfold.shm import Counters
 from leftfold.tools.cli import call
 from leftfold.tools.commands import demo as command
-from leftfold.tools.orders.order_flow import generate, write_csv
-from leftfold.tools.orders.send_orders import SendResult
+from leftfold.tools.demo_traffic.order_flow import generate, write_csv
+from leftfold.tools.demo_traffic.send_orders import SendResult
 from leftfold.tools.replicas.status_file import is_leftfold
 
 

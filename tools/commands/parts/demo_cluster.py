@@ -23,9 +23,8 @@ from ....actors.examples.exchange import app as exchange
 from ....actors.testing import Folded
 from ....runtime.errors import OperatorError
 from ....runtime.protocol.slots import CONTROL_STATUS
-from ...history.comparing.digest_worker import digest_log
-from ...orders.order_source import OrderSource
-from ...orders.send_orders import (
+from ...demo_traffic.order_source import OrderSource
+from ...demo_traffic.send_orders import (
     DEPTH_LEVELS,
     PIPELINE,
     SESSIONS,
@@ -35,6 +34,7 @@ from ...orders.send_orders import (
     query_books,
     send,
 )
+from ...history.comparing.digest_worker import digest_log
 from ...replicas.find_leader import ask
 from ...replicas.local_cluster import Layout, Members, consensus_counters, kill, leader_of
 from ...terminal.console import stdout_console

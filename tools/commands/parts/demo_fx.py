@@ -11,12 +11,12 @@ from pathlib import Path
 from random import Random
 
 from ....runtime.replica.host_address import address_text
-from ...orders.fx_flow import BANKS, FUNDS, VENUE, Market, trade
+from ...demo_traffic.fx_flow import BANKS, FUNDS, VENUE, Market, trade
 from ...replicas.local_cluster import Layout
 from ...replicas.sidecar import Sidecar
 from .demo_web import serve_page
 
-APP = "leftfold.tools.orders.live_fx:app"
+APP = "leftfold.tools.demo_traffic.live_fx:app"
 PAGE = Path(__file__).with_name("demo_fx.html")
 
 

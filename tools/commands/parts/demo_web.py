@@ -17,13 +17,13 @@ from typing import Any
 from ....runtime.client import Client
 from ....runtime.client.errors import ClientError
 from ....runtime.replica.host_address import address_text, is_loopback
-from ...orders.live_exchange import Cluster, KillRequested, Report
-from ...orders.market_maker import make_market
+from ...demo_traffic.live_exchange import Cluster, KillRequested, Report
+from ...demo_traffic.market_maker import make_market
 from ...replicas.local_cluster import Layout, Members, consensus_counters, kill, leader_of, pids_of
 from ...replicas.web_sidecar import web_sidecar
 from ..up import ClusterRunner
 
-APP = "leftfold.tools.orders.live_exchange:app"
+APP = "leftfold.tools.demo_traffic.live_exchange:app"
 PAGE = Path(__file__).with_name("demo_web.html")
 SHARED_FILES = (
     PAGE.parents[2] / "console" / "page" / "palette.css",

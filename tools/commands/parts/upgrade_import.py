@@ -7,7 +7,7 @@ import json
 import sys
 from contextlib import redirect_stdout
 
-from ....actors.fields.refusals import listing_mistakes
+from ....actors.checks.notices.refusals import listing_mistakes
 from ....actors.machine.self_test import check_interpreter
 from ....runtime.builds.load_app import load_app
 from ....runtime.errors import OperatorError

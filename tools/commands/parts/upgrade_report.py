@@ -7,9 +7,9 @@ from typing import Any
 
 from rich.console import Console
 
-from ....actors.machine.upgrade.report import Drop
 from ....actors.protocol.plain_text import one_line
 from ....actors.protocol.rules import NEWEST
+from ....actors.releases.report import Drop
 from ...history.comparing.backfill_trial import Backfill
 from ...history.comparing.invariant_trial import InvariantResult
 from ...history.comparing.replay_check import ReplayCheck, Span

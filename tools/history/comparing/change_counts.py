@@ -14,9 +14,9 @@ from attrs import define, field
 
 from ....actors import App
 from ....actors.codec.integers import encode
-from ....actors.machine.upgrade.predicting.rollback_conditions import Condition
-from ....actors.machine.upgrade.report import Drop
 from ....actors.machine_state.state import State
+from ....actors.releases.predicting.rollback_conditions import Condition
+from ....actors.releases.report import Drop
 from ....actors.schema.compatibility import Incompatibility
 from ..decoding import Line
 from .actor_digests import Actor

@@ -27,24 +27,24 @@ import msgspec
 from attrs import define, field
 
 from ....actors import ActorsError, App
+from ....actors.checks.warnings.declaration_warnings import stored_violations
 from ....actors.machine.machine import Machine
-from ....actors.machine.upgrade.converting.build_change import ids_with
-from ....actors.machine.upgrade.predicting.access_changes import widenings_between
-from ....actors.machine.upgrade.predicting.conversion_check import (
-    release_findings,
-    rerun_migrations,
-)
-from ....actors.machine.upgrade.predicting.declared_access import access_of
-from ....actors.machine.upgrade.predicting.rollback_conditions import (
-    full_schema,
-    rollback_conditions,
-)
-from ....actors.machine.upgrade.predicting.screening import objection_to
-from ....actors.machine.upgrade.report import ReleaseReport
-from ....actors.machine.warnings.declaration_warnings import stored_violations
 from ....actors.machine_state.timers import position_in
 from ....actors.protocol.build_record import BuildRecord
 from ....actors.protocol.slot_layout import EntryKind
+from ....actors.releases.converting.build_change import ids_with
+from ....actors.releases.predicting.access_changes import widenings_between
+from ....actors.releases.predicting.conversion_check import (
+    release_findings,
+    rerun_migrations,
+)
+from ....actors.releases.predicting.declared_access import access_of
+from ....actors.releases.predicting.rollback_conditions import (
+    full_schema,
+    rollback_conditions,
+)
+from ....actors.releases.predicting.screening import objection_to
+from ....actors.releases.report import ReleaseReport
 from ....actors.schema.compatibility import compare
 from ....actors.schema.routes import ActorType
 from ....runtime.errors import OperatorError

@@ -15,7 +15,7 @@ from ....actors import App
 from ....actors.codec.former_names import former_names_of
 from ....actors.codec.records import field_names, is_record
 from ....actors.codec.unions import TAG
-from ....actors.machine.upgrade.converting.lost_fields import NO_DEFAULT, default_of
+from ....actors.releases.converting.lost_fields import NO_DEFAULT, default_of
 from ....actors.schema.schema import Description
 from ..decoding import Line
 

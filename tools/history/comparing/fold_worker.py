@@ -51,15 +51,15 @@ from ....actors.machine.adoption import adopt_all
 from ....actors.machine.failures import Failure
 from ....actors.machine.machine import Machine, Outputs
 from ....actors.machine.recording.change_log import OBSERVED_MAX
-from ....actors.machine.upgrade.converting.build_change import ids_with, rules_of, take_over
-from ....actors.machine.upgrade.inspecting.upcaster_trials import check_upcasters
-from ....actors.machine.upgrade.judges import transfer_for
-from ....actors.machine.upgrade.transfer import Transfer
 from ....actors.machine_state.jobs import Jobs
 from ....actors.machine_state.timers import Timers
 from ....actors.protocol.build_record import BuildRecord
 from ....actors.protocol.rules import NEWEST, Rules
 from ....actors.protocol.slot_layout import EntryKind
+from ....actors.releases.converting.build_change import ids_with, rules_of, take_over
+from ....actors.releases.inspecting.upcaster_trials import check_upcasters
+from ....actors.releases.judges import transfer_for
+from ....actors.releases.transfer import Transfer
 from ....actors.table import Table
 from ....runtime.builds.app_build import build_of
 from ....runtime.errors import OperatorError

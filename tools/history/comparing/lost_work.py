@@ -10,16 +10,16 @@ from types import FunctionType, NoneType
 
 from ....actors import App
 from ....actors.app_modules.lazy_imports import names_in
-from ....actors.fields.refusals import Mistake
+from ....actors.checks.mistakes.context_uses import context_calls
+from ....actors.checks.mistakes.open_access import functions_run_by
+from ....actors.checks.mistakes.result_methods import RESULT_PARAMETER
+from ....actors.checks.notices.app_warnings import Place, place_of
+from ....actors.checks.notices.refusals import Mistake
+from ....actors.checks.reading.app_code import AppCode, syntax_of
+from ....actors.checks.reading.references import References
+from ....actors.checks.reading.writes import writes_in
 from ....actors.machine.simple_effects import is_unwatched_webhook
-from ....actors.mistakes.app_code import AppCode, syntax_of
-from ....actors.mistakes.context_uses import context_calls
-from ....actors.mistakes.open_access import functions_run_by
-from ....actors.mistakes.references import References
-from ....actors.mistakes.writes import writes_in
-from ....actors.notices.app_warnings import Place, place_of
 from ....actors.plain.mentions import reached_from, values_named_by
-from ....actors.plain.result_methods import RESULT_PARAMETER
 from ....actors.schema.routes import reply_types
 
 VERSION = 16

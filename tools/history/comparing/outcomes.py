@@ -5,12 +5,12 @@ from itertools import takewhile
 
 from attrs import define, field
 
+from ....actors.checks.notices.app_warnings import Place, place_of
+from ....actors.checks.reading.app_code import AppCode
 from ....actors.codec.json_values import to_plain
 from ....actors.machine.failures import Failure
 from ....actors.machine.recording.witness import Position
 from ....actors.machine_state.timers import Timer
-from ....actors.mistakes.app_code import AppCode
-from ....actors.notices.app_warnings import Place, place_of
 from ....actors.protocol.slot_layout import Status
 from ....actors.schema.routes import Route
 from ..decoding import Line

@@ -25,17 +25,17 @@ import msgspec
 from attrs import define, field
 
 from ....actors import App, DefinitionError
+from ....actors.checks.notices.refusals import Mistake
+from ....actors.checks.warnings.declaration_warnings import declaration_warnings
 from ....actors.codec.json_values import to_plain
-from ....actors.fields.refusals import Mistake
-from ....actors.machine.upgrade.predicting.advice import advice_for
-from ....actors.machine.upgrade.predicting.conversion_check import reordered_conversions
-from ....actors.machine.upgrade.predicting.older_clients import with_rename_kept
-from ....actors.machine.upgrade.predicting.rollback_conditions import Condition
-from ....actors.machine.upgrade.report import Drop
-from ....actors.machine.warnings.declaration_warnings import declaration_warnings
 from ....actors.message import message_version
 from ....actors.protocol.rules import NEWEST
 from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
+from ....actors.releases.predicting.advice import advice_for
+from ....actors.releases.predicting.conversion_check import reordered_conversions
+from ....actors.releases.predicting.older_clients import with_rename_kept
+from ....actors.releases.predicting.rollback_conditions import Condition
+from ....actors.releases.report import Drop
 from ....actors.schema.compatibility import Incompatibility, compare
 from ....actors.schema.field_compatibility import Schema
 from ....actors.system_messages import system_requests as requests

@@ -12,12 +12,12 @@ from types import FunctionType
 from ....actors import App
 from ....actors.access.function_source import variables_of
 from ....actors.access.private_events import UsualAudience
-from ....actors.fields.refusals import Mistake
+from ....actors.checks.mistakes.context_uses import context_calls
+from ....actors.checks.mistakes.open_access import calls_in, functions_run_by
+from ....actors.checks.notices.app_warnings import Place
+from ....actors.checks.notices.refusals import Mistake
+from ....actors.checks.reading.app_code import AppCode
 from ....actors.machine_state.ticks import EVERY_SECOND, TICK_NS_MAX
-from ....actors.mistakes.app_code import AppCode
-from ....actors.mistakes.context_uses import context_calls
-from ....actors.mistakes.open_access import calls_in, functions_run_by
-from ....actors.notices.app_warnings import Place
 from ....actors.schema.routes import Route
 from . import lost_work
 from .lost_work import VERSION

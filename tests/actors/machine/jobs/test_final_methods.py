@@ -6,8 +6,8 @@ import pytest
 
 from leftfold import Actor, App, Folded, Rejected, command, timer
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade.converting.stored_messages import give_up_job
 from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.releases.converting.stored_messages import give_up_job
 from leftfold.actors.system_messages.job_requests import CancelJob, ListJobs, ResumeJob, RetryJob
 from leftfold.testing import CommandFailed
 from leftfold.tools.commands.jobs import _details

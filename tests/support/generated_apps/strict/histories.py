@@ -9,7 +9,7 @@ from itertools import count
 from pathlib import Path
 from random import Random
 
-from leftfold.actors.machine.upgrade.predicting.schema_check import findings_for, to_freeze
+from leftfold.actors.releases.predicting.schema_check import findings_for, to_freeze
 from leftfold.testing import Scenario
 
 from ..findings import expect

@@ -4,10 +4,10 @@ from contextlib import contextmanager
 from unittest import mock
 
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.upgrade.converting import preparation
-from leftfold.actors.machine.upgrade.predicting.screening import mistakes_in
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.releases.converting import preparation
+from leftfold.actors.releases.predicting.screening import mistakes_in
 from leftfold.tools.history.comparing.check_worker import try_build
 
 from ..findings import expect

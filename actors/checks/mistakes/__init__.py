@@ -1,0 +1,55 @@
+"""Refuses code that loads, but would not do what it does in plain Python.
+
+The App runs these checks when it is created, except for the code of a log (checks/notices/refusals.py). No
+reply depends on them, so they may read the source. They refuse only what is certain.
+
+constants.py          constants that would be stored as fields
+declarations.py       hooks, constructors and defaults that would not take effect
+pydantic_features.py  validators, serializers and other features of pydantic that have no effect
+inheritance.py        overrides that lose an option or never run, and lookups that miss a subclass
+import_values.py      values that are taken from the clock or from randomness at import
+caches.py             cached functions that read the state
+shared_state.py       handlers that keep state in a class or a global
+shared_objects.py     the same for a global object, a closure or a generator of random numbers
+lookup_options.py     an option of `find` that reads as a condition on a field
+utc_dates.py          schedules in a time zone that take their date from UTC
+stored_values.py      defaults that storing would change, and `is` with a stored constant
+open_access.py        what pages would get although no guard has offered it
+keyword_guards.py     guard functions that return a keyword, such as "owner"
+context_uses.py       assignments of the context's times, and hooks that would send something twice
+marked_methods.py     methods and decorators that would not get the calls that their author expects
+result_methods.py     @on_result methods that would mistake or miss an outcome
+stray_migrations.py   migrations that no App has picked up
+"""
+
+from ..reading.app_code import AppCode
+from ..reading.defined_app import DefinedApp
+from .caches import refuse_cached_state
+from .constants import refuse_stored_constants
+from .context_uses import refuse_context_misuse
+from .declarations import refuse_idle_declarations
+from .import_values import refuse_import_values
+from .inheritance import refuse_misleading_inheritance
+from .keyword_guards import refuse_keyword_guards
+from .lookup_options import refuse_ambiguous_options
+from .open_access import refuse_open_access
+from .shared_state import refuse_shared_state
+from .stored_values import refuse_changing_values
+from .utc_dates import refuse_utc_dates
+
+
+def refuse_mistakes(app: DefinedApp) -> None:
+    """Run the checks that read the code of the whole App."""
+    code = AppCode(app)
+    refuse_stored_constants(app, code)
+    refuse_idle_declarations(app)
+    refuse_misleading_inheritance(app, code)
+    refuse_import_values(app, code)
+    refuse_cached_state(app, code)
+    refuse_shared_state(app, code)
+    refuse_changing_values(app, code)
+    refuse_ambiguous_options(code)
+    refuse_utc_dates(code)
+    refuse_open_access(app, code)
+    refuse_keyword_guards(app)
+    refuse_context_misuse(app, code)

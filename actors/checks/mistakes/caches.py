@@ -1,0 +1,64 @@
+"""Refuses a cached function whose arguments do not show when its result changes.
+
+It would miss changes to the state until a restart, so the replicas would disagree.
+"""
+
+from types import FunctionType
+
+from ... import _native
+from ...app_modules.class_scope import signature_of
+from ...app_modules.lazy_imports import names_in
+from ...codec.records import is_frozen
+from ...plain.mentions import reached_from
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import DOTTED, AppCode, is_cache, source_of
+from ..reading.defined_app import DefinedApp
+
+LOOKUPS = frozenset({"at", "all", "count", "exists", "find"})
+
+
+def refuse_cached_state(app: DefinedApp, code: AppCode) -> None:
+    """That is a method of something mutable, or a function that takes or looks up actors."""
+    for cached in filter(is_cache, code.reached):
+        function = getattr(cached, "__wrapped__", None)
+        if not isinstance(function, FunctionType) or not code.is_own(function):
+            continue
+        if _is_method_of_state(cached, app) or _takes_actor(function) or looks_up(function):
+            refuse_new_code(
+                f"{function.__qualname__} is cached, so it would miss changes until a restart",
+                "Remove the cache",
+                at=function,
+            )
+
+
+def looks_up(function: FunctionType) -> bool:
+    """Whether this function, or one that it names, gets actors from the state."""
+    for each in reached_from([function]):
+        if isinstance(each, FunctionType) and not LOOKUPS.isdisjoint(names_in(each.__code__)):
+            for owner, name in DOTTED.findall(source_of(each)):
+                if name in LOOKUPS and _is_actor(each.__globals__.get(owner)):
+                    return True
+    return False
+
+
+def _is_actor(cls: object) -> bool:
+    return isinstance(cls, type) and issubclass(cls, _native.ActorBase)
+
+
+def _takes_actor(function: FunctionType) -> bool:
+    hints = (each.annotation for each in signature_of(function).parameters.values())
+    return any(
+        _is_actor(function.__globals__.get(hint) if isinstance(hint, str) else hint)
+        for hint in hints
+    )
+
+
+def _is_method_of_state(cached: object, app: DefinedApp) -> bool:
+    """A frozen object that compares by value is a complete key for a cache."""
+    for cls in app.shapes.classes:
+        if is_frozen(cls) and cls.__eq__ is not object.__eq__:
+            continue
+        members = (member for base in cls.__mro__ for member in vars(base).values())
+        if any(cached is (each.fget if isinstance(each, property) else each) for each in members):
+            return True
+    return False

@@ -1,0 +1,151 @@
+"""Refuses hooks, constructors and defaults that are declared, and would not take effect."""
+
+import dis
+from collections.abc import Iterator
+from types import FunctionType
+from typing import Any, get_type_hints
+
+import attrs
+from msgspec import inspect
+
+from ... import _native
+from ...codec.field_types import has_only_scalars
+from ...codec.records import HOOKS, is_record
+from ...fields.constraints import all_members
+from ...fields.constructors import class_of, constructor_of, is_pydantic_field, needs_constructors
+from ...fields.default_values import defaults_of
+from ...protocol.plain_text import shown
+from ...transaction.conversion import converter, has_own_behavior
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import place_of_field
+from ..reading.defined_app import DefinedApp
+from .pydantic_features import Role, ignored_features, stray_decorators
+
+
+def refuse_idle_declarations(app: DefinedApp) -> None:
+    """Check the actors and the messages, and all classes inside them."""
+    routes = (app.commands | app.queries | app.timers).values()
+    requests = {route.message for route in (app.commands | app.queries).values()}
+    # A plain method's messages have no source of their own.
+    methods: dict[type, object] = {
+        cls: route.method.function
+        for route in routes
+        if route.method.as_handler
+        for cls in (route.message, *route.replies)
+        if "__returns__" in vars(cls) or "__boxed__" in vars(cls)
+    }
+    for actor in app.actor_types.values():
+        _check_class(actor.cls, Role.STATE, actor.cls)
+    for cls in app.messages.values():
+        role = Role.REQUEST if cls in requests else Role.OUTPUT
+        _check_class(cls, role, methods.get(cls, cls))
+        _check_defaults_fit(cls, methods.get(cls))
+    for cls in app.shapes.classes:
+        _check_defaults_keep_their_class(cls, app)
+    for route in app.commands.values():
+        _check_ignored_tags(route.method.function)
+
+
+def _check_ignored_tags(function: Any) -> None:
+    """This is not in actors/fix/, whose sources other releases load from the log."""
+    layout: Any = getattr(function, "__fix__", None)
+    if layout is not None and not layout.declares_ignores:
+        refuse_new_code(
+            f"{function.__qualname__} would run without the FIX tags that {layout.cls.__qualname__} "
+            "does not declare, such as an order's stop price",
+            "List the harmless ones, as in `@fix.message(..., ignores=[21, 60])`, or pass "
+            "`ignores=None` to skip them all",
+            at=function.__handler__,
+        )
+
+
+def _check_class(cls: type, role: Role, at: object) -> None:
+    """`at` is where the author has written it."""
+    classes = [cls]
+    has_field_as_default = any(is_pydantic_field(field.default) for field in attrs.fields(cls))
+    is_plain = has_only_scalars(cls) and not has_field_as_default
+    if is_plain and not isinstance(at, type):  # leftfold has written it, without hooks.
+        return
+    if not is_plain:  # msgspec takes long to describe a class.
+        info = inspect.type_info(cls)
+        classes = [*filter(None, (class_of(member.info) for member in all_members(info)))]
+        for problem, remedy in ignored_features(info, role):
+            refuse_new_code(problem, remedy, at=at)
+    for each in filter(is_record, classes):
+        _check_hook(each)
+        for problem, remedy in stray_decorators(each):
+            refuse_new_code(problem, remedy, at=each)
+    for each in classes[1:] if role is Role.REQUEST else ():
+        _check_constructor(each)
+
+
+def _check_hook(cls: type) -> None:
+    """attrs and dataclasses each call only the hook with their own name."""
+    called, other = HOOKS if attrs.has(cls) else reversed(HOOKS)
+    hook = getattr(cls, other, None)
+    if hook is None or hasattr(cls, called):
+        return
+    hook = getattr(hook, "written", hook)
+    # An actor's hook runs after each command under either name, which is enough for a check.
+    if issubclass(cls, _native.ActorBase) and not _assigns_attribute(hook):
+        return
+    refuse_new_code(
+        f"{cls.__qualname__}.{other} would not run when an instance is created",
+        f"Rename it to {called}",
+        at=hook,
+    )
+
+
+def _assigns_attribute(function: object) -> bool:
+    steps = dis.get_instructions(function) if isinstance(function, FunctionType) else ()
+    return any(step.opname == "STORE_ATTR" for step in steps)
+
+
+def _check_constructor(cls: type) -> None:
+    if needs_constructors(cls) and constructor_of(cls) is None:
+        refuse_new_code(
+            f"{cls.__qualname__} is an argument, and cannot be called with its fields. Pages, HTTP "
+            "and imports would skip its constructor, and could set every field",
+            "Name its parameters after its fields, and make a class method for any other way to "
+            "build it",
+            at=cls,
+        )
+
+
+def _check_defaults_fit(message: type, method: object) -> None:
+    """As `note: str = None`. A hook may still replace such a default."""
+    if any(hasattr(message, hook) for hook in HOOKS):
+        return
+    for name, default in _suspect_defaults(message):
+        try:
+            converter(get_type_hints(message)[name], is_state=False)(default)
+        except TypeError:
+            remedy = "Add `| None` to its type" if default is None else "Change one of the two"
+            refuse_new_code(
+                f"The default of `{name}` in {message.__qualname__} is {shown(default)}, which does "
+                "not fit its type",
+                remedy,
+                at=method or place_of_field(message, name),
+            )
+
+
+def _suspect_defaults(cls: type) -> Iterator[tuple[str, Any]]:
+    """The defaults that are not exactly of their field's type."""
+    for field in attrs.fields(cls):
+        default: Any = field.default
+        is_value = default is not attrs.NOTHING and not hasattr(default, "factory")
+        if is_value and default.__class__ is not field.type and not is_pydantic_field(default):
+            yield field.name, default
+    yield from defaults_of(cls).items()
+
+
+def _check_defaults_keep_their_class(cls: type, app: DefinedApp) -> None:
+    """As `counts: dict[str, int] = defaultdict(int)`."""
+    for name, default in defaults_of(cls).items():
+        if has_own_behavior(default) and not app.shapes.declares(cls, name, default):
+            kind = type(default).__name__
+            refuse_new_code(
+                f"The default of {cls.__qualname__}.{name} is a {kind}, which its type would not keep",
+                f"Declare a {kind}, or write a default of the declared type",
+                at=place_of_field(cls, name),
+            )

@@ -1,0 +1,129 @@
+"""Refuses values that an app's classes take from the clock or from randomness when they are imported.
+
+A default such as `created: datetime = datetime.now(UTC)` is computed once in each process, so replicas
+and restarts disagree on it. No trace of the call is left in the class, so its source is read.
+"""
+
+import ast
+import linecache
+import re
+import sys
+from collections.abc import Container, Iterator
+from typing import Any
+
+from ...access.function_source import parsed
+from ...determinism.advice import CALENDAR_REMEDY, CLOCK, RANDOMNESS
+from ...determinism.handler_code import refused
+from ..notices.app_warnings import Place
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import AppCode
+from ..reading.defined_app import DefinedApp
+
+SUSPECTS = (
+    *(r"now\(", r"today\(", "uuid[14]", r"urandom\("),
+    *(
+        rf"{module}(?<![a-z]{module})(\.\w+\(| import | as )"
+        for module in ("time", "random", "secrets")
+    ),
+)
+"""Saves parsing most modules. A search is fast only if its pattern begins with plain letters."""
+OWN_METHOD = r"\b(def |self\.)\w*$"
+"""What precedes a match in a name such as `pay_now`, where that is no call at import."""
+
+Source = tuple[str, str]
+"""The name of a call, and its remedy."""
+
+
+def refuse_import_values(app: DefinedApp, code: AppCode) -> None:
+    """Check the defaults of all that is stored or sent, and the globals that their methods read."""
+    kept = code.decoded.copy()
+    kept += (base for actor in app.actor_types.values() for base in actor.cls.__mro__[1:])
+    modules = {cls.__module__ for cls in kept if code.is_own(cls)}
+    names = {part for cls in kept for part in cls.__qualname__.split(".")[-2:]}
+    for module in sorted(modules):
+        for place, user, call, remedy in _values_made_at_import(module, names, code):
+            refuse_new_code(
+                f"{user} gets a value from {call} once, at import, so all objects would share it, "
+                "and each restart would change it",
+                f"Compute it in a handler: {remedy}",
+                at=place,
+            )
+
+
+def _values_made_at_import(
+    module: str, classes: Container[str], code: AppCode
+) -> Iterator[tuple[Place, str, str, str]]:
+    """For the classes and functions of these names: each place, its owner, the call and a remedy."""
+    names: dict[str, Any] = getattr(sys.modules.get(module), "__dict__", {})
+    file = names.get("__file__") or ""
+    text = "".join(linecache.getlines(file))
+    if not _has_suspect(text):
+        return
+    tree = parsed(text)
+    tainted: dict[str, Source] = {}
+    for node in tree.body:
+        if isinstance(node, ast.Assign | ast.AnnAssign) and node.value:
+            for _, source in _sources(node.value, names, tainted):
+                targets = node.targets if isinstance(node, ast.Assign) else [node.target]
+                tainted |= {each.id: source for each in targets if isinstance(each, ast.Name)}
+    functions = (node for node in tree.body if isinstance(node, ast.FunctionDef))
+    for owner in (*functions, *_classes_in(tree)):
+        if owner.name in classes:
+            for member in owner.body if isinstance(owner, ast.ClassDef) else [owner]:
+                for line, source in _member_sources(member, names, tainted, code):
+                    yield Place(file, line), owner.name, *source
+
+
+def _has_suspect(text: str) -> bool:
+    starts = (match.start() for suspect in SUSPECTS for match in re.finditer(suspect, text))
+    preceding = (text[text.rfind("\n", 0, start) + 1 : start] for start in starts)
+    return not all(re.search(OWN_METHOD, each) for each in preceding)
+
+
+def _classes_in(module: ast.Module) -> list[ast.ClassDef]:
+    """Most nodes are parts of expressions, which define no class."""
+    nodes: list[ast.AST] = [module]
+    for node in nodes:  # It grows meanwhile.
+        nodes += (child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr))
+    return [node for node in nodes if isinstance(node, ast.ClassDef)]
+
+
+def _member_sources(
+    member: ast.stmt, names: dict[str, Any], tainted: dict[str, Source], code: AppCode
+) -> Iterator[tuple[int, Source]]:
+    if isinstance(member, ast.Assign | ast.AnnAssign) and member.value:
+        yield from _sources(member.value, names, tainted)
+    elif isinstance(member, ast.FunctionDef):
+        for default in filter(None, (*member.args.defaults, *member.args.kw_defaults)):
+            yield from _sources(default, names, tainted)
+        if not tainted or all(each.__name__ != member.name for each in code.called):
+            return
+        if any("query" in ast.unparse(decorator) for decorator in member.decorator_list):
+            return  # A query may differ between replicas.
+        nodes = [node for statement in member.body for node in ast.walk(statement)]
+        local = {each.arg for each in ast.walk(member) if isinstance(each, ast.arg)}
+        local |= {n.id for n in nodes if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)}
+        for node in nodes:
+            if isinstance(node, ast.Name) and node.id in tainted and node.id not in local:
+                yield node.lineno, tainted[node.id]
+
+
+def _sources(
+    node: ast.AST, names: dict[str, Any], tainted: dict[str, Source]
+) -> Iterator[tuple[int, Source]]:
+    """The nondeterministic parts of an expression that is evaluated at import."""
+    if isinstance(node, ast.Name) and node.id in tainted:
+        yield node.lineno, tainted[node.id]
+    elif isinstance(node, ast.Call) and (source := refused(_resolved(node.func, names))):
+        if source[1].startswith((CALENDAR_REMEDY, CLOCK.remedy, RANDOMNESS.remedy)):
+            yield node.lineno, source
+    elif not isinstance(node, ast.Lambda):
+        for child in ast.iter_child_nodes(node):
+            yield from _sources(child, names, tainted)
+
+
+def _resolved(node: ast.expr, names: dict[str, Any]) -> object:
+    if isinstance(node, ast.Attribute):
+        owner = _resolved(node.value, names)
+        return getattr(owner, node.attr, None) if isinstance(owner, type | type(sys)) else None
+    return names.get(node.id) if isinstance(node, ast.Name) else None

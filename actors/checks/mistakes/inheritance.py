@@ -1,0 +1,151 @@
+"""Refuses inheritance that would not work as it reads.
+
+Each actor class has its own messages, keys and indexes. To make these cases work would change what the
+builds in existing logs mean.
+"""
+
+from itertools import combinations
+from types import FunctionType
+from typing import Any
+
+import attrs
+
+from ... import _native
+from ...access.function_source import variables_of
+from ...actor import Mark
+from ...app_modules.lazy_imports import names_in
+from ...indexes.indexes import Options
+from ...plain.methods import function_of
+from ...schema.routes import Route
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import AppCode, declaring_class, place_of_field
+from ..reading.defined_app import DefinedApp
+from .caches import LOOKUPS
+
+INHERITED_OPTIONS = ("creates", "internal", "frees", "leaves")
+"""Without one of these, a method still runs, but under other conditions."""
+ADDRESSING = LOOKUPS | {"for_each", "ask", "query", "send"}
+
+
+def refuse_misleading_inheritance(app: DefinedApp, code: AppCode) -> None:
+    """Check the classes that the App lists, and their methods."""
+    for route in (app.commands | app.queries | app.timers).values():
+        _check_override(route)
+    classes = [actor.cls for actor in app.actor_types.values()]
+    plain = [cls for cls in classes if issubclass(cls, _native.ActorBase)]
+    _check_no_subclass_is_missed(plain, code)
+    _check_unique_fields(plain)
+
+
+# Methods
+
+
+def _check_override(route: Route) -> None:
+    cls = route.actor.cls
+    name = route.method.name.rpartition(".")[2]
+    functions = {base: function_of(vars(base)[name]) for base in cls.__mro__ if name in vars(base)}
+    if len(functions) > 1:
+        _check_options_are_kept(functions)
+        _check_none_is_hidden(cls, name, functions)
+
+
+def _check_options_are_kept(functions: dict[type, Any]) -> None:
+    """`functions` has the method of each class, the nearest first."""
+    marked = [each for each in dict.fromkeys(functions.values()) if hasattr(each, "__leftfold__")]
+    for override, overridden in combinations(marked, 2):
+        mark: Mark = override.__leftfold__
+        for option in INHERITED_OPTIONS:
+            if getattr(overridden.__leftfold__, option) and _is_left_out(option, mark):
+                refuse_new_code(
+                    f"{override.__qualname__} overrides a method that has `{option}=True`, and its "
+                    "decorator leaves that out",
+                    f"Repeat the option, or remove the decorator to inherit it. If you mean to drop "
+                    f"it, write `{option}=False`",
+                    at=override,
+                )
+
+
+def _is_left_out(option: str, mark: Mark) -> bool:
+    is_for_clients = mark.web or mark.allow is not None
+    if mark.kind == "on_timer" or (option == "internal" and is_for_clients):
+        return False
+    return getattr(mark, option) is None
+
+
+def _check_none_is_hidden(cls: type, name: str, functions: dict[type, Any]) -> None:
+    """Each class has a copy of the methods that it inherits, which can hide a later base's override,
+    also from `super()`."""
+    bases = [*functions]
+    for at, base in enumerate(bases):
+        function = functions[base]
+        definer = next((each for each in bases[at:] if not _only_inherits(each, functions)), base)
+        if functions[definer] is not function:
+            refuse_new_code(
+                f"{cls.__qualname__}.{name} would not run {definer.__name__}.{name}, since an "
+                "earlier base hides it",
+                f"List {definer.__name__} first, or define {cls.__name__}.{name} and call "
+                f"{definer.__name__}.{name}(self, ...) in it",
+                at=cls,
+            )
+            return
+        if "super" not in getattr(getattr(function, "__code__", None), "co_names", ()):
+            return
+
+
+def _only_inherits(cls: type, functions: dict[type, Any]) -> bool:
+    return any(functions[base] is functions[cls] for base in functions.keys() & cls.__mro__[1:])
+
+
+# Classes
+
+
+def _check_no_subclass_is_missed(classes: list[type], code: AppCode) -> None:
+    """A class that the App lists stands for its own actors alone. To include those of its subclasses
+    would charge them twice in an app that runs a job for each class."""
+    listed = set(classes)
+    for cls in classes:
+        for base in filter(listed.__contains__, cls.__mro__[1:]):
+            name = base.__name__
+            if user := next((each for each in code.functions if _addresses(each, base)), None):
+                refuse_new_code(
+                    f"The App lists both {name} and its subclass {cls.__name__}, whose actors "
+                    f"{user.__qualname__} would miss when it asks for those of {name}",
+                    f"Move what they share into a base that the App does not list, and derive both "
+                    f"{name} and {cls.__name__} from it",
+                    at=cls,
+                )
+
+
+def _addresses(function: FunctionType, cls: type) -> bool:
+    """Whether a function may look up actors of this class, or send them a message."""
+    names, variables = {*names_in(function.__code__)}, variables_of(function)
+    named = (variables.get(name) for name in (*names, *function.__code__.co_freevars))
+    return not names.isdisjoint(ADDRESSING) and any(each is cls for each in named)
+
+
+def _check_unique_fields(classes: list[type]) -> None:
+    """A mixin promises nothing across its classes, since no lookup covers them together."""
+    first_heirs: dict[tuple[type, tuple[str, ...]], type] = {}
+    for cls in classes:
+        for base, fields in _unique_fields(cls):
+            first = first_heirs.setdefault((base, fields), cls)
+            if first is not cls and issubclass(base, _native.ActorBase):
+                refuse_new_code(
+                    f"{base.__name__} declares {' and '.join(fields)} as unique, but a "
+                    f"{first.__name__} and a {cls.__name__} could have the same",
+                    "Declare the index in each subclass, if that is enough. Otherwise, reserve each "
+                    "value in an actor that has it as its key",
+                    at=place_of_field(base, fields[0]),
+                )
+
+
+def _unique_fields(cls: type) -> list[tuple[type, tuple[str, ...]]]:
+    """The fields of each unique index, with the nearest class that declares it."""
+    owners: dict[tuple[str, ...], type] = {}
+    for base in reversed(cls.__mro__):
+        compounds = vars(base).get("__indexes__", ())
+        owners |= {compound.fields: base for compound in compounds if compound.unique}
+    for field in attrs.fields(cls):
+        if (options := field.metadata.get(Options)) and options.is_unique:
+            owners[field.name,] = declaring_class(cls, field.name)
+    return [(base, fields) for fields, base in owners.items()]

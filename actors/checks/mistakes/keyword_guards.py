@@ -1,0 +1,167 @@
+"""Refuses an `allow` function that returns "owner", "users" or "anyone", which is then a user's name.
+
+Only what the code itself spells out counts. A stored name may be any word, and is never a keyword.
+"""
+
+import ast
+from collections.abc import Iterator
+from inspect import getattr_static, unwrap
+from types import FunctionType, ModuleType
+from typing import Any
+
+from ...access import ANYONE, OWNER, USERS, class_guard
+from ...access.function_source import Definition, body_of, variables_of
+from ...access.private_events import audience_method, event_guard
+from ...plain.mentions import DEAD_ENDS
+from ...plain.methods import function_of
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import syntax_of
+from ..reading.defined_app import DefinedApp
+
+KEYWORDS = (OWNER, USERS, ANYONE)
+REMEDY = (
+    "Return users' names, such as the actor's `key` for its owner. To admit everyone only in some "
+    "states, pass the keyword itself as `allow=`, and raise Forbidden in the handler"
+)
+COLLECTIONS = ("list", "set", "frozenset", "tuple", "sorted")
+ADDERS = ("append", "add", "extend", "update")
+
+
+def refuse_keyword_guards(app: DefinedApp) -> None:
+    """Check every function that names callers."""
+    for function, cls in dict.fromkeys(_functions_of(app)):
+        for keyword in sorted(_Returned(cls).by_function(function)):
+            problem = (
+                f'A function that names callers returns "{keyword}", which is no keyword there: it '
+                "admits whoever signs up under that name"
+            )
+            refuse_new_code(problem, REMEDY, at=function)
+
+
+def _functions_of(app: DefinedApp) -> Iterator[tuple[FunctionType, type]]:
+    """Each function, with the class of the actor that it gets."""
+    routes = (app.commands | app.queries).values()
+    guards = [(route.method.guard, route.actor.cls) for route in routes]
+    actors = app.actor_types.values()
+    guards += ((class_guard(actor.cls), actor.cls) for actor in actors)
+    guards += ((event_guard(event), actor.cls) for actor in actors for event in actor.emits)
+    options: list[tuple[object, type]] = [(guard.allow, cls) for guard, cls in guards if guard]
+    options += ((audience_method(actor.cls), actor.cls) for actor in actors)
+    return ((option, cls) for option, cls in options if isinstance(option, FunctionType))
+
+
+class _Returned:
+    """Finds the keywords that a function may return, alone or in a collection."""
+
+    def __init__(self, actor: type) -> None:
+        self._actor = actor
+        self._followed: set[object] = set()
+
+    def by_function(self, function: Any) -> set[str]:
+        function = unwrap(function_of(function))
+        if not isinstance(function, FunctionType) or function in self._followed:
+            return set()
+        self._followed.add(function)
+        if not self._may_name_keyword(function):
+            return set()
+        results = (node.value for node in _nodes_of(function) if isinstance(node, ast.Return))
+        return {word for result in results for word in self._in(result, function)}
+
+    def _may_name_keyword(self, function: FunctionType) -> bool:
+        """Most guards name only fields and users. This saves parsing their modules."""
+        code, variables = function.__code__, variables_of(function)
+        names = (*code.co_names, *code.co_varnames, *code.co_cellvars, *code.co_freevars)
+        members = (getattr_static(self._actor, name, None) for name in code.co_names)
+        values = (*code.co_consts, *map(variables.get, names), *members)
+        return any(type(value) not in DEAD_ENDS or _keywords_in(value) for value in values)
+
+    def _in(self, node: ast.expr | None, function: FunctionType) -> set[str]:
+        match node:
+            case ast.Constant(value=value):
+                return _keywords_in(value)
+            case ast.Name(id=name):
+                return self._in_variable(name, function)
+            case ast.Attribute():
+                value = self._value_of(node, function)
+                is_property = isinstance(value, property)
+                return self.by_function(value.fget) if is_property else _keywords_in(value)
+            case ast.Call(func=ast.Name(id=name), args=[items]) if name in COLLECTIONS:
+                return self._in(items, function)
+            case ast.Call(func=callee):
+                return self.by_function(self._value_of(callee, function))
+            case _:
+                return {word for part in _parts_of(node) for word in self._in(part, function)}
+
+    def _in_variable(self, name: str, function: FunctionType) -> set[str]:
+        if (function, name) in self._followed:
+            return set()
+        self._followed.add((function, name))
+        words = _keywords_in(variables_of(function).get(name))
+        values = (_given_to(name, node) for node in _nodes_of(function))
+        return words.union(*(self._in(value, function) for value in values))
+
+    def _value_of(self, node: ast.expr, function: FunctionType) -> object:
+        """A variable, or an attribute of a class or a module. None for a field, or if it is unknown."""
+        match node:
+            case ast.Name(id=name):
+                code = function.__code__
+                is_actor = code.co_argcount > 0 and name == code.co_varnames[0]
+                return self._actor if is_actor else variables_of(function).get(name)
+            case ast.Attribute(value=owner, attr=name):
+                found = self._value_of(owner, function)
+                is_namespace = isinstance(found, type | ModuleType)
+                return getattr_static(found, name, None) if is_namespace else None
+            case _:
+                return None
+
+
+def _nodes_of(function: FunctionType) -> Iterator[ast.AST]:
+    """Without those of the functions within it."""
+    definition = syntax_of(function)
+    waiting: list[ast.AST] = [*body_of(definition)] if definition else []
+    while waiting:
+        node = waiting.pop()
+        if not isinstance(node, Definition):
+            yield node
+            waiting += ast.iter_child_nodes(node)
+
+
+def _given_to(variable: str, node: ast.AST) -> ast.expr | None:
+    """The value that a node assigns or adds to the variable, if it does."""
+    match node:
+        case (
+            ast.Assign(targets=[ast.Name(id=name)], value=value)
+            | ast.AnnAssign(target=ast.Name(id=name), value=value)
+            | ast.AugAssign(
+                target=ast.Name(id=name), value=ast.List() | ast.Set() | ast.Tuple() as value
+            )
+        ) if name == variable:
+            return value
+        case ast.Call(func=ast.Attribute(value=ast.Name(id=name), attr=method), args=[value]):
+            return value if name == variable and method in ADDERS else None
+        case _:
+            return None
+
+
+def _parts_of(node: ast.expr | None) -> list[ast.expr]:
+    """The expressions whose values may be, or be among, the value of this one."""
+    match node:
+        case ast.IfExp(body=body, orelse=other):
+            return [body, other]
+        case ast.BoolOp(values=parts) | ast.List(elts=parts):
+            return parts
+        case ast.Tuple(elts=parts) | ast.Set(elts=parts):
+            return parts
+        case ast.Starred(value=part):
+            return [part]
+        case ast.BinOp(left=left, op=ast.Add() | ast.BitOr(), right=right):
+            # A string is a part of a name here, as in `prefix + "owner"`.
+            return [part for part in (left, right) if not isinstance(part, ast.Constant)]
+        case _:
+            return []
+
+
+def _keywords_in(value: object) -> set[str]:
+    if isinstance(value, list | tuple | set | frozenset):
+        return {word for word in KEYWORDS if word in value}
+    return {value} if isinstance(value, str) and value in KEYWORDS else set()

@@ -1,0 +1,199 @@
+"""Refuses methods that would not get the calls that their author expects, or whose writes would be lost.
+
+These checks may read the source, so they apply only to new code, and nothing replicated depends on
+them. Each looks at the compiled code first, since parsing a module takes much longer.
+"""
+
+import ast
+import gc
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from inspect import CO_VARKEYWORDS, unwrap
+from opcode import opmap
+from types import FunctionType
+from typing import Any
+
+from ... import _native
+from ...access.function_source import definition_of, variables_of
+from ...actor import Declaration, Mark, Method
+from ..notices.app_warnings import Place
+from ..notices.refusals import refuse_new_code
+
+ASSIGNMENTS = frozenset((opmap["STORE_ATTR"], opmap["DELETE_ATTR"]))
+NONE_TESTS = frozenset(code for name, code in opmap.items() if name.endswith(("_NONE", "IS_OP")))
+READERS = frozenset(("get", "pop", "setdefault", "items", "values"))
+"""The methods of a dict that say nothing if an argument is missing from it."""
+WRAPPERS_MAX = 8
+
+
+def check_marked_methods(cls: type, declared: Declaration) -> None:
+    """Check an actor class of either style, or the class that hosts an App's functions."""
+    for base in cls.__mro__:
+        for name, value in vars(base).items():
+            if not name.startswith("__"):
+                _check_mark_is_visible(cls, name, value, declared)
+    for method in declared.methods:
+        _check_tests_for_actors(method)
+        if method.kind == "query":
+            _check_assigns_nothing(method)
+        if method.as_handler:
+            _check_wrappers(method)
+
+
+def _check_mark_is_visible(cls: type, name: str, value: object, declared: Declaration) -> None:
+    if isinstance(value, _native.Method) or _is_marked(value) or not _may_wrap(value):
+        return
+    hidden = next((each for each in _wrapped_by(value) if each.__name__ == name), None)
+    if hidden and all(method.name.rpartition(".")[2] != name for method in declared.methods):
+        refuse_new_code(
+            f"A decorator hides the mark of {cls.__qualname__}.{name}, which would become an "
+            "ordinary method",
+            "Put leftfold's decorator outermost, and give any wrapper `@functools.wraps`",
+            at=hidden,
+        )
+
+
+def _is_marked(value: object) -> bool:
+    return isinstance(value, FunctionType) and isinstance(vars(value).get("__leftfold__"), Mark)
+
+
+def _may_wrap(value: object) -> bool:
+    if isinstance(value, FunctionType):
+        return value.__closure__ is not None
+    return isinstance(value, property | classmethod) or (
+        callable(value) and not isinstance(value, type)
+    )
+
+
+def _wrapped_by(wrapper: object) -> Iterator[FunctionType]:
+    """Yield the marked functions that a decorator's result holds, through any further decorators."""
+    level = [wrapper]
+    for _ in range(WRAPPERS_MAX):
+        level = [inner for outer in level for inner in _held_by(outer)]
+        yield from (each for each in level if isinstance(each, FunctionType) and _is_marked(each))
+        level = [each for each in level if _may_wrap(each)]
+
+
+def _held_by(wrapper: object) -> list[object]:
+    if isinstance(wrapper, FunctionType):
+        return gc.get_referents(*wrapper.__closure__ or ())
+    if isinstance(wrapper, _native.Method):
+        return []
+    return [*gc.get_referents(wrapper), *getattr(wrapper, "__dict__", {}).values()]
+
+
+def _check_tests_for_actors(method: Method) -> None:
+    """`at` never returns None, so a handler that tests for that takes every key for an actor's."""
+    function: Any = unwrap(method.function)
+    code = getattr(function, "__code__", None)
+    may_test = code and "at" in code.co_names and not NONE_TESTS.isdisjoint(code.co_code[::2])
+    if not may_test or not (definition := definition_of(function)):
+        return
+    nodes = [*_own_nodes(definition)]
+    names = (
+        node.id for node in nodes if isinstance(node, ast.Name) and type(node.ctx) is ast.Store
+    )
+    stores = Counter([*names, *(node.arg for node in nodes if isinstance(node, ast.arg))])
+    assigned = {
+        node.targets[0].id: node.value
+        for node in nodes
+        if isinstance(node, ast.Assign) and isinstance(node.targets[0], ast.Name)
+    }
+    for node in nodes:
+        match node:
+            case ast.Compare(tested, [ast.Is() | ast.IsNot()], [ast.Constant(None)]):
+                if isinstance(tested, ast.Name) and stores[tested.id] == 1:
+                    tested = assigned.get(tested.id, tested)
+                if name := _class_of_lookup(tested, function):
+                    refuse_new_code(
+                        f"{method.name} compares the result of {name}.at with None, which it never is",
+                        f"Test `{name}.exists(key)`",
+                        at=Place(function.__code__.co_filename, node.lineno),
+                    )
+            case _:
+                pass
+
+
+def _class_of_lookup(node: ast.AST, function: FunctionType) -> str:
+    """The name of the actor class on which this node calls `at`; empty if it does something else."""
+    match node:
+        case ast.Call(ast.Attribute(ast.Name(name), "at")):
+            is_actor = _native.ActorBase in getattr(variables_of(function).get(name), "__mro__", ())
+            return name if is_actor else ""
+        case _:
+            return ""
+
+
+def _check_assigns_nothing(query: Method) -> None:
+    function: Any = unwrap(query.function)
+    if vars(query.message).get("__is_keyless__") or not isinstance(function, FunctionType):
+        return
+    code = function.__code__
+    definition = not ASSIGNMENTS.isdisjoint(code.co_code[::2]) and definition_of(function)
+    for node in _own_nodes(definition) if definition else ():
+        is_assigned = isinstance(node, ast.Attribute) and not isinstance(node.ctx, ast.Load)
+        if is_assigned and _is_name(node.value, code.co_varnames[0]):
+            refuse_new_code(
+                f"The query {query.name} assigns to `{ast.unparse(node)}`, and queries store nothing",
+                "Make it a @command or a method without a decorator, or use a local variable",
+                at=Place(code.co_filename, node.lineno),
+            )
+
+
+def _own_nodes(node: ast.AST) -> Iterator[Any]:
+    """Yield the nodes of a function, except for those of the classes that it defines."""
+    for child in ast.iter_child_nodes(node):
+        if not isinstance(child, ast.ClassDef):
+            yield child
+            yield from _own_nodes(child)
+
+
+def _is_name(node: object, name: str) -> bool:
+    return isinstance(node, ast.Name) and node.id == name
+
+
+def _check_wrappers(method: Method) -> None:
+    """A message does not say which arguments its sender has named, so they arrive by position."""
+    wrapper: Any = method.function
+    if not hasattr(wrapper, "__wrapped__"):
+        return
+    fields: Iterable[Any] = vars(method.message)["__attrs_attrs__"]
+    positional = [field.name for field in fields if not field.kw_only]
+    while positional and isinstance(wrapper, FunctionType) and hasattr(wrapper, "__wrapped__"):
+        if line := _line_that_reads_keywords(wrapper, positional):
+            refuse_new_code(
+                f"A decorator of {method.name} looks for an argument among the keywords, but those "
+                "of a client arrive by position",
+                "Make the arguments keyword-only with `*`, or read them with "
+                "`inspect.signature(method).bind(...)`",
+                at=Place(wrapper.__code__.co_filename, line),
+            )
+        wrapper = vars(wrapper)["__wrapped__"]
+
+
+def _line_that_reads_keywords(wrapper: FunctionType, positional: list[str]) -> int | None:
+    """None also if the wrapper looks among its positional arguments too."""
+    definition = wrapper.__code__.co_flags & CO_VARKEYWORDS and definition_of(wrapper)
+    if not definition or not (keywords := definition.args.kwarg) or not definition.args.vararg:
+        return None
+    nodes = [*_own_nodes(definition)]
+    uses = [node for node in nodes if _is_name(node, definition.args.vararg.arg)]
+    forwarded = [node.value for node in nodes if isinstance(node, ast.Starred)]
+    if any(use not in forwarded for use in uses):
+        return None
+    for node in nodes:
+        name = _name_looked_up(node, keywords.arg)
+        if name and (not isinstance(name, ast.Constant) or name.value in positional):
+            return node.lineno
+    return None
+
+
+def _name_looked_up(node: ast.AST, keywords: str) -> ast.AST | None:
+    """The key that this node looks for in that dict. If it reads all keys, that is the node itself."""
+    match node:
+        case ast.Call(ast.Attribute(mapping, reader), arguments) if _is_name(mapping, keywords):
+            return next(iter(arguments), node) if reader in READERS else None
+        case ast.Compare(key, [ast.In() | ast.NotIn()], [mapping]) if _is_name(mapping, keywords):
+            return key
+        case _:
+            return None

@@ -1,0 +1,214 @@
+"""Refuses an app that gives pages something which no guard has offered them.
+
+That is a method or an event without a rule, an event that reaches more users than its method admits,
+the keys of other actors, and the fields of an actor. Which events a method emits is read from
+its source, so an `emit` that the source does not show is not refused.
+"""
+
+import ast
+from collections.abc import Iterator
+from inspect import getattr_static, unwrap
+from types import FunctionType
+from typing import Any
+
+from msgspec import inspect
+
+from ... import _native
+from ...access import Admits, admits_all_of
+from ...access.function_source import body_of, variables_of
+from ...access.private_events import event_guard
+from ...errors import Rejected
+from ...fields.constraints import all_members
+from ...fields.constructors import class_of
+from ...message import needs_key
+from ...plain.mentions import values_named_by
+from ...plain.methods import function_of
+from ...replies.rejections import FieldCodec, fields_so_far
+from ...schema.routes import ActorType, Route
+from ..notices.app_warnings import Place
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import AppCode, syntax_of
+from ..reading.defined_app import DefinedApp
+
+RULES = '"owner", "users", a function, or "anyone" if it is public'
+
+
+def refuse_open_access(app: DefinedApp, code: AppCode) -> None:
+    """Check all that the app exposes to pages."""
+    web = set(app.web)
+    routes = (app.commands | app.queries).values()
+    exposed = [route for route in routes if route.message in web and not route.method.internal]
+    for route in exposed:
+        _check_method(route)
+    if exposed:  # Any rejection may reach a page, since nested calls pass theirs on.
+        for rejection in (cls for cls in code.classes if issubclass(cls, Rejected)):
+            _check_rejection(rejection)
+    for actor in app.actor_types.values():
+        for event in (each for each in actor.emits if each in web):
+            _check_event(actor, event)
+    for route in (app.commands | app.timers).values():
+        if events := [each for each in web & {*route.actor.emits} if _needs_receivers(route, each)]:
+            _check_emits(route, events, code)
+
+
+def _check_method(route: Route) -> None:
+    name, function = route.method.name, route.method.function
+    if route.allow is None:
+        refuse_new_code(
+            f"{name} has no guard, so every page could call it",
+            f"Give it{'' if route.actor.is_keyless else ' or its class'} `allow=`: {RULES}",
+            at=function,
+        )
+    for reply in route.replies:
+        _check_holds_no_actor(reply, f"The reply of {name}", at=function)
+
+
+def _check_event(actor: ActorType, event: type) -> None:
+    name, audience = event.__qualname__, actor.audience_of(actor.emits[event])
+    _check_holds_no_actor(event, f"The event {name}", at=event)
+    if actor.is_keyless:
+        return
+    if audience.admits is Admits.UNDECLARED:
+        refuse_new_code(
+            f"The event {name} has no guard, so every page could receive it",
+            f"Give it or {actor.name} `allow=`: {RULES}",
+            at=event,
+        )
+    if audience.callers is None and needs_key(event) is None:
+        refuse_new_code(
+            f"A page could follow {name} without a key, and so learn the key of every {actor.name}",
+            "Declare `@event(needs_key=True)`, or `needs_key=False` if the keys are no secret",
+            at=event,
+        )
+
+
+def _check_rejection(rejection: type[Rejected]) -> None:
+    for name, codec in fields_so_far(rejection).items():
+        if isinstance(codec, FieldCodec):
+            _check_holds_no_actor(codec.box, f"{rejection.__qualname__}.{name}", at=rejection)
+
+
+def _check_holds_no_actor(message: type, subject: str, *, at: object) -> None:
+    for member in all_members(inspect.type_info(message)):
+        cls: Any = class_of(member.info)
+        if _native.ActorBase in getattr(cls, "__mro__", ()):
+            refuse_new_code(
+                f"{subject} would give pages every field of the actor {cls.__qualname__}",
+                "Use a dataclass with only what they may see",
+                at=at,
+            )
+
+
+def _needs_receivers(route: Route, event: type) -> bool:
+    """Whether the event's usual audience is missing, or may be wider than the method's guard."""
+    if event_guard(event):
+        return False
+    if route.actor.is_keyless:
+        return True
+    of_method, of_class = route.method.guard, route.actor.audience.guard
+    if of_method is None or of_class is None:
+        return False
+    return not admits_all_of(of_method.allow, of_class.allow)
+
+
+def _check_emits(route: Route, events: list[type], code: AppCode) -> None:
+    name = route.method.name
+    for event, place in _unaddressed(route, code):
+        if event not in events:
+            continue
+        remedy = f"Give {event.__qualname__} its own `allow=`, or name the receivers in `to=`"
+        if route.actor.is_keyless:
+            problem = (
+                f"{name} is a function, so no guard says who receives its {event.__qualname__}"
+            )
+        else:
+            problem = (
+                f"{name} has its own guard, but its {event.__qualname__} would reach everyone whom "
+                f"{route.actor.name} admits"
+            )
+            remedy += ". If that is intended, pass `to=UsualAudience`"
+        refuse_new_code(problem, remedy, at=place)
+
+
+def _unaddressed(route: Route, code: AppCode) -> Iterator[tuple[type, Place]]:
+    """The events that a method may emit without `to=`. An `emit` of a variable stands for each event
+    that the method builds elsewhere than in an `emit`."""
+    functions = functions_run_by(route, code)
+    calls = [(function, call) for function in functions for call in calls_in(function)]
+    emits = [(function, call) for function, call in calls if _is_emit(call, route.actor)]
+    arguments = {call.args[0] for _, call in emits}
+    built = {call: _callee(call, function) for function, call in calls}
+    events = {call: cls for call, cls in built.items() if cls in route.actor.emits}
+    loose = [cls for call, cls in events.items() if call not in arguments]
+    for function, call in emits:
+        if not call.keywords:
+            place = Place(function.__code__.co_filename, call.lineno)
+            argument: Any = call.args[0]
+            yield from (
+                (cls, place) for cls in ([events[argument]] if argument in events else loose)
+            )
+
+
+def _is_emit(call: ast.Call, actor: ActorType) -> bool:
+    match call:
+        case ast.Call(ast.Attribute(ast.Name(), "emit"), [_]):
+            return True
+        case ast.Call(ast.Attribute(ast.Attribute(ast.Name(), "context"), "emit"), [_]):
+            return not actor.is_keyless  # In a function, that is the context of another actor.
+        case _:
+            return False
+
+
+def _callee(call: ast.Call, function: FunctionType) -> Any:
+    """The class that a call names, also through a module; else None."""
+    first, *rest = ast.unparse(call.func).split(".")
+    value = variables_of(function).get(first)
+    for name in rest:
+        value = getattr_static(value, name, None)
+    return value if isinstance(value, type) else None
+
+
+def calls_in(function: FunctionType) -> list[ast.Call]:
+    """There are none without a source."""
+    return [node for node in _nodes_in(function) if isinstance(node, ast.Call)]
+
+
+def _nodes_in(function: FunctionType) -> Iterator[ast.AST]:
+    """Those of its body. A guard in its decorator is not a part of it."""
+    definition = syntax_of(function)
+    for statement in body_of(definition) if definition else ():
+        yield from ast.walk(statement)
+
+
+def functions_run_by(route: Route, code: AppCode) -> list[FunctionType]:
+    """A method, and the app's plain functions and the methods of its own actor that it may call."""
+    functions: list[FunctionType] = []
+    waiting: list[object] = [route.method.function]
+    while waiting:
+        member = waiting.pop()
+        function: Any = member.fget if isinstance(member, property) else function_of(member)
+        if not isinstance(function, FunctionType):
+            continue
+        function = unwrap(function)
+        if function in functions or not code.is_own(function):
+            continue
+        is_handler = not functions
+        functions.append(function)
+        waiting += (each for each in values_named_by(function) if isinstance(each, FunctionType))
+        waiting += _own_members(function, route.actor.cls, is_handler=is_handler)
+    return functions
+
+
+def _own_members(function: FunctionType, cls: type, *, is_handler: bool) -> Iterator[object]:
+    """The members that it uses through a parameter such as `self`, or through `super()`. Neither a
+    handler's arguments nor the context are the actor, whose methods may have the same names."""
+    positional = function.__code__.co_varnames[: function.__code__.co_argcount]
+    parameters = set(positional[:1] if is_handler else positional) - {"context"}
+    for node in _nodes_in(function):
+        match node:
+            case ast.Attribute(ast.Name(variable), name) if variable in parameters:
+                yield getattr_static(cls, name, None)
+            case ast.Attribute(ast.Call(ast.Name("super")), name):
+                yield from (vars(base).get(name) for base in cls.__mro__[1:])
+            case _:
+                pass

@@ -1,0 +1,118 @@
+"""Finds the features of pydantic that a class declares, and that would have no effect in leftfold.
+
+leftfold encodes all fields itself, so a serializer that masks a value, or an option that excludes one,
+hides nothing. Validators run only in the constructor of a pydantic dataclass.
+"""
+
+from collections.abc import Iterator
+from enum import Enum, auto
+from typing import Any
+
+from msgspec import inspect
+
+from ...fields.constraints import all_members
+from ...fields.constructors import class_of, field_hints, is_pydantic, is_pydantic_field
+
+OUTPUT_DECORATORS = {
+    "field_serializers": "serializer",
+    "model_serializers": "serializer",
+    "computed_fields": "computed field",
+}
+OUTPUT_OPTIONS = ("exclude", "exclude_if", "serialization_alias")
+OUTPUT_REMEDY = "Every field is sent as it is, so reply with a class that has only what may be seen"
+DECORATOR_REMEDY = "Check or convert the value in the handler, since every field is sent as it is"
+CONSTRAINT_REMEDY = "Check or convert the value in the handler, or use a Predicate"
+DEFAULT_REMEDY = "Move it into the type, as in Annotated[int, Field(gt=0)]"
+
+Finding = tuple[str, str]
+"""A problem and its remedy."""
+
+
+class Role(Enum):
+    """What a class is for."""
+
+    STATE = auto()
+    REQUEST = auto()
+    OUTPUT = auto()
+
+
+def ignored_features(info: inspect.Type, role: Role) -> Iterator[Finding]:
+    """Those of this class, and of the classes that it holds."""
+    owner: Any = info
+    name = owner.cls.__qualname__.removesuffix(":reply")
+    yield from _fields_as_defaults(info)
+    for field in owner.fields:
+        where = name if "__boxed__" in vars(owner.cls) else f"{name}.{field.name}"
+        yield from _ignored_checks(where, field.type)
+        if role is Role.OUTPUT:
+            yield from _ignored_serializers(where, field.type)
+    for member in all_members(info) if role is Role.OUTPUT else ():
+        cls = class_of(member.info)
+        for feature in _output_features(cls) if cls else ():
+            yield f"{cls.__qualname__}: leftfold does not apply {feature}", OUTPUT_REMEDY
+
+
+def stray_decorators(cls: type) -> Iterator[Finding]:
+    """The methods that have pydantic's decorators, in a class that is not pydantic's."""
+    for base in () if is_pydantic(cls) else cls.__mro__[:-1]:
+        for name, value in vars(base).items():
+            if type(value).__name__ == "PydanticDescriptorProxy":
+                feature = f"the pydantic validator or serializer {name}"
+                yield f"{cls.__qualname__}: leftfold does not apply {feature}", DECORATOR_REMEDY
+
+
+def _validates_itself(info: inspect.Type) -> bool:
+    return is_pydantic(class_of(info))
+
+
+def _ignored_checks(where: str, info: inspect.Type) -> Iterator[Finding]:
+    for member in all_members(info, is_opaque=_validates_itself):
+        if not _validates_itself(member.info):
+            yield from _fields_as_defaults(member.info)
+        for name in (name for each in member.constraints for name in each.ignored):
+            if "Serializer" not in name:
+                yield f"{where}: leftfold does not apply {name}", CONSTRAINT_REMEDY
+
+
+def _ignored_serializers(where: str, info: inspect.Type) -> Iterator[Finding]:
+    for member in all_members(info):
+        for name in (name for each in member.constraints for name in each.ignored):
+            if "Serializer" in name:
+                yield f"{where}: leftfold does not apply {name}", OUTPUT_REMEDY
+
+
+def _fields_as_defaults(info: inspect.Type) -> Iterator[Finding]:
+    for field in info.fields if isinstance(info, inspect.DataclassType) else ():
+        if is_pydantic_field(field.default):
+            where = f"{class_of(info).__qualname__}.{field.name}"
+            yield f"{where}: leftfold does not apply a Field() that is a default", DEFAULT_REMEDY
+
+
+def _output_features(cls: Any) -> Iterator[str]:
+    if is_pydantic(cls):
+        for group, kind in OUTPUT_DECORATORS.items():
+            yield from (
+                f"the {kind} {name}" for name in getattr(cls.__pydantic_decorators__, group)
+            )
+        if getattr(cls, "__pydantic_config__", {}).get("json_encoders"):
+            yield "json_encoders"
+    for name, field in _pydantic_fields(cls):
+        for option in OUTPUT_OPTIONS:
+            if getattr(field, option, None) not in (None, False, name):
+                yield f"`{option}` of {name}"
+
+
+def _pydantic_fields(cls: Any) -> list[tuple[str, object]]:
+    """Each `Field()`, with the name of its field."""
+    if is_pydantic(cls):
+        return list(cls.__pydantic_fields__.items())
+    try:
+        hints = field_hints(cls)
+    except Exception:  # noqa: BLE001 - an annotation that is no field may be invalid
+        return []
+    return [
+        (name, note)
+        for name, hint in hints.items()
+        for note in getattr(hint, "__metadata__", ())
+        if is_pydantic_field(note)
+    ]

@@ -1,0 +1,178 @@
+"""Refuses a schedule with a `zone` whose runs take their date from UTC without saying so.
+
+`context.due` is in UTC, so the run at midnight in Berlin would book 1 April under 31 March. The check
+follows `due` through local variables, helpers, calls between actors and the commands of jobs. It stops
+at `astimezone`, with which the author names a zone, and at other timers, which have their own `due`.
+"""
+
+import ast
+import inspect
+from collections.abc import Iterator
+from types import FunctionType
+
+from ...access.function_source import Definition, nodes_in, variables_of
+from ..notices.app_warnings import Place
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import AppCode, syntax_of
+
+PARTS_OF_A_DATE = frozenset(
+    (
+        "date",
+        "year",
+        "month",
+        "day",
+        "weekday",
+        "isoweekday",
+        "isocalendar",
+        "toordinal",
+        "strftime",
+    )
+)
+TIMER_CALLS = ("set_timer", "schedule")
+
+
+def refuse_utc_dates(code: AppCode) -> None:
+    """Check the method of each schedule that is set with a zone."""
+    for function in code.functions:
+        if "schedule" not in function.__code__.co_names:
+            continue
+        for call in filter(_is_zoned_schedule, _calls_in(syntax_of(function))):
+            message = call.args[0]
+            if isinstance(message, ast.Call) and (method := _callee(code, function, message)):
+                for place in _DateSearch(code, method).places():
+                    _refuse(method, place)
+
+
+def _refuse(method: FunctionType, place: Place) -> None:
+    refuse_new_code(
+        f"{method.__qualname__} is scheduled in a time zone, but takes a date from a time in UTC, "
+        "where it may be another day",
+        "Use `context.local_due`. If you mean the date in UTC, as you must in an idempotency key "
+        "that is already in use, say so with `.astimezone(UTC)`",
+        at=place,
+    )
+
+
+def _calls_in(definition: Definition | None) -> Iterator[ast.Call]:
+    nodes = nodes_in(definition) if definition else ()
+    return (node for node in nodes if isinstance(node, ast.Call))
+
+
+def _is_zoned_schedule(call: ast.Call) -> bool:
+    if not (isinstance(call.func, ast.Attribute) and call.func.attr == "schedule" and call.args):
+        return False
+    zone = next((keyword.value for keyword in call.keywords if keyword.arg == "zone"), None)
+    is_utc = isinstance(zone, ast.Constant) and zone.value in (None, "UTC")
+    return zone is not None and not is_utc and _is_context(call.func.value)
+
+
+def _is_context(node: ast.expr) -> bool:
+    match node:
+        case ast.Name("context") | ast.Attribute(attr="context"):
+            return True
+        case _:
+            return False
+
+
+def _callee(code: AppCode, caller: FunctionType, call: ast.Call) -> FunctionType | None:
+    """The app's function for `helper()`, `self.method()`, `Cls.method()` or `Cls.at(key).method()`."""
+    match call.func:
+        case ast.Name(name):
+            found = variables_of(caller).get(name)
+            return found if isinstance(found, FunctionType) and code.is_own(found) else None
+        case ast.Attribute(ast.Name("self"), name):
+            return _method(code, code.owners.get(caller), name)
+        case ast.Attribute(ast.Name(cls) | ast.Call(ast.Attribute(ast.Name(cls), "at")), name):
+            return _method(code, variables_of(caller).get(cls), name)
+        case _:
+            return None
+
+
+def _method(code: AppCode, cls: object, name: str) -> FunctionType | None:
+    for base in cls.__mro__ if isinstance(cls, type) else ():
+        for function, owner in code.owners.items():
+            if owner is base and isinstance(function, FunctionType) and function.__name__ == name:
+                return function
+    return None
+
+
+class _DateSearch:
+    """Finds where the runs of one method take a date from UTC."""
+
+    def __init__(self, code: AppCode, method: FunctionType) -> None:
+        self._code = code
+        self._method = method
+        self._seen: set[tuple[FunctionType, frozenset[str]]] = set()
+
+    def places(self) -> Iterator[Place]:
+        return self._search(self._method, frozenset())
+
+    def _search(self, function: FunctionType, parameters: frozenset[str]) -> Iterator[Place]:
+        """`parameters` are those that get a time in UTC."""
+        definition = syntax_of(function)
+        if definition is None or (function, parameters) in self._seen:
+            return
+        self._seen.add((function, parameters))
+        # A helper may read `now` on behalf of commands, which have no zone.
+        attributes = ("due", "now") if function is self._method else ("due",)
+        times = _UtcTimes(definition, attributes, parameters)
+        for node in nodes_in(definition):
+            if isinstance(node, ast.expr) and times.is_date_taken_by(node):
+                yield Place(function.__code__.co_filename, node.lineno)
+        calls = [*_calls_in(definition)]
+        later = [call.args[0] for call in calls if _sets_timer(call)]
+        for call in calls:
+            if call not in later and (callee := _callee(self._code, function, call)):
+                yield from self._search(callee, times.parameters_in(call, callee))
+
+
+def _sets_timer(call: ast.Call) -> bool:
+    return (
+        isinstance(call.func, ast.Attribute) and call.func.attr in TIMER_CALLS and bool(call.args)
+    )
+
+
+class _UtcTimes:
+    """Which expressions of one function are certain to be its run's time in UTC."""
+
+    def __init__(
+        self, definition: Definition, attributes: tuple[str, ...], parameters: frozenset[str]
+    ) -> None:
+        self._attributes = attributes
+        nodes = nodes_in(definition)
+        stored = [n.id for n in nodes if isinstance(n, ast.Name) and isinstance(n.ctx, ast.Store)]
+        self._names = {name for name in parameters if name not in stored}
+        for node in nodes:
+            match node:
+                case ast.Assign([ast.Name(name)], value) if stored.count(name) == 1:
+                    if self._is_time(value):
+                        self._names.add(name)
+                case _:
+                    pass
+
+    def _is_time(self, node: ast.expr) -> bool:
+        match node:
+            case ast.Attribute(value, attribute):
+                return attribute in self._attributes and _is_context(value)
+            case ast.Name(name):
+                return name in self._names
+            case ast.BinOp(left, ast.Add() | ast.Sub()):
+                return self._is_time(left)
+            case _:
+                return False
+
+    def is_date_taken_by(self, node: ast.expr) -> bool:
+        match node:
+            case ast.Attribute(value, attribute):
+                return attribute in PARTS_OF_A_DATE and self._is_time(value)
+            case ast.FormattedValue(value, format_spec=ast.JoinedStr()):
+                return self._is_time(value)
+            case _:
+                return False
+
+    def parameters_in(self, call: ast.Call, callee: FunctionType) -> frozenset[str]:
+        """The parameters to which a call passes such a time."""
+        names = [name for name in inspect.signature(callee).parameters if name != "self"]
+        named = ((keyword.arg or "", keyword.value) for keyword in call.keywords)
+        passed = (*zip(names, call.args, strict=False), *named)
+        return frozenset(name for name, value in passed if self._is_time(value))

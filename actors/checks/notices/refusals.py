@@ -1,0 +1,124 @@
+"""Collects what is wrong with an app's classes, so that its author learns of all of it at once.
+
+Checks go on after a refusal wherever they can. The outermost `all_at_once` block raises one
+DefinitionError with a line for each: that is the definition of one class, or the import of a whole
+app if a tool loads it.
+
+`refuse` is for a class that cannot work. `refuse_new_code` is for a mistake that an earlier release
+accepted: the class is still usable, and must stay so, because a log may hold it.
+"""
+
+from collections.abc import Generator
+from contextlib import contextmanager
+from typing import ClassVar, NamedTuple
+
+from ...errors import DefinitionError
+from ...protocol.rules import Definitions
+from .app_warnings import UNKNOWN, Place, place_of, running_handler, running_line
+
+
+class Mistake(NamedTuple):
+    """Code that would not do what it says. Both texts are sentences without their final period."""
+
+    problem: str
+    remedy: str
+    place: Place
+
+    def __str__(self) -> str:
+        return f"{self.problem}. {self.remedy} ({self.place})"
+
+
+class Refusals:
+    """What the open blocks have gathered."""
+
+    found: ClassVar[dict[str, Place] | None] = None
+    """The refusals of `all_at_once`, each with its class statement; None outside of that block."""
+    has_invalid_class: ClassVar[bool] = False
+    """Whether one of them came from `refuse`."""
+    tolerated: ClassVar[list[Mistake] | None] = None
+    """The list of `listing_mistakes`; None outside of that block."""
+
+
+class Refused(DefinitionError):
+    """Its text says where each class is."""
+
+
+def refuse(problem: str) -> None:
+    """Raise DefinitionError, at the end of the open block if there is one."""
+    if Refusals.found is None:
+        raise DefinitionError(problem)
+    Refusals.found.setdefault(problem, place_of(running_line()))
+    Refusals.has_invalid_class = True
+
+
+def refuse_new_code(problem: str, remedy: str, *, at: object = None) -> None:
+    """Refuse a mistake, unless the code comes from a log. This may return, so the caller must go on
+    as if the code were accepted.
+
+    `at` is a Place, a function or a class; by default, the app's line that is running.
+    """
+    is_replicated = running_handler() is not None  # A handler may define a class.
+    if is_replicated or not Definitions.are_checked:
+        return
+    mistake = Mistake(problem, remedy, place_of(running_line() if at is None else at))
+    if Refusals.tolerated is not None:
+        if mistake not in Refusals.tolerated:
+            Refusals.tolerated.append(mistake)
+    elif Refusals.found is not None:
+        Refusals.found[str(mistake)] = UNKNOWN
+    else:
+        raise Refused(str(mistake))
+
+
+@contextmanager
+def listing_mistakes() -> Generator[list[Mistake]]:
+    """Accept what `refuse_new_code` would refuse, and add it to the list that this yields."""
+    outer, Refusals.tolerated = Refusals.tolerated, []
+    try:
+        yield Refusals.tolerated
+    finally:
+        Refusals.tolerated = outer
+
+
+@contextmanager
+def going_on() -> Generator[None]:
+    """A DefinitionError ends only this block, if an outer one collects it."""
+    try:
+        yield
+    except DefinitionError as error:
+        if Refusals.found is None:
+            raise
+        refuse(str(error))
+
+
+@contextmanager
+def all_at_once(*, with_lines: bool = False) -> Generator[None]:
+    """Also a decorator. `with_lines`: say where each class is, since no traceback will."""
+    if Refusals.found is not None:
+        yield
+        return
+    found = Refusals.found = {}
+    try:
+        yield
+    except DefinitionError as error:
+        if not found:
+            raise
+        found.setdefault(str(error), UNKNOWN)
+    except Exception:
+        if not found:  # Otherwise it may well be a consequence.
+            raise
+    finally:
+        Refusals.found, Refusals.has_invalid_class = None, False
+    if found:
+        lines = (
+            f"{problem} ({place})" if with_lines and place != UNKNOWN else problem
+            for problem, place in found.items()
+            if problem
+        )
+        raise (Refused if with_lines else DefinitionError)("\n".join(lines))
+
+
+def stop_if_refused() -> None:
+    """End the open block if it has refused a class that cannot work: what follows needs valid ones."""
+    if Refusals.has_invalid_class:
+        raise DefinitionError("")

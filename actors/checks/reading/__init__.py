@@ -1,0 +1,8 @@
+"""Reads an app's code for the checks. It judges nothing.
+
+defined_app.py  what the checks see of an App
+app_code.py     the app's own functions and classes
+references.py   what the names in a function refer to
+writes.py       what a function changes in place
+readers.py      whether the app reads a global or a class attribute
+"""

@@ -1,0 +1,183 @@
+"""The functions and classes that an App's actors and handlers lead to, without those of libraries."""
+
+import ast
+import inspect
+import linecache
+import re
+import sys
+import warnings
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cached_property
+from types import FunctionType
+from weakref import WeakKeyDictionary
+
+from ...access.function_source import Definition, definition_of, nodes_in
+from ...app_modules.class_scope import own_annotations
+from ...app_modules.lazy_imports import names_in
+from ...codec.records import HOOKS, field_names, is_record
+from ...fields.constructors import is_handwritten
+from ...plain.mentions import is_library, packages_of, reached_from, values_named_by
+from ...plain.methods import function_of
+from ..notices.app_warnings import Place, place_of
+from .defined_app import DefinedApp
+
+CLASS_HOOKS = ("__init_subclass__", "__set_name__")
+CONSTRUCTORS = ("__new__", "__init__", *HOOKS)
+DOTTED = re.compile(r"(\w+)\.(\w+)")
+CALLED_NAME = re.compile(r"(\w+)\(")
+_syntax = WeakKeyDictionary[FunctionType, Definition | None]()
+
+
+class AppCode:
+    """The code of one App, as far as its modules have defined it yet."""
+
+    def __init__(self, app: DefinedApp) -> None:
+        routes = app.commands | app.queries | app.timers
+        self.handlers = {route.method.function for route in routes.values()}
+        self.handlers |= {route.method.function for route in app.results.values()}
+        roots = [*app.shapes.classes, *(route.method.function for route in routes.values())]
+        self._packages = {name for name in packages_of(roots) if not name.startswith("leftfold")}
+        messages = app.messages.values()
+        parts = (each for cls in messages for each in vars(cls).get("__record_types__", ()))
+        self.decoded = [*app.shapes.classes, *messages, *parts]
+        """The classes whose instances leftfold itself creates."""
+        self._own_modules: dict[object, bool] = {}
+        self.reached = reached_from(filter(self.is_own, roots))
+        """Also what is neither a function nor a class, such as a cache around a function."""
+        functions = (each for each in self.reached if isinstance(each, FunctionType))
+        self.functions = [each for each in functions if self._is_written(each)]
+        for file in {function.__code__.co_filename for function in self.functions}:
+            linecache.checkcache(file)  # It may have been edited, and imported again.
+        bases = (base for cls in self.reached if isinstance(cls, type) for base in cls.__mro__)
+        self.classes = [cls for cls in dict.fromkeys(bases) if self.is_own(cls)]
+
+    def is_own(self, thing: object) -> bool:
+        """Whether a class, a function or a module is the app's."""
+        module = thing if inspect.ismodule(thing) else getattr(thing, "__module__", None)
+        if module not in self._own_modules:
+            self._own_modules[module] = not is_library(thing, self._packages)
+        return self._own_modules[module]
+
+    def _is_written(self, function: FunctionType) -> bool:
+        """A library's wrapper takes on the name of the app's module, but not its globals."""
+        home = sys.modules.get(function.__globals__.get("__name__", ""), function)
+        return is_handwritten(function) and self.is_own(function) and self.is_own(home)
+
+    @cached_property
+    def owners(self) -> dict[object, type]:
+        """The class of each method, by its function."""
+        owners: dict[object, type] = {}
+        for cls in reversed(self.classes):
+            for name, member in vars(cls).items():
+                function = member.fget if isinstance(member, property) else function_of(member)
+                if name in HOOKS:
+                    function = getattr(function, "__func__", function)  # See `divert_hooks`.
+                if isinstance(function, FunctionType | classmethod):
+                    owners[inspect.unwrap(function)] = cls  # pyright: ignore[reportArgumentType, reportUnknownArgumentType]
+        return owners
+
+    @cached_property
+    def called(self) -> set[FunctionType]:
+        """The functions that a handler may call, judged by their names. That leaves out upcasters,
+        which have their own checks, and a method such as `configure` that only the import calls."""
+        special = (each for each in self.functions if each.__name__.startswith("__"))
+        waiting = [each for each in self.functions if each in self.handlers]
+        waiting += (each for each in special if not self._needs_call(each))
+        called = set(waiting)
+        constructors = {each for each in self.functions if each.__name__ in CONSTRUCTORS}
+        while waiting:
+            caller = waiting.pop()
+            names, values = {*names_in(caller.__code__)}, {*map(id, values_named_by(caller))}
+            for function in self.functions:
+                if function in called:
+                    continue
+                is_named = function.__name__ in names or id(function) in values
+                if is_named or (function in constructors and self._constructs(caller, function)):
+                    called.add(function)
+                    waiting.append(function)
+        return called
+
+    def _needs_call(self, special: FunctionType) -> bool:
+        """Whether a special method runs only when the app's code makes a class or an instance."""
+        if special.__name__ not in CONSTRUCTORS:
+            return special.__name__ in CLASS_HOOKS
+        owner = self.owners.get(special)
+        return owner is not None and not any(owner in cls.__mro__ for cls in self.decoded)
+
+    def _constructs(self, caller: FunctionType, constructor: FunctionType) -> bool:
+        """Whether a function calls the class of a constructor, or one of its subclasses."""
+        owner = self.owners.get(constructor)
+        heirs = [cls for cls in self.classes if owner in cls.__mro__]
+        names = {cls.__name__ for cls in heirs}
+        if self.owners.get(caller) in heirs:
+            names.add("cls")
+        return not names.isdisjoint(CALLED_NAME.findall(source_of(caller)))
+
+    @cached_property
+    def field_names(self) -> set[str]:
+        """Those of all its records."""
+        return {name for cls in filter(is_record, self.classes) for name in field_names(cls)}
+
+    def functions_naming(self, name: str) -> Iterator[tuple[FunctionType, Definition]]:
+        """The functions that use a global or an attribute of this name."""
+        for function in self.functions:
+            if name in names_in(function.__code__) and (definition := syntax_of(function)):
+                yield function, definition
+
+    def assigns(self, attribute: str) -> bool:
+        """Whether any function assigns to an attribute of this name."""
+        functions = self.functions_naming(attribute)
+        nodes = (node for _, definition in functions for node in nodes_in(definition))
+        targets = (node for node in nodes if isinstance(node, ast.Attribute))
+        return any(each.attr == attribute and isinstance(each.ctx, ast.Store) for each in targets)
+
+
+def is_cache(thing: object) -> bool:
+    """Whether it is a function that `functools.cache` or the like has wrapped."""
+    return not isinstance(thing, type) and hasattr(type(thing), "cache_info")
+
+
+def source_of(function: FunctionType) -> str:
+    """Its lines, up to the last one that has an instruction; empty if it has no source."""
+    code = function.__code__
+    last = max(end or 0 for _, end, _, _ in code.co_positions())
+    return "".join(linecache.getlines(code.co_filename)[code.co_firstlineno - 1 : last])
+
+
+def syntax_of(function: FunctionType) -> Definition | None:
+    """As `definition_of`, but it tries not to parse the whole module, which would slow the import."""
+    if function not in _syntax:
+        _syntax[function] = _parse(function)
+    return _syntax[function]
+
+
+def _parse(function: FunctionType) -> Definition | None:
+    linecache.checkcache(function.__code__.co_filename)  # A guard may be in a file of its own.
+    source, first = source_of(function), function.__code__.co_firstlineno
+    # The blank lines keep the line numbers, and the `if` allows for an indented method.
+    head = "\n" * (first - 2) + "if True:\n" if source[:1].isspace() else "\n" * (first - 1)
+    with suppress(SyntaxError, ValueError), warnings.catch_warnings(action="ignore"):
+        for node in ast.walk(ast.parse(head + source)):
+            if isinstance(node, ast.FunctionDef) and node.name == function.__code__.co_name:
+                return node
+    return definition_of(function)
+
+
+def declaring_class(cls: type, field: str) -> type:
+    """The nearest class that annotates a field."""
+    return next((base for base in cls.__mro__ if field in own_annotations(base)), cls)
+
+
+def place_of_field(cls: type, field: str) -> Place:
+    """The line that declares a field; without a source, that of its class."""
+    owner = declaring_class(cls, field)
+    place = place_of(owner)
+    try:
+        lines, first = inspect.getsourcelines(owner)
+    except OSError, TypeError, SyntaxError:
+        return place
+    for number, line in enumerate(lines, first):
+        if line.partition(":")[0].strip() == field:
+            return Place(place.file, number)
+    return place

@@ -1,0 +1,21 @@
+"""What the checks see of an App. They run while it is created, so they cannot import its class."""
+
+from typing import Protocol
+
+from ...schema.routes import ActorType, Route
+from ...transaction.shapes import Shapes
+
+
+class DefinedApp(Protocol):
+    """An App whose classes have their ids."""
+
+    actor_types: dict[int, ActorType]
+    messages: dict[int, type]
+    commands: dict[int, Route]
+    queries: dict[int, Route]
+    timers: dict[int, Route]
+    results: dict[tuple[int, int], Route]
+    web: tuple[type, ...]
+
+    @property
+    def shapes(self) -> Shapes: ...

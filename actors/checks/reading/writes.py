@@ -1,0 +1,148 @@
+"""Finds the changes in place in a function's source, and tells them from reads."""
+
+import ast
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from ...access.function_source import Definition, nodes_in
+
+MUTATORS = {
+    *("append", "appendleft", "extend", "extendleft", "insert", "add", "setdefault", "subtract"),
+    *("clear", "discard", "pop", "popitem", "popleft", "remove", "reverse", "rotate", "sort"),
+    *("update", "difference_update", "intersection_update", "symmetric_difference_update"),
+}
+LIST_CHANGERS = {"heapify", "heappop", "heappush", "heappushpop", "heapreplace", "insort"}
+"""The functions of the standard library that change their first argument."""
+
+
+class Write(NamedTuple):
+    """A change in place."""
+
+    target: ast.expr
+    """The attribute or item that is assigned or deleted, or else the object that changes."""
+    values: list[ast.expr]
+    """What is written."""
+    node: ast.stmt | ast.expr
+    is_statement: bool = True
+
+    @property
+    def is_call(self) -> bool:
+        """Whether a call changes the target, as `append` does. `items += more` is such a call."""
+        return isinstance(self.node, ast.Call) or isinstance(self.target, ast.Name)
+
+    @property
+    def changed(self) -> ast.expr:
+        """The object that changes."""
+        return self.target if self.is_call else getattr(self.target, "value", self.target)
+
+    @property
+    def method(self) -> str:
+        """The name of what it calls, if anything."""
+        return name_of(self.node.func) if isinstance(self.node, ast.Call) else ""
+
+    @property
+    def uses_result(self) -> bool:
+        """Whether it also reads the target, as `last = items.pop()` does."""
+        return not self.is_statement and ("pop" in self.method or self.method == "setdefault")
+
+
+def writes_in(definition: Definition) -> Iterator[Write]:
+    """All that may change an object, as opposed to a local variable."""
+    nodes = nodes_in(definition)
+    statements = {node.value for node in nodes if isinstance(node, ast.Expr)}
+    for node in nodes:
+        match node:
+            case ast.Assign(targets=targets, value=value):
+                yield from (Write(each, [value], node) for each in _parts_among(targets))
+            case ast.AugAssign(target=target, value=value):
+                yield Write(target, [value], node)
+            case ast.Delete(targets=targets):
+                yield from (Write(each, [], node) for each in _parts_among(targets))
+            case ast.Call(func=ast.Attribute(value=target, attr=method)) if method in MUTATORS:
+                yield Write(target, node.args[-1:], node, is_statement=node in statements)
+            case ast.Call(func=function, args=[target, *values]) if _changes_list(function):
+                yield Write(target, values[:1], node, is_statement=node in statements)
+            case _:
+                pass
+
+
+def _changes_list(function: ast.expr) -> bool:
+    if isinstance(function, ast.Attribute) and function.attr == "shuffle":
+        return name_of(function.value).endswith("rng")
+    return name_of(function) in LIST_CHANGERS
+
+
+def _parts_among(targets: list[ast.expr]) -> Iterator[ast.expr]:
+    for target in targets:
+        if isinstance(target, ast.Tuple):
+            yield from _parts_among(target.elts)
+        elif isinstance(target, ast.Attribute | ast.Subscript):
+            yield target
+
+
+def name_of(node: ast.AST) -> str:
+    """That of a variable or an attribute; empty for any other node."""
+    return getattr(node, "id", getattr(node, "attr", ""))
+
+
+def mentions(node: ast.AST, name: str) -> list[ast.AST]:
+    """The variables and attributes of this name in a syntax tree."""
+    return [each for each in ast.walk(node) if name_of(each) == name]
+
+
+def holders_of(node: ast.expr) -> Iterator[ast.expr]:
+    """An expression, and those that it is a part of: for `a.b[c]`, also `a.b` and `a`, but not `c`."""
+    yield node
+    if isinstance(node, ast.Attribute | ast.Subscript):
+        yield from holders_of(node.value)
+    elif isinstance(node, ast.Call):
+        yield from holders_of(node.func)
+
+
+def reads(definition: Definition, variable: str, ignored: Iterable[ast.AST] = ()) -> bool:
+    """Whether a function uses a variable, or a local name for it, other than to update it."""
+    names, harmless = {variable}, {*ignored}
+
+    def leads_to_it(node: ast.expr) -> bool:
+        return any(name_of(each) in names for each in holders_of(node))
+
+    nodes = nodes_in(definition)
+    for node in nodes:
+        match node:
+            case ast.Assign([ast.Name(alias) as target], value) if leads_to_it(value):
+                if harmless.isdisjoint(holders_of(value)):
+                    names.add(alias)
+                    harmless.update((target, *holders_of(value)))
+            case _:
+                pass
+    for write in writes_in(definition):
+        if leads_to_it(write.target) and not write.uses_result:
+            harmless.update(ast.walk(write.node))
+    return any(name_of(node) in names and node not in harmless for node in nodes)
+
+
+def fills_memo(write: Write, definition: Definition) -> bool:
+    """Whether a write stores a computed value where its function also looks for one."""
+    variables = {name_of(each) for each in holders_of(write.target)} - {"", "self", "cls"}
+    if isinstance(write.node, ast.AugAssign):
+        return False
+    if write.is_call and write.method != "setdefault":
+        tests = (node.test for node in nodes_in(definition) if isinstance(node, ast.If | ast.While))
+        if not any(mentions(test, variable) for test in tests for variable in variables):
+            return False
+    values = (each for value in write.values for each in _values_of(value, definition))
+    is_computed = any(_is_computed_without(variables, value) for value in values)
+    return is_computed and any(reads(definition, variable) for variable in variables)
+
+
+def _values_of(node: ast.expr, definition: Definition) -> list[ast.expr]:
+    """For a local variable, all that is assigned to it."""
+    if not isinstance(node, ast.Name):
+        return [node]
+    assignments = (each for each in nodes_in(definition) if isinstance(each, ast.Assign))
+    return [each.value for each in assignments if node.id in map(name_of, each.targets)]
+
+
+def _is_computed_without(variables: set[str], value: ast.expr) -> bool:
+    is_given = isinstance(value, ast.Constant | ast.Name)
+    return not is_given and not any(mentions(value, variable) for variable in variables)

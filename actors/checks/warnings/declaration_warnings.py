@@ -1,0 +1,110 @@
+"""Warns about declarations that do not mean what they appear to: whenever a build takes over, and in
+the checks before a release."""
+
+from collections.abc import Iterator
+from functools import lru_cache
+from itertools import islice
+from typing import Any
+
+from msgspec import inspect
+
+from ... import _native
+from ...app import App
+from ...codec.message_codec import CLASSES_MAX
+from ...fields.constraints import all_members, checker
+from ...fields.constructors import (
+    class_of,
+)
+from ...machine_state.state import State
+from ...protocol.rules import Rules
+from ...schema.routes import ActorType, decode_key
+from ..notices.app_warnings import Listener, warn
+
+VIOLATIONS_LISTED_MAX = 5
+VIOLATION_REMEDY = "Correct the stored data, or widen the constraint"
+
+
+def analyze_declarations(app: App) -> None:
+    """Find what `warn_about_declarations` will report about the classes, so that it only has to look
+    that up."""
+    for cls in (*(actor.cls for actor in app.actor_types.values()), *app.messages.values()):
+        _findings(cls)
+        checker(cls)
+
+
+def declaration_warnings(app: App) -> list[str]:
+    """Every warning that needs neither a state nor a run of a handler, as the tools print it."""
+    with Listener() as listener:
+        _warn_about_classes(app)
+    return [str(warning) for warning in listener.take()]
+
+
+def warn_about_declarations(app: App, state: State, rules: Rules) -> None:
+    """It reads the actors of a class only if that has constraints."""
+    if Listener.current is None or not rules.transactions:
+        return
+    _warn_about_classes(app)
+    for actor in app.actor_types.values() if rules.constraints_checked else ():
+        if violation := next(_violations(actor, state), None):
+            warn("W303", violation, VIOLATION_REMEDY, at=actor.cls)
+
+
+def _warn_about_classes(app: App) -> None:
+    written: dict[type, object] = {actor.cls: actor.cls for actor in app.actor_types.values()}
+    written |= {cls: cls for cls in app.messages.values()}
+    for route in (app.commands | app.queries | app.timers).values():
+        if route.method.as_handler:
+            written |= dict.fromkeys((route.message, *route.replies), route.method.function)
+    for cls, at in written.items():
+        for code, problem, remedy in _findings(cls):
+            warn(code, problem, remedy, at=at, about=problem)
+
+
+def stored_violations(app: App, state: State) -> Iterator[str]:
+    """For each class whose actors hold values that violate a constraint, a sentence that names some."""
+    for actor in app.actor_types.values():
+        violations = _violations(actor, state)
+        if listed := [*islice(violations, VIOLATIONS_LISTED_MAX)]:
+            if others := sum(1 for _ in violations):
+                listed.append(f"and {others:,} more")
+            yield (
+                "Stored values violate a constraint. They still load, but cannot be written again: "
+                f"{'; '.join(listed)}. {VIOLATION_REMEDY}."
+            )
+
+
+def _violations(actor: ActorType, state: State) -> Iterator[str]:
+    """The first of each actor."""
+    check = checker(actor.cls)
+    if check is None or actor.id not in state.actors:
+        return
+    for key, instance in state.actors[actor.id].items():
+        if problem := check(instance):
+            yield f"{actor.name} {decode_key(actor.key, key)!r}{problem}"
+
+
+@lru_cache(CLASSES_MAX)
+def _findings(cls: type) -> list[tuple[str, str, str]]:
+    """The code, problem and remedy of each warning."""
+    fields: Any = getattr(inspect.type_info(cls), "fields", ())
+    method = cls.__qualname__.removesuffix(":reply")
+    return [
+        finding
+        for field in fields
+        for finding in _in_field(
+            f"{method}.{field.name}" if method == cls.__qualname__ else method, field.type
+        )
+    ]
+
+
+def _in_field(where: str, info: inspect.Type) -> Iterator[tuple[str, str, str]]:
+    for member in all_members(info):
+        cls = class_of(member.info)
+        if _native.ActorBase in getattr(cls, "__mro__", ()):
+            name = getattr(cls, "__qualname__", "")
+            remedy = "Use a dataclass with only what its receivers may see, such as the key"
+            yield (
+                "W301",
+                f"{where}: a {name} arrives as a copy of its fields, without its key",
+                remedy,
+            )

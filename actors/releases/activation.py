@@ -1,0 +1,538 @@
+"""What an entry that names a build does to a machine: the build takes over the state, or is refused.
+
+`Activation.run` lists the steps, whose order is replicated. They guarantee:
+
+- The outcome depends only on the entry, the state and the code of the two builds, so it is the same
+  on all replicas, whether or not they have prepared for it.
+- After a refusal, the old build is active and loaded, and the state is as it was. It only notes
+  the refusal, so that neither a restart nor a new leader tries that build again.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable
+from functools import partial
+from typing import Protocol
+
+from attrs import Factory, define, evolve, frozen
+
+from ..app import App
+from ..clock.schedules import changes_zones, check_zones
+from ..context import Output
+from ..errors import ActorDoesNotFit, ActorsError
+from ..limits import MIGRATION_OUTPUTS_MAX, Limits
+from ..machine import adoption
+from ..machine.execution import Executor
+from ..machine.transaction_executor import TransactionExecutor
+from ..machine_state.state import State
+from ..machine_state.timers import Timers
+from ..protocol.build_bodies import BuildBody
+from ..protocol.build_record import (
+    BuildRecord,
+)
+from ..protocol.rules import FIRST, NEWEST, Rules
+from ..protocol.slot_layout import EntryKind
+from ..snapshot.jobs import check_jobs_can_continue
+from ..snapshot.reader import LoadBuild
+from . import cluster_versions
+from .cluster_versions import Stage, Switch
+from .converting import build_change
+from .converting.build_change import Indexes, Takeover
+from .converting.former_state import FormerState, serving_former_state
+from .converting.preparation import Preparation, Prepared, is_worthwhile
+from .converting.timer_successors import TimerSuccessors
+from .judge_protocol import Judge, MigrationRun, Verdict
+from .judges import compares_values, goes_back, transfer_for, try_upcasters
+from .judging.build_pair import BuildPair
+from .judging.message_rewrites import MessageRewrites
+from .judging.refusals import fitting
+from .predicting.refusal_reasons import RefusalReasons
+from .predicting.skipped_hooks import skipped_hook_warnings
+from .report import ReleaseReport, counted
+from .transfer import Transfer
+
+ABORTED = "an operator has aborted its activation"
+REFUSAL_MAX = 4_000
+"""The maximum stored length of the reason why a build could not load the state."""
+REFUSED_EARLIER = "it was refused earlier, and `leftfold upgrade --check` with its code shows why"
+"""What the state keeps instead of that reason, which may quote an exception or personal data."""
+
+
+class Upgradable(Protocol):
+    """All that an activation uses of a `Machine`, which documents these names."""
+
+    # What it reads.
+    build: BuildRecord | None
+    active_rules: Rules
+    limits: Limits
+    seed: int
+    load: LoadBuild | None
+    preparation: Preparation | None
+    # What it replaces.
+    app: App
+    state: State
+    # Where it reports.
+    refused_name: str
+    refused_build: str
+    migrated: list[str]
+    migration_error: BaseException | None
+    dropped_values: list[str]
+    given_up: list[str]
+    release: ReleaseReport
+    on_migrations: Callable[[dict[int, str]], None]
+
+    @property
+    def indexes(self) -> Indexes | None: ...
+
+    def stop_preparing(self) -> None: ...
+
+    def renew_executor(
+        self, limits: Limits | None = None, indexes: Indexes | None = None
+    ) -> Executor: ...
+
+
+@frozen
+class Request:
+    """The change of build that an entry asks for."""
+
+    record: BuildRecord
+    build: bytes
+    """The record as the state will hold it, without the operator's consent."""
+    withdrawn: str
+    """The name of the build that is being rolled back; empty unless this is a rollback."""
+    may_drop: bool
+    """Whether an operator has consented to the loss of stored values."""
+    dropped_classes: tuple[str, ...] = ()
+    """The classes whose actors an operator wants a rollback to drop."""
+
+    @property
+    def rules(self) -> Rules:
+        """The rules that take effect with the build."""
+        return Rules(self.record.rules)
+
+
+def change_build(machine: Upgradable, kind: int, body: BuildBody, *, is_skipped: bool) -> None:
+    """Switch to the build that a TERM_START or UPGRADE entry names, if any."""
+    if is_skipped:
+        _abort(machine, body.record)
+    elif body.refusal:
+        names, reason = body.refusal
+        _note_refusal(machine, BuildRecord(names, NEWEST), reason, is_rollout=True)
+    elif request := _request_in(machine, kind, body):
+        Activation(
+            machine, request, machine.build, machine.app, machine.state, machine.indexes
+        ).run()
+
+
+def _request_in(machine: Upgradable, kind: int, body: BuildBody) -> Request | None:
+    """What an entry asks for; None if it leaves the active build in place."""
+    state = machine.state
+    record, build, withdrawn = body.record, body.text, ""
+    if body.is_rollback and machine.build is not None:
+        build = state.previous_build
+        record = BuildRecord.read(build)
+        withdrawn = machine.build.name_beside(record)
+    if record is None or build == state.build:
+        return None
+    if kind == EntryKind.TERM_START and record.is_called(state.withdrawn_build):
+        return None  # An election must not undo a rollback, or overrule a refusal.
+    return Request(record, build, withdrawn, body.may_drop, body.dropped_classes)
+
+
+def _abort(machine: Upgradable, record: BuildRecord | None) -> None:
+    """An operator has skipped the entry that names this build. Like one that was rolled back, it
+    is not tried again until an operator asks for that."""
+    if record is None or machine.build is None or record.is_called(machine.build.name):
+        return
+    if Rules(record.rules).values_kept:
+        machine.state.withdrawn_build = record.name
+        _note_refusal(machine, record, ABORTED, is_rollout=True)
+
+
+def _note_refusal(
+    machine: Upgradable, record: BuildRecord, reason: str, *, is_rollout: bool
+) -> None:
+    """Report a refusal. A build that was being rolled out waits for an operator from now on."""
+    active = machine.build
+    # A leader's refusal has no cluster version of its own.
+    name = evolve(record, rules=machine.active_rules.version).name_beside(active)
+    machine.refused_name = name
+    machine.refused_build = reason[:REFUSAL_MAX]
+    is_other = active is not None and (name != record.name or not record.is_called(active.name))
+    if is_rollout and is_other and Rules(record.rules).refusals_remembered:
+        state = machine.state
+        state.withdrawn_build = name
+        if machine.active_rules.refusals_remembered:  # An older snapshot has no place for it.
+            state.build_refusal = ABORTED if reason == ABORTED else REFUSED_EARLIER
+
+
+@define(eq=False)
+class Activation:
+    """One attempt to activate a build, with what it takes to undo that attempt."""
+
+    machine: Upgradable
+    request: Request
+    old_record: BuildRecord | None
+    """The build that was active; None if the log had named none."""
+    old_app: App
+    old_state: State
+    old_indexes: Indexes | None
+    transfer: Transfer | None = None
+    """It has the judge. None if nothing is converted, or under rules that judge no values."""
+    verdict: Verdict | None = None
+    """None until that judge has accepted the build."""
+    rewrites: MessageRewrites | None = None
+    """None if there is no judge, or under older rules."""
+    takeover: Takeover | None = None
+    """The converted state; None if the App stays the same."""
+    migrations: list[str] = Factory(list[str])
+    """The names of the migrations that have to run."""
+
+    def run(self) -> None:
+        """Activate the build, or refuse it."""
+        machine = self.machine
+        self._clear_reports()
+
+        # 1. Load the new code, judge it, and convert the state for it.
+        app = machine.load(self.request.record) if machine.load else None
+        try:
+            if app is not None:
+                self._take_over(app)
+        except ActorsError as refused:
+            self._reload_old_build()
+            self._refuse(self._reason_for(refused))
+            return
+        indexes = self._new_indexes()
+
+        # 2. Record the build in the state, and adapt the state to the build's cluster version.
+        restore_timers = self._checkpoint_timers()
+        switch = self._record_build()
+        cluster_versions.adapt(switch, Stage.BEFORE_MIGRATIONS)
+
+        # 3. Run the new migrations as one transaction. This is the last step that can fail.
+        if failure := migrate(machine, self.migrations, self.transfer, indexes):
+            restore_timers()
+            self._return_to_old_build(switch)
+            self._refuse(failure)
+            return
+
+        # 4. Make the changes that could not have been undone.
+        if self.rewrites is not None:
+            self.rewrites.apply(machine.state)
+        if self.transfer is not None and self.verdict is not None:
+            self.transfer.finish(self.verdict, machine.state)
+            machine.dropped_values = [*self.verdict.dropped, *machine.dropped_values]
+            machine.given_up = self.verdict.given_up
+        cluster_versions.adapt(switch, Stage.AFTER_MIGRATIONS)
+        self._report_changes()
+
+    def _report_changes(self) -> None:
+        machine = self.machine
+        old, new = self.old_app, machine.app
+        report = machine.release
+        for id, actor in new.actor_types.items():
+            if self.old_state.actors.get(id) and old.actor_types[id].version != actor.version:
+                report.converted.append(actor.name)
+        for id, version in new.versions.items():
+            if id in old.messages and old.versions.get(id, 0) != version:
+                report.converted.append(new.messages[id].__name__)
+        losses = report.drops, machine.dropped_values, machine.given_up
+        changes = report.converted, machine.migrated
+        report.changes_values = any((*changes, *losses)) or self._may_hide_changes()
+
+    def _may_hide_changes(self) -> bool:
+        """Whether other code has taken over under rules that let values change unreported."""
+        if self.transfer is None or self._is_same_build():
+            return False
+        rules = self.request.rules
+        is_strict = self.transfer.judge.new.is_strict_under(rules)
+        return not (is_strict and rules.values_compared)
+
+    def _clear_reports(self) -> None:
+        machine = self.machine
+        machine.refused_name = ""
+        machine.refused_build = ""
+        machine.migrated = []
+        machine.dropped_values = []
+        machine.given_up = []
+        machine.release = ReleaseReport()
+
+    def _take_over(self, app: App) -> None:
+        """Give the machine the new App, and the state as that App reads it. Raises ActorsError."""
+        machine = self.machine
+        request = self.request
+        check_zones(self.old_state, request.build)
+        check_jobs_can_continue(self.old_state.jobs, machine.active_rules, request.rules)
+        is_same_app = app.written is self.old_app.written
+        if is_same_app and not build_change.resets_fields(app, machine.active_rules, request.rules):
+            return
+
+        numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
+        try_upcasters(self.old_app, numbered, request.rules)
+        self.transfer = _transfer(
+            machine, numbered, request, self.old_state, is_rollout=not request.withdrawn
+        )
+        judge = self.transfer and self.transfer.judge
+        prepared = self._finish_preparation(app)
+        state = self._judge(self.transfer, prepared) if self.transfer else self.old_state
+        self.takeover = build_change.take_over(
+            self.old_app,
+            app,
+            state,
+            machine.limits,
+            machine.seed,
+            request.build,
+            self.old_indexes,
+            prepared.actors,
+            compares_types=judge is None or judge.compares_types,
+        )
+        machine.app = app
+        machine.state = self.takeover.state
+        if judge is not None:
+            self.migrations = judge.pending
+        elif self.old_record is not None:  # The first build has no data to migrate.
+            self.migrations = app.migrations_after(self.old_state.ids)
+
+    def _judge(self, transfer: Transfer, prepared: Prepared) -> State:
+        """Obtain the verdict, and return the state to convert. Raises ActorsError."""
+        judge = transfer.judge
+        transfer.drop_timers_of(self.request.dropped_classes)
+        try:
+            self.verdict = judge.judge(prepared.findings)
+        finally:
+            judge.report_drops(self.machine.release)
+        prepared.actors.update(self.verdict.converted)
+        state = transfer.begin(self.verdict.plan)
+        self._plan_rewrites(judge)
+        return state
+
+    def _plan_rewrites(self, judge: Judge) -> None:
+        rules = self.request.rules
+        if compares_values(self.old_state, rules):
+            is_going_back = goes_back(self.request.record, self.old_state)
+            builds = BuildPair(
+                judge.old, judge.new, rules, is_rollback=is_going_back, compares_values=True
+            )
+            self.rewrites = MessageRewrites(builds)
+            self.rewrites.plan(self.old_state)
+            self.machine.release.warnings += skipped_hook_warnings(builds, self.old_state)
+
+    def _finish_preparation(self, app: App) -> Prepared:
+        """End this replica's preparation. Its result is empty unless it was for this build."""
+        preparation = self.machine.preparation
+        self.machine.stop_preparing()
+        if preparation is None or not preparation.is_for(app, self.request.build):
+            return Prepared()
+        return preparation.finish()
+
+    def _new_indexes(self) -> Indexes | None:
+        """The indexes for the new build; None if its executor has to fill them."""
+        if self.takeover is not None:
+            return self.takeover.indexes
+        rules = self.request.rules
+        return build_change.keep_indexes(self.old_app, self.old_state, rules, self.old_indexes)
+
+    def _checkpoint_timers(self) -> Callable[[], None]:
+        """Both states may share one table of timers, so a failed migration has to restore it."""
+        may_fail = bool(self.migrations)
+        with_schedules = may_fail and changes_zones(self.old_state.build, self.request.build)
+        return self.machine.state.timers.checkpoint(with_schedules=with_schedules)
+
+    def _record_build(self) -> Switch:
+        """Note in the state which build is active, and to which one a rollback would return."""
+        request = self.request
+        state = self.machine.state
+        switch = Switch(
+            old_app=self.old_app,
+            old_state=self.old_state,
+            old_build=self.old_state.build,
+            old_rules=self.machine.active_rules,
+            app=self.machine.app,
+            state=state,
+            record=request.record,
+            rules=request.rules,
+            is_same_build=self._is_same_build(),
+        )
+        has_other_data = self.old_record and request.record.differs_only_in_data(self.old_record)
+        if has_other_data or not switch.is_same_build:
+            # A rollback cannot itself be rolled back.
+            state.previous_build = b"" if request.withdrawn else switch.old_build
+            state.withdrawn_build = request.withdrawn
+            state.build_refusal = ""
+            state.fingerprints = {}
+        state.build = request.build
+        return switch
+
+    def _is_same_build(self) -> bool:
+        if self.old_record is None:
+            return False
+        record = self.request.record
+        return record.name == self.old_record.name or record.is_called(self.old_record.name)
+
+    def _return_to_old_build(self, switch: Switch) -> None:
+        """Undo the first two steps, after the migrations were rolled back."""
+        machine = self.machine
+        assert self.takeover is not None, "only another App has new migrations"
+        if not switch.old_rules.transactions:  # The two states share containers.
+            adoption.release_all(machine.app, switch.state)
+        machine.app = self.old_app
+        machine.state = self.old_state
+        self._reload_old_build()
+        if self.takeover.undo(self.old_app, self.old_state):
+            machine.renew_executor(indexes=self.old_indexes)
+        else:
+            machine.renew_executor()
+
+    def _reason_for(self, refused: ActorsError) -> str:
+        """A strict judge leaves some values to the decoder, which knows no remedy."""
+        is_strict = self.transfer and self.transfer.judge.new.is_strict_under(self.request.rules)
+        if isinstance(refused, ActorDoesNotFit) and is_strict:
+            is_going_back = bool(self.request.withdrawn)
+            return (
+                f"{refused}; {fitting(refused.actor, refused.version, is_rollback=is_going_back)}"
+            )
+        return str(refused)
+
+    def _refuse(self, reason: str) -> None:
+        request = self.request
+        _note_refusal(self.machine, request.record, reason, is_rollout=not request.withdrawn)
+
+    def _reload_old_build(self) -> None:
+        machine = self.machine
+        assert machine.load is not None, "only a build that was loaded can be refused"
+        if self.transfer is not None:
+            self.transfer.undo()
+        # Handlers import from the modules of the build that was loaded last.
+        machine.load(self.old_record or BuildRecord("", FIRST))
+
+
+def migrate(
+    machine: Upgradable, names: list[str], transfer: Transfer | None, indexes: Indexes | None
+) -> str:
+    """Run these migrations of the machine's App, if any, and make the machine ready for commands.
+    If a migration fails, nothing changes, and the reason is returned."""
+    failure = ""
+    machine.migration_error = None
+    if names:
+        limits = evolve(machine.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX)
+        executor = machine.renew_executor(limits, indexes)
+        indexes = machine.indexes
+        failure = _run_migrations(machine, executor, names, transfer)
+    machine.migrated = [] if failure else names
+    machine.renew_executor(indexes=indexes)
+    return failure
+
+
+def _run_migrations(
+    machine: Upgradable, executor: Executor, names: list[str], transfer: Transfer | None
+) -> str:
+    if not isinstance(executor, TransactionExecutor):
+        return f"the migration {names[0]} needs cluster version 6 or later"
+    routes = [machine.app.migrations[name] for name in names]
+    machine.on_migrations({route.message_id: route.method.name for route in routes})
+    timers = machine.state.timers
+    successors = TimerSuccessors(timers, timers.next_id)
+    keeps_causes = executor.rules.timer_causes_kept
+    on_timer_set = successors.note_set if keeps_causes else None
+    former = None
+    review = None
+    dropped: list[str] = []
+    if transfer is not None:
+        is_strict = machine.app.is_strict_under(executor.rules)
+        by_name = is_strict and executor.rules.values_compared
+        former = FormerState(transfer.judge, transfer.timers, successors, is_strict, by_name)
+        review = partial(_review, transfer.judge, machine.state, former, successors, dropped)
+    with serving_former_state(former):
+        failure = executor.migrate(routes, review, on_timer_set)
+    if failure and former is not None and former.lacked_a_field:
+        failure += "; if this cluster has skipped a release, activate that one first"
+    if not failure and machine.app.is_strict_under(executor.rules):
+        machine.release.warnings += _ended_schedules(machine, successors)
+    if not failure and former is not None:
+        machine.dropped_values = dropped
+    if keeps_causes and not failure:
+        successors.pass_on_causes()
+    machine.migration_error = executor.last_error
+    return failure
+
+
+def _review(
+    judge: Judge,
+    state: State,
+    former: FormerState,
+    successors: TimerSuccessors,
+    dropped: list[str],
+    outputs: Iterable[Output],
+) -> None:
+    """Add to `dropped` what the migrations that have led to this state lose. Raises BuildRefused if
+    they must be rolled back."""
+    former.check_reads()
+    replaced = successors.replaced_schedules()
+    dropped += judge.judge_migrations(MigrationRun(state, list(outputs), former.seen, replaced))
+
+
+def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[str]:
+    """Warn of the schedules that the migrations have replaced with single timers."""
+    timers = machine.state.timers
+    single = successors.replaced_schedules() - timers.schedules.keys()
+    counts = Counter(timers.by_id[id].message_id for id in single if id in timers.by_id)
+    return [
+        f"A migration turns {counted(count, 'schedule')} into a single run of "
+        f"{machine.app.timers[id].method.name}. Unless that method starts the schedule again, call "
+        "`context.schedule` where a taken timer has `cron` or `every`."
+        for id, count in sorted(counts.items())
+    ]
+
+
+def _transfer(
+    machine: Upgradable, new: App, request: Request, state: State, *, is_rollout: bool = False
+) -> Transfer | None:
+    """Create the transfer to this build. Older rules have none."""
+    record = request.record
+    newer_rules = Rules(max(machine.active_rules.version, record.rules))
+    if machine.build is None or not newer_rules.values_kept:
+        return None
+    return transfer_for(
+        machine.app,
+        new,
+        state,
+        request.rules,
+        is_rollback=goes_back(record, state),
+        is_rollout=is_rollout,
+        may_drop=request.may_drop,
+        dropped_classes=request.dropped_classes,
+    )
+
+
+def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Preparation | None:
+    """Begin to prepare for an entry with this build record. Returns None if that is not needed.
+
+    With `may_drop`, lost values and classes are no failure; the entry still decides about them.
+    """
+    record = BuildRecord.read(build)
+    state = machine.state
+    if not (machine.load and record and machine.build and machine.indexes):
+        return None
+    try:
+        app = machine.load(record)
+        if app.written is machine.app.written or not is_worthwhile(machine.app, state, build):
+            return None
+        new = app.numbered(build_change.ids_with(app, machine.app, state))
+        classes = tuple(actor.name for actor in machine.app.actor_types.values() if may_drop)
+        request = Request(record, build, "", may_drop, classes)
+        # Timers are judged at the switch, since that may take a look at each of them.
+        transfer = _transfer(machine, new, request, evolve(state, timers=Timers()))
+        return Preparation(
+            machine.app,
+            new,
+            state,
+            build,
+            machine.limits,
+            machine.indexes,
+            transfer and transfer.judge,
+            machine.load,
+            None if may_drop else RefusalReasons.of(machine.app, new, state, record),
+        )
+    except ActorsError:  # The entry is refused before it converts anything.
+        return None
+    finally:
+        machine.load(machine.build)

@@ -1,0 +1,19 @@
+"""Converts the state for another build. Whether that build may take over is for a judge to say.
+
+Both judges use this package, and old logs replay through it: what it makes of a state changes only
+with a rule in protocol/rules.py.
+
+build_change.py      converts the state; build_change.c repeats its common case, and
+                     tests/actors/releases/test_preparation.py compares the two
+kept_types.py        which classes need not be encoded
+preparation.py       converts the actors in slices before the switch
+findings.py          what that needs of a judge's checks
+stored_messages.py   finds the messages in each part of the state
+removed_fields.py    takes lost fields out of effects and wills, up to cluster version 10
+former_timers.py     sets aside the timers that the new build cannot read
+former_state.py      what a migration sees of the previous build
+namesakes.py         how it sees enums and NamedTuples
+rewritten_fields.py  which of those fields an upcaster has changed
+lost_fields.py       which fields a class loses, at any depth
+timer_successors.py  which timers a migration has set in place of those that it took
+"""

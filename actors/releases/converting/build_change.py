@@ -1,0 +1,320 @@
+"""Migrates the state from one build of an App to another. The result equals a snapshot written by
+the old build and restored by the new one.
+
+Clients wait meanwhile, so whatever both builds store identically is reused: sessions, events,
+timers, the actors whose types are unchanged (kept_types.py), and their indexes. All other actors are
+written and read as in a snapshot, unless they were converted in advance (preparation.py).
+
+If the new code cannot read the state, the migration fails and nothing changes.
+"""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any, TypeAlias
+
+import attrs
+from attrs import frozen
+
+from ... import _native
+from ...app import App
+from ...indexes import indexes
+from ...indexes.keys import order_of
+from ...limits import Limits
+from ...machine import adoption
+from ...machine_state.state import State
+from ...machine_state.timers import Timers
+from ...protocol.assigned_ids import assign
+from ...protocol.build_record import BuildRecord
+from ...protocol.rules import FIRST, Rules
+from ...schema.routes import ActorType
+from ...snapshot import reader, writer
+from ...snapshot.actor_codec import ActorCodec
+from ...table import Table
+from .kept_types import doubtful_effects, plans_for
+
+Indexes: TypeAlias = dict[int, dict[str, _native.Index]]
+"""The indexes of an App, by actor type and name."""
+SHARED_PARTS = ("sessions", "events", "receipts", "creations", "first_events", "wills")
+"""The parts of the state that pass to the new build as they are."""
+
+
+@frozen
+class Actors:
+    """The actors of one type, with the new build's classes."""
+
+    instances: Table[bytes, Any]
+    indexes: dict[str, _native.Index]
+    """The indexes that hold the right entries already."""
+    untracked: Table[bytes, Any]
+    """The instances whose containers the new build does not track yet."""
+
+
+@frozen
+class Takeover:
+    """The state as another build reads it."""
+
+    state: State
+    indexes: Indexes | None = None
+    """The new build's indexes; None unless they are filled, and the containers are tracked."""
+    _sources: Indexes = attrs.Factory(Indexes)
+    """The indexes whose entries were moved into `indexes`."""
+    _sharing: dict[int, Table[bytes, Any]] = attrs.Factory(dict[int, Table[bytes, Any]])
+    """The actors that may share containers with the old state, by type."""
+
+    def undo(self, old: App, former: State) -> bool:
+        """The old build stays after all, with every change rolled back. Returns whether its indexes
+        and its tracking are as before; otherwise they have to be made again."""
+        if self.indexes is None:
+            return False
+        for id, sources in self._sources.items():
+            for name, source in sources.items():
+                source.take(self.indexes[id][name])
+        for id, sharing in self._sharing.items():
+            instances = former.actors[id]
+            if sharing is not self.state.actors[id]:
+                instances = Table((key, instances[key]) for key in sharing)
+            old.shapes.classes[old.actor_types[id].cls].track(instances, True)
+        return True
+
+
+def convert(
+    old: App, new: App, state: State, limits: Limits, seed: int, build: bytes = b""
+) -> State:
+    """The state as `new` reads it, by the rules in the record `build`, if one is given. Raises
+    ActorsError if that is not possible. The two states share whatever is unchanged."""
+    return take_over(old, new, state, limits, seed, build, None, {}).state
+
+
+def take_over(
+    old: App,
+    new: App,
+    state: State,
+    limits: Limits,
+    seed: int,
+    build: bytes,
+    old_indexes: Indexes | None,
+    prepared: Mapping[int, Actors],
+    *,
+    compares_types: bool = True,
+) -> Takeover:
+    """Like `convert`. Given the old build's indexes, it also returns the new build's and tracks the
+    containers, unless the rules or a quarantine prevent that. The old indexes are then used up.
+
+    Without `compares_types`, the caller has made sure that each stored value keeps its meaning.
+    """
+    ids = ids_with(new, old, state)
+    new = new.numbered(ids)
+    build = build or state.build
+    rules = rules_of(build)
+    if compares_types:
+        state = check_fits(old, new, state)
+    else:
+        state = _without_unused_host(old, new, state)
+    if state.quarantined or not rules.transactions:
+        old_indexes = None
+    moved = _without_encoding(old, new, state, build, old_indexes, prepared)
+    converted = _through_snapshot(old, new, state, limits, seed, build, ids, moved, compares_types)
+    filled = {id: actors.indexes for id, actors in moved.items()}
+    new_indexes = _indexed(new, converted, rules, filled, checks=True)
+    if old_indexes is None:
+        return Takeover(converted)
+    for id, instances in converted.actors.items():
+        shape = new.shapes.classes[new.actor_types[id].cls]
+        shape.track(moved[id].untracked if id in moved else instances, True)
+    return Takeover(converted, new_indexes, filled, {id: moved[id].untracked for id in moved})
+
+
+def _without_encoding(
+    old: App,
+    new: App,
+    state: State,
+    build: bytes,
+    old_indexes: Indexes | None,
+    prepared: Mapping[int, Actors],
+) -> dict[int, Actors]:
+    """The actors that were prepared, or that only have to take their new classes, by type."""
+    values_are_exact = is_exact(state, build) and not state.quarantined
+    checks_defaults = rules_of(build).stored_values_checked
+    moved: dict[int, Actors] = {}
+    for id, instances in state.actors.items():
+        if not instances:
+            continue
+        before = old.actor_types[id]
+        plans = plans_for(old, new, id, is_exact=values_are_exact, checks_defaults=checks_defaults)
+        kept: dict[str, _native.Index] = {}
+        if old_indexes and plans:
+            kept = still_valid(old_indexes[id], before, new.actor_types[id], state, rules_of(build))
+        if id in prepared:
+            moved[id] = attrs.evolve(prepared[id], indexes=kept | prepared[id].indexes)
+        elif plans is not None:
+            with suppress(AttributeError):  # A field was deleted, and the writer leaves it out.
+                made = _native.convert_instances(as_written(before, instances, state), plans, True)
+                moved[id] = Actors(made, kept, untracked=made)
+    return moved
+
+
+def _through_snapshot(
+    old: App,
+    new: App,
+    state: State,
+    limits: Limits,
+    seed: int,
+    build: bytes,
+    ids: dict[str, int],
+    moved: Mapping[int, Actors],
+    compares_types: bool,
+) -> State:
+    """Write and read all but the moved actors, and the parts that no build reads differently."""
+    timers = state.timers
+    messages = {id for id, _ in timers.by_id.kinds()}
+    keeps_timers = all(old.versions.get(id, 0) == new.versions.get(id, 0) for id in messages)
+    empty = writer.empty(limits)
+    rest = attrs.evolve(
+        state,
+        build=build,
+        ids=ids,
+        actors={id: each for id, each in state.actors.items() if id not in moved},
+        timers=_effects_to_check(old, new, state, build) if keeps_timers else timers,
+        **{name: getattr(empty, name) for name in SHARED_PARTS},
+    )
+    chunk_bytes = limits.snapshot_chunk_bytes
+    heir = heir_of(new, state, build)
+    chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False, heir=heir)
+    _, converted = reader.read(
+        new, limits, seed, chunks, is_upgrade=True, compares_types=compares_types
+    )
+    adoption.adopt_upgraded(new, converted)
+    for name in (*SHARED_PARTS, "actors_count", "writer_python"):
+        setattr(converted, name, getattr(state, name))
+    if keeps_timers:
+        converted.timers = timers
+        timers.wake()
+    converted.actors |= {id: actors.instances for id, actors in moved.items()}
+    return converted
+
+
+def _effects_to_check(old: App, new: App, state: State, build: bytes) -> Timers:
+    """The effects that the reader has to load, to show that the new build can."""
+    effects, index = Timers(), state.timers.effects
+    if not index.by_key or not (doubtful := doubtful_effects(old, new)):
+        return effects
+    is_by_class = all(rules_of(each).effects_reloaded_by_class for each in (state.build, build))
+    for id in index.timers_holding(doubtful) if is_by_class else index.by_key.values():
+        effects.by_id.put(state.timers.by_id[id])
+    return effects
+
+
+def keep_indexes(
+    app: App, state: State, rules: Rules, old_indexes: Indexes | None
+) -> Indexes | None:
+    """The indexes of an App that stays active under these rules, if `old_indexes` are of use."""
+    if old_indexes is None or state.quarantined or not rules.transactions:
+        return None
+    filled = {
+        id: still_valid(old_indexes[id], actor, actor, state, rules)
+        for id, actor in app.actor_types.items()
+    }
+    return _indexed(app, state, rules, filled, checks=False)
+
+
+def still_valid(
+    built: dict[str, _native.Index], old: ActorType, new: ActorType, state: State, rules: Rules
+) -> dict[str, _native.Index]:
+    """The old class's indexes that the new one would fill in the same way under `rules`, given that
+    the fields keep their values."""
+    former = rules_of(state.build)
+    if (order_of(old, former).parts is None) != (order_of(new, rules).parts is None):
+        return {}
+    before = indexes.kept(old, former)
+    after = indexes.kept(new, rules)
+    valid: dict[str, _native.Index] = {}
+    for name, index in built.items():
+        if name not in after or index.had_duplicates():
+            continue
+        old_layouts = [field.layout for field in before[name].fields]
+        new_layouts = [field.layout for field in after[name].fields]
+        becomes_unique = after[name].is_unique and not before[name].is_unique
+        if old_layouts == new_layouts and not becomes_unique:
+            valid[name] = index
+    return valid
+
+
+def _indexed(app: App, state: State, rules: Rules, filled: Indexes, *, checks: bool) -> Indexes:
+    """Build all indexes. Those in `filled` give up their entries, once nothing can fail any more."""
+    built = {
+        id: indexes.build(actor, state, rules, checks=checks, left_empty=filled.get(id, ()))
+        for id, actor in app.actor_types.items()
+    }
+    for id, sources in filled.items():
+        for name, source in sources.items():
+            built[id][name].take(source)
+    return built
+
+
+def check_fits(old: App, new: App, state: State) -> State:
+    """Raises SnapshotRefused if `new` lacks or misreads a class. Returns what is to be converted."""
+    if rules_of(state.build).functions_removable:
+        state = _without_unused_host(old, new, state)
+    reader.check_fits(new, writer.header(old, state, 0), guesses_renames=guesses_renames(state))
+    return state
+
+
+def guesses_renames(state: State) -> bool:
+    """Whether an actor's field must not go while one of its type appears. Once a judge weighs
+    each loss, that guess would only stand in the way of a migration or a rollback."""
+    return not rules_of(state.build).values_kept
+
+
+def heir_of(new: App, state: State, build: bytes) -> App | None:
+    """The App to which the writer adapts the large fields. Under older rules it adapts nothing, and
+    a field that the new class cannot read in parts is emptied."""
+    return new if rules_of(state.build).values_kept or rules_of(build).values_kept else None
+
+
+def rules_of(build: bytes) -> Rules:
+    """The rules in a build record, which may be empty."""
+    record = BuildRecord.read(build)
+    return Rules(FIRST if record is None else record.rules)
+
+
+def is_exact(state: State, build: bytes) -> bool:
+    """Whether, before and after this build, each value is exactly what a snapshot would give back."""
+    return rules_of(state.build).hooks_keep_writes and rules_of(build).hooks_keep_writes
+
+
+def resets_fields(app: App, old_rules: Rules, rules: Rules) -> bool:
+    """Whether hooks get their way again with `init=False` fields. The state must then be converted
+    even for the same App, or no snapshot could hold it."""
+    goes_back = old_rules.hooks_keep_writes and not rules.hooks_keep_writes
+    return goes_back and any("__has_computed__" in vars(a.cls) for a in app.actor_types.values())
+
+
+def _without_unused_host(old: App, new: App, state: State) -> State:
+    """The stand-in actor of functions has no fields, so it can go when the last of them does."""
+    unused = [
+        id
+        for id, actor in old.actor_types.items()
+        if actor.is_keyless and id not in new.actor_types
+    ]
+    actors = {id: instances for id, instances in state.actors.items() if id not in unused}
+    count = state.actors_count - sum(len(state.actors.get(id, ())) for id in unused)
+    return attrs.evolve(state, actors=actors, actors_count=count)
+
+
+def ids_with(new: App, old: App, state: State) -> dict[str, int]:
+    """The log's table of ids once this App is active."""
+    return assign(state.ids, new.claims, old.claims if state.build else ())
+
+
+def as_written(actor: ActorType, instances: Table[bytes, Any], state: State) -> Table[bytes, Any]:
+    """The instances as a snapshot holds them: a quarantined one that would not survive
+    serialization is replaced by a new one. Other replicas may have restored such a snapshot."""
+    stored = ActorCodec(actor)
+    replaced = {
+        key: actor.blank()
+        for id, key in state.quarantined
+        if id == actor.id
+        and key in instances
+        and not writer.survives_serialization(stored, instances[key])
+    }
+    return instances | replaced if replaced else instances

@@ -1,0 +1,80 @@
+"""What a conversion needs of a judge's check of one actor type, and of its findings.
+
+Each actor is examined on its own, and examining it again replaces the earlier result. So a preparation
+that follows the commits ends with the same findings as one pass over the final state.
+"""
+
+from collections.abc import Collection, Generator, Iterable
+from contextlib import contextmanager
+from typing import Any, Protocol, TypeVar
+
+import attrs
+
+from ...fields.hooks import decoding_other_build
+from ...protocol.entry_rules import RUNNING_ENTRY
+from ...protocol.rules import Rules
+from ...schema.field_compatibility import Schema
+from ...snapshot.depth import more_depth
+from ...table import Table
+
+T = TypeVar("T")
+Instances = Table[bytes, Any]
+
+
+@contextmanager
+def converting(old_schema: Schema, rules: Rules, *, sorts_sets: bool) -> Generator[None]:
+    """Set up for some actors what the writer and the reader set up for a whole snapshot."""
+    running = attrs.evolve(RUNNING_ENTRY)
+    RUNNING_ENTRY.rules = rules
+    RUNNING_ENTRY.sorts_sets = sorts_sets
+    try:
+        with more_depth(), decoding_other_build(old_schema):
+            yield
+    finally:
+        RUNNING_ENTRY.become(running)
+
+
+class Holders(dict[T, Instances]):
+    """The keys of the actors that have each trait. No table in it is empty."""
+
+    def add(self, key: bytes, traits: Iterable[T]) -> None:
+        """Record the traits of an actor."""
+        for trait in traits:
+            if trait not in self:
+                self[trait] = Instances()
+            self[trait][key] = None
+
+    def forget(self, keys: Collection[bytes]) -> None:
+        """Remove these actors."""
+        for trait, holders in list(self.items()):
+            for key in keys:
+                holders.pop(key, None)
+            if not holders:
+                del self[trait]
+
+
+class Findings(Protocol):
+    """What a check knows about the actors that it has examined. Each judge has its own class."""
+
+    rewritten: Holders[str]
+    """By field that an upcaster has returned with another value; empty unless a migration follows."""
+
+    def forget(self, keys: Collection[bytes]) -> None:
+        """Remove the results for actors that have changed, or were deleted."""
+
+    @property
+    def tables(self) -> list[Instances]:
+        """The parts that grow with the number of actors."""
+        ...
+
+
+class Check(Protocol):
+    """A judge's check of one actor type, as a preparation runs it."""
+
+    @property
+    def findings(self) -> Findings: ...
+
+    @property
+    def converts(self) -> bool: ...
+
+    def examine(self, batch: Instances) -> Instances: ...

@@ -1,0 +1,329 @@
+"""What a migration sees of the previous build: the fields and the timers that its own build removes.
+
+The state of the previous build is only read, and each value is copied. A field that the upgrade does
+not convert may be shared by both states, and a migration may have changed it in place. So a strict
+build must not ask for one, and any other gets it from the new state: what a migration sees never
+depends on how a replica has converted its state.
+
+From cluster version 11 on, a strict build gets enums and NamedTuples by name, and is refused where
+that is impossible. Any other gets them by number and position, with a warning if that differs.
+"""
+
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable, Generator
+from contextlib import contextmanager
+from datetime import timedelta
+from enum import Enum
+from functools import cache, cached_property, partial
+from types import SimpleNamespace
+from typing import Any, cast
+
+import msgspec.inspect
+from attrs import Factory, define, evolve
+
+from ... import _native
+from ...app import App
+from ...clock.instants import datetime_of
+from ...codec.containers import is_named_tuple
+from ...codec.integers import encode
+from ...codec.records import field_names, is_record
+from ...codec.set_order import in_order, sort_key
+from ...errors import BuildRefused, ContextMisuse
+from ...fields.hooks import state_decoder
+from ...machine_state.timers import Timer
+from ...migration import FormerTimer, Migrating
+from ...schema.field_compatibility import FieldComparison, Schema
+from ...schema.routes import ActorType, encode_body
+from ...schema.schema import Description
+from ...snapshot.writer import named
+from ...table import Table
+from ..judge_protocol import Judge
+from .former_timers import FormerTimers, PendingTimer
+from .lost_fields import losing_fields
+from .namesakes import holder_of, namesake, new_field_names, would_misplace, would_misread
+from .timer_successors import TimerSuccessors
+
+MAPPINGS: tuple[Any, ...] = (Counter, OrderedDict, Table, dict)
+COLLECTIONS: tuple[Any, ...] = (list, tuple, deque)
+SETS: tuple[Any, ...] = (set, frozenset)
+
+
+@contextmanager
+def serving_former_state(former: FormerState | None) -> Generator[None]:
+    """Migrations run in this block. Under older rules there is no former state."""
+    Migrating.previous = former
+    try:
+        yield
+    finally:
+        Migrating.previous = None
+
+
+class FormerFields:
+    """The result of `former`."""
+
+    def __init__(self, read: Callable[[str], object]) -> None:
+        self.__read = read
+
+    def __getattr__(self, name: str) -> object:
+        return self.__read(name)
+
+
+class FormerKey(SimpleNamespace):
+    """Stands in for a record that may be in a set, or the key of a dict. Each former class has a
+    subclass, so that records of different classes stay apart."""
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) in (type(self), SimpleNamespace) and vars(self) == vars(other)
+
+    def __ne__(self, other: object) -> bool:
+        return not self == other
+
+    def __hash__(self) -> int:  # pyright: ignore[reportIncompatibleVariableOverride]
+        return hash(self._rank())  # The hash of None may be an address.
+
+    def __lt__(self, other: FormerKey) -> bool:
+        """For an app whose sets are read in sorted order (codec/set_order.py)."""
+        return self._rank() < other._rank()
+
+    def _rank(self) -> tuple[Any, ...]:
+        return sort_key((*vars(self).values(),))
+
+
+@define(eq=False, slots=False)
+class FormerState:
+    """Serves `former` and `take_timers` (migration.py) during one upgrade."""
+
+    _judge: Judge
+    _former_timers: FormerTimers
+    _successors: TimerSuccessors
+    _is_strict: bool
+    _by_name: bool
+    seen: defaultdict[int, set[bytes]] = Factory(lambda: defaultdict(set))
+    """The keys of the actors that `former` was called for, by actor type."""
+    lacked_a_field: bool = False
+    """Whether a migration has asked for a field that the previous build did not have."""
+    _refusal: str = ""
+    _timers: dict[int, dict[bytes, list[Timer]]] = Factory(dict[int, dict[bytes, list[Timer]]])
+    """The timers of the methods that were asked for, by message id and key."""
+    _copiers: dict[type, Callable[[Any], object]] = Factory(dict[type, Callable[[Any], object]])
+
+    def fields_of(self, actor: Any) -> FormerFields:
+        """Implement `former`: the fields that this actor had in the previous build."""
+        judge = self._judge
+        new, key = self._identify(actor)
+        instances = judge.state.actors.get(new.id)
+        stored = instances.get(key) if instances else None
+        if stored is None:
+            raise ContextMisuse(f"{named(new, key)} did not exist in the previous build")
+        self.seen[new.id].add(key)
+        old = judge.old.actor_types[new.id]
+        check = judge.checks.get(new.id)
+
+        def read(name: str) -> object:
+            if name not in old.versions.fields:
+                self.lacked_a_field = True
+                raise AttributeError(f"{old.name} had no field {name!r} in the previous build")
+            if check is not None and key in check.findings.rewritten.get(name, ()):
+                self._refuse(
+                    f"a migration asks `former` for the field {name} of {named(new, key)}, which "
+                    "an upcaster has changed, and would get the unconverted value: read it from "
+                    "the actor, or first activate a release that has the upcaster and not the "
+                    "migration"
+                )
+            is_kept = old.version == new.version and name in new.versions.fields
+            is_converted = not is_kept or judge.loses_within(new.id, name)
+            if self._is_strict and not is_converted:
+                self._refuse(
+                    f"a migration asks `former` for {new.name}.{name}, which this release keeps, so "
+                    "there is no copy of its old value: read it from the actor, before you change it"
+                )
+            return self._copy(getattr(stored if is_converted else actor, name))
+
+        return FormerFields(read)
+
+    def _refuse(self, reason: str) -> None:
+        self._refusal = reason
+        self.check_reads()
+
+    def check_reads(self) -> None:
+        """Raises BuildRefused if `former` has refused a read, even if the migration has caught that."""
+        if self._refusal:
+            raise BuildRefused(self._refusal)
+
+    def take_timers(self, actor: Any, method: str) -> list[FormerTimer]:
+        """Implement `take_timers`: cancel and return this actor's timers for a former method."""
+        new, key = self._identify(actor)
+        id = self._timer_ids.get((new.id, method))
+        if id is None:
+            return []  # A cluster that has skipped releases may never have had the method.
+        if id not in self._timers:
+            by_key = self._timers[id] = {}
+            for timer in self._former_timers.with_messages({id}):
+                by_key.setdefault(timer.key, []).append(timer)
+        pending = map(self._former_timers.with_details, self._timers[id].pop(key, ()))
+        taken = [self._successors.note_taken(each, self._describe(each)) for each in pending]
+        for each in taken:
+            actor.context.cancel_timer(each.id)
+        return sorted(taken, key=lambda each: (each.due, each.id))
+
+    def _identify(self, actor: Any) -> tuple[ActorType, bytes]:
+        if not isinstance(actor, _native.ActorBase):
+            raise ContextMisuse(f"give an actor, as in Account.at(key), not {type(actor).__name__}")
+        new = self._judge.new.actor_type(type(actor))
+        return new, new.encode_key(cast(Any, actor).key)
+
+    @cached_property
+    def _timer_ids(self) -> dict[tuple[int, str], int]:
+        routes = self._judge.old.timers.items()
+        return {(route.actor.id, route.method.name.rpartition(".")[2]): id for id, route in routes}
+
+    def _describe(self, pending: PendingTimer) -> FormerTimer:
+        timer = pending.timer
+        message = self._judge.old.timers[timer.message_id].decode(timer.body)
+        due = datetime_of(pending.due_ns)
+        described = FormerTimer(timer.id, due, self._fields(message))
+        if (schedule := pending.schedule) is None:
+            return described
+        if schedule.cron:
+            described = evolve(described, cron=schedule.cron, zone=schedule.zone or None)
+        else:
+            described = evolve(described, every=timedelta(microseconds=schedule.every_ns // 1000))
+        return evolve(described, catch_up=schedule.catch_up)
+
+    # Values
+
+    def _copy(self, value: object) -> Any:
+        cls = type(value)
+        if cls not in self._copiers:
+            self._copiers[cls] = self._copier(cls)
+        return self._copiers[cls](value)
+
+    def _fields(self, record: object) -> dict[str, Any]:
+        return {name: self._copy(getattr(record, name)) for name in field_names(type(record))}
+
+    def _copier(self, cls: type) -> Callable[[Any], object]:
+        copy = self._copy
+        heir = self._classes.get(cls.__name__)
+        if Enum in cls.__mro__:
+            return cache(partial(self._member, heir if heir and issubclass(heir, Enum) else None))
+        if is_record(cls):
+            return self._record_copier(cls, heir)
+        if hasattr(cls, "_fields"):
+            return self._tuple_copier(cls, heir if hasattr(heir, "_fields") else None)
+        for mapping in MAPPINGS:
+            if mapping in cls.__mro__:
+                return lambda items: mapping({copy(key): copy(item) for key, item in items.items()})
+        for collection in COLLECTIONS:
+            if collection in cls.__mro__:
+                return lambda items: collection(map(copy, items))
+        for kind in SETS:
+            if kind in cls.__mro__:  # The order of the copy must not depend on a replica's history.
+                return lambda items: kind(map(copy, in_order([*items])))
+        return lambda scalar: scalar
+
+    def _member(self, heir: type | None, member: Enum) -> object:
+        """The member of the new enum. If that has none for it, its value."""
+        value = member.value
+        shown = f"{type(member).__name__}.{member.name}"
+        if heir is None:
+            for other in self._new_classes:  # It may have been renamed, and would take the value.
+                if issubclass(other, Enum) and would_misread(member, other):
+                    self._object_to(
+                        f"a migration reads {shown} as its value, {value!r}, which is another "
+                        f"member of {other.__name__}: keep the class {type(member).__name__} in "
+                        "the migration's module, and convert its members by name"
+                    )
+            return value
+        right, holder = namesake(member, heir), holder_of(value, heir)
+        if right is not None and self._by_name:
+            return right
+        if holder is not None and holder is not right:
+            self._object_to(
+                f"a migration reads {shown}, whose value {value!r} now stands for {holder.name}: "
+                "keep each member's name and value (a renamed one needs an alias, OLD = NEW)"
+            )
+        return value if holder is None else holder
+
+    def _tuple_copier(self, cls: Any, heir: Any) -> Callable[[Any], object]:
+        copy = self._copy
+        if heir is None:
+            for other in self._new_classes:  # It may have been renamed, and would take the items.
+                if is_named_tuple(other) and would_misplace(cls, other):
+                    self._object_to(
+                        f"a migration reads a {cls.__name__}, whose fields have other places in "
+                        f"{other.__name__}: keep the name of the class in this release"
+                    )
+            return lambda items: cls(*map(copy, items))
+        names: list[Any] = new_field_names(cls, heir)
+        if not self._by_name:
+            return lambda items: heir(*map(copy, items))
+        if None in names or not {*heir._fields} <= {*names, *heir._field_defaults}:
+            namespace = type(cls.__name__, (FormerKey,), {})
+            return lambda items: namespace(**dict(zip(cls._fields, map(copy, items), strict=True)))
+        return lambda items: heir(**dict(zip(names, map(copy, items), strict=True)))
+
+    def _record_copier(self, cls: type, heir: type | None) -> Callable[[Any], object]:
+        is_hashable = cast(object, cls.__hash__) is not None
+        namespace = type(cls.__name__, (FormerKey,), {}) if is_hashable else SimpleNamespace
+
+        def as_namespace(record: object) -> object:
+            return namespace(**self._fields(record))
+
+        if heir is None or not is_record(heir):
+            return as_namespace
+        old, was = _schema_of(cls)
+        new, now = _schema_of(heir)
+        if losing_fields(old, new, was, now):
+            return as_namespace
+        decode = state_decoder(heir)
+
+        def by_name(record: object) -> object:
+            fields = self._fields(record)
+            try:
+                return decode(encode(fields))
+            except TypeError, msgspec.ValidationError:  # A member or an item has no namesake.
+                return namespace(**fields)
+
+        comparison = FieldComparison(old, new, compares_names=self._by_name)
+        found = [fault for fault in comparison.fields(was, now, "") if fault.breaks]
+        if found:
+            is_curable = self._by_name and all(fault.is_about_names for fault in found)
+            return by_name if is_curable else as_namespace
+        return lambda record: decode(encode_body(record))
+
+    def _object_to(self, reason: str) -> None:
+        """A value would travel by number or by position, and get another name. Older rules let it."""
+        if self._by_name:
+            self._refuse(reason)
+
+    @cached_property
+    def _new_classes(self) -> list[type]:
+        """The classes in the new build's state and messages that the previous build lacked."""
+        known = {cls.__name__ for cls in _stored_classes(self._judge.old)}
+        return [cls for cls in _stored_classes(self._judge.new) if cls.__name__ not in known]
+
+    @cached_property
+    def _classes(self) -> dict[str, type]:
+        """The new build's classes by name: those of its state and its messages, and then those in
+        the modules of its migrations."""
+        new = self._judge.new
+        modules = (route.method.function.__globals__ for route in new.migrations.values())
+        named = [value for each in modules for value in each.values()]
+        found = [*_stored_classes(new, with_tuples=self._by_name), *named]
+        return {cls.__name__: cls for cls in reversed(found) if isinstance(cls, type)}
+
+
+def _stored_classes(app: App, *, with_tuples: bool = True) -> list[type]:
+    """The records and the enums inside an App's actors and messages, and then the NamedTuples."""
+    description = Description()
+    roots = [*(actor.cls for actor in app.actor_types.values()), *app.messages.values()]
+    for info in msgspec.inspect.multi_type_info(roots):
+        description.body(info)
+    return description.described + (description.named_tuples if with_tuples else [])
+
+
+def _schema_of(cls: type) -> tuple[Schema, Schema]:
+    """The schema of what a class contains, and its own description."""
+    description = Description()
+    body = description.body(msgspec.inspect.type_info(cls)) | {"name": cls.__name__}
+    return {"classes": description.classes, "enums": description.enums}, body

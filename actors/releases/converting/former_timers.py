@@ -1,0 +1,74 @@
+"""The timers of the previous build, while another one takes over.
+
+The new build must not load a timer that it cannot read, but a migration may still take it, and a
+refusal must leave it pending. So such timers are set aside, with their schedules and their parking.
+"""
+
+from collections.abc import Collection, Iterable
+
+from attrs import Factory, define, frozen
+
+from ...machine_state.state import State
+from ...machine_state.timer_causes import cause_of
+from ...machine_state.timers import Parked, Schedule, Timer
+from .stored_messages import timers_with
+
+
+@frozen
+class PendingTimer:
+    """A timer, with what the state holds besides it."""
+
+    timer: Timer
+    parked: Parked | None
+    schedule: Schedule | None
+
+    @property
+    def due_ns(self) -> int:
+        """When the timer is due, or was due before it was parked."""
+        deadline_ns = (self.parked or self.timer).deadline_ns
+        return deadline_ns - cause_of(self.timer).turn_delay_ns
+
+
+@define(eq=False)
+class FormerTimers:
+    """The timers in the previous build's state, and those that were taken out of it."""
+
+    _state: State
+    _aside: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
+
+    def with_messages(self, messages: Collection[int]) -> list[Timer]:
+        """The timers with these messages, including those that were set aside."""
+        aside = (each.timer for each in self._aside.values() if each.timer.message_id in messages)
+        return [*timers_with(self._state, messages), *aside]
+
+    def with_details(self, timer: Timer) -> PendingTimer:
+        """One of those timers, with its schedule and its parking."""
+        timers = self._state.timers
+        id = timer.id
+        return self._aside.get(id) or PendingTimer(
+            timer, timers.parked.get(id), timers.schedules.get(id)
+        )
+
+    def set_aside(self, timers: Iterable[Timer]) -> None:
+        """Take these timers out of the state."""
+        for timer in timers:
+            assert timer.id not in self._aside
+            self._aside[timer.id] = self.with_details(timer)
+            self._state.timers.take(timer.id)
+
+    def set_aside_all_of(self, actor_types: Collection[int]) -> None:
+        """Take the timers and effects of these actor types out of the state."""
+        timers = self._state.timers.by_id
+        if any(actor_type in actor_types for _, actor_type in timers.kinds()):
+            self.set_aside([each for each in timers.values() if each.actor_type in actor_types])
+
+    def restore(self) -> None:
+        """Put back all that were set aside."""
+        timers = self._state.timers
+        for id, pending in self._aside.items():
+            timers.restore(pending.timer)
+            if pending.parked is not None:
+                timers.parked[id] = pending.parked
+            if pending.schedule is not None:
+                timers.schedules[id] = pending.schedule
+        self._aside.clear()

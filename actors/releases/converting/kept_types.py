@@ -1,0 +1,261 @@
+"""Finds the classes whose objects another build would decode exactly as they are.
+
+Such an object need not be encoded: build_change.c only gives it the new build's class. That takes
+the same fields with the same types, and a class that runs no code when it is decoded. A new field
+needs an immutable default. Anything that this file does not know counts as changed.
+"""
+
+import dataclasses
+from enum import Enum, Flag
+from types import NoneType, UnionType
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NewType,
+    Union,
+    cast,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
+
+import attrs
+import msgspec
+from attrs import Factory, define
+
+from ...app import App
+from ...codec.field_types import SCALARS
+from ...codec.message_codec import is_bare
+from ...codec.records import HOOKS, is_record
+from ...codec.unions import is_tagged_union
+from ...message import message_versions
+from ...schema.routes import ActorType, Route, reply_types
+from ...table import dict_hint
+
+PLAIN = (int, float, str, bytes, bool, NoneType)
+CONTAINERS = (list, dict, tuple, Union, UnionType)
+OWN = ("__new__", "__getattribute__")
+"""C bypasses these methods, so a class that defines its own has to be decoded."""
+BOUNDS = ("gt", "ge", "lt", "le", "multiple_of", "pattern", "min_length", "max_length", "tz")
+FIELDS_MAX = 64
+IMMUTABLE = tuple(scalar.cls for scalar in SCALARS.values())
+
+Field = tuple[str, bool] | tuple[str, bool, object]
+"""A field's name, whether it holds none of the app's classes, and its value if the old class lacks it."""
+Plan = tuple[type, object, object, tuple[Field, ...]] | dict[int, Enum]
+"""The new class, where C finds the old and the new fields, and those fields. For an enum, the new
+members by the `id` of the old ones."""
+
+
+def plans_for(
+    old: App, new: App, actor_type: int, *, is_exact: bool, checks_defaults: bool = True
+) -> dict[type, Plan] | None:
+    """How to convert the actors of one type, by old class; None if they have to be encoded.
+
+    `is_exact`: both cluster versions guarantee that each value is what a snapshot would give back.
+    Otherwise only fields of plain types are kept.
+
+    `checks_defaults` is false up to cluster version 8, which gives old actors the default of a new
+    field even if that is not of the field's type.
+    """
+    before = old.actor_types[actor_type]
+    after = new.actor_types[actor_type]
+    if (fields := shared_fields(before, after, checks_defaults)) is not None:
+        return {before.cls: (after.cls, before.cls, after.cls, fields)}
+    types = _Comparison()
+    if not (is_exact and _may_share(before, after) and types.keeps(before.cls, after.cls)):
+        return None
+    plans: dict[type, Plan] = {}
+    for was, now in types.classes.items():
+        if issubclass(was, Enum):
+            plans[was] = {id(member): now(member.value) for member in was}
+        elif all(getattr(now, name) is getattr(object, name) for name in OWN):
+            plans[was] = now, old.shapes.classes[was], new.shapes.classes[now], types.fields[was]
+        else:
+            return None
+    return plans
+
+
+def doubtful_effects(old: App, new: App) -> set[int]:
+    """The ids of the classes whose pending effects or results the new build might not read."""
+    lost = old.results_lost_in(new)
+
+    def is_kept(was: type) -> bool:
+        if (id := old.id_of(was)) is None or (now := new.messages.get(id)) is None:
+            return was is NoneType
+        versions = message_versions(was), message_versions(now)
+        return not any(each.current for each in versions) and _Comparison().keeps(was, now)
+
+    def replies(app: App, message: type) -> set[int | None]:
+        return set(map(app.id_of, reply_types(message)))
+
+    def is_read_alike(route: Route, heir: Route) -> bool:
+        return (
+            heir.method.kind == route.method.kind
+            and replies(old, route.message) <= replies(new, heir.message)
+            and all(map(is_kept, (route.message, *reply_types(route.message))))
+        )
+
+    return {
+        route.message_id
+        for name, route in old.results.items()
+        if name in lost or not is_read_alike(route, new.results[name])
+    }
+
+
+def shared_fields(
+    old: ActorType, new: ActorType, checks_defaults: bool = True
+) -> tuple[Field, ...] | None:
+    """The fields of the new class if all the old one's are plain and unchanged, else None."""
+    if not _may_share(old, new):
+        return None
+    before = get_type_hints(old.cls, include_extras=True)
+    after = get_type_hints(new.cls, include_extras=True)
+    kept = attrs.fields_dict(old.cls).keys()
+    fields: list[Field] = []
+    for field in attrs.fields(new.cls):
+        name = field.name
+        if name in kept:
+            if before.get(name) != after.get(name) or not _is_plain(after.get(name)):
+                return None
+            fields.append((name, True))
+        elif checks_defaults and not _is_exact_default(field.default, after[name]):
+            return None
+        elif type(field.default) in PLAIN:
+            fields.append((name, True, field.default))
+        else:
+            return None
+    is_lossless = kept <= attrs.fields_dict(new.cls).keys()
+    return tuple(fields) if is_lossless and len(fields) <= FIELDS_MAX else None
+
+
+def _is_exact_default(default: object, hint: Any) -> bool:
+    """Whether a default is plain and needs no conversion, unlike the 0 of a Decimal."""
+    union = _bare(hint) if is_tagged_union(hint) else hint
+    choices = get_args(union) if _origin(union) is Union else (hint,)
+    return type(default) in PLAIN and type(default) in choices
+
+
+def _may_share(old: ActorType, new: ActorType) -> bool:
+    is_same = old.key is new.key and old.version == new.version
+    return is_same and is_bare(old.cls) and is_bare(new.cls)
+
+
+def _is_plain(hint: Any) -> bool:
+    """Whether a field of this type holds any value of it, and no instance of an application's class."""
+    hint = dict_hint(hint) or hint
+    if get_origin(hint) in CONTAINERS:
+        return all(part is Ellipsis or _is_plain(part) for part in get_args(hint))
+    return hint in PLAIN or hint in CONTAINERS
+
+
+@define
+class _Comparison:
+    """Compares the types of two builds, and collects the classes in them."""
+
+    classes: dict[type, type] = Factory(dict[type, type])
+    """The new class for each old one."""
+    fields: dict[type, tuple[Field, ...]] = Factory(dict[type, tuple[Field, ...]])
+
+    def keeps(self, old: Any, new: Any) -> bool:
+        """Whether each value of the old type is decoded as the same value of the new one."""
+        if _bounds(old) != _bounds(new):
+            return False
+        if dict_hint(old) and dict_hint(new):
+            old = dict_hint(old)
+            new = dict_hint(new)
+        old = _bare(old)
+        new = _bare(new)
+        origin = _origin(old)
+        parts = get_args(old)
+        others = get_args(new)
+        if origin is not _origin(new) or len(parts) != len(others):
+            return False
+        if origin is Literal:
+            return old == new and all(type(value) in PLAIN for value in parts)
+        if origin is frozenset:
+            return old == new and _has_no_class(old)
+        if origin is set and not all(_has_no_class(part) or _is_enum(part) for part in parts):
+            return False
+        if origin in (list, dict, tuple, set, Union):
+            return all(map(self.keeps, parts, others))
+        if old is Ellipsis or old in IMMUTABLE:
+            return old is new
+        if origin is not None or not isinstance(old, type) or not isinstance(new, type):
+            return False
+        if old in self.classes:
+            return self.classes[old] is new
+        self.classes[old] = new
+        if _is_enum(old) and _is_enum(new):
+            return _values(old) <= _values(new)
+        return old.__name__ == new.__name__ and self._keeps_fields(old, new)
+
+    def _keeps_fields(self, old: type, new: type) -> bool:
+        if not _runs_no_code(old) or not _runs_no_code(new):
+            return False
+        before, after = (get_type_hints(cls, include_extras=True) for cls in (old, new))
+        kept = _defaults(old).keys()
+        defaults = _defaults(new)
+        fields = list[Field]()
+        for name, default in defaults.items():
+            hint = after[name]
+            if name in kept and self.keeps(before[name], hint):
+                fields.append((name, _has_no_class(hint)))
+            elif name not in kept and _is_exact_default(default, hint):
+                fields.append((name, True, default))
+            else:
+                return False
+        self.fields[old] = tuple(fields)
+        return kept <= defaults.keys()
+
+
+def _bare(hint: Any) -> Any:
+    """The type of the values: without notes or a NewType, and a union of classes as it was written."""
+    if is_tagged_union(hint):
+        return cast(Any, Union)[hint.alternatives]
+    if isinstance(hint, NewType):
+        return _bare(hint.__supertype__)
+    return _bare(hint.__origin__) if get_origin(hint) is Annotated and not dict_hint(hint) else hint
+
+
+def _bounds(hint: Any) -> list[tuple[str, object]]:
+    """What the decoder checks besides the type. It ignores the constraints of other libraries."""
+    if isinstance(hint, NewType):
+        return _bounds(hint.__supertype__)
+    if get_origin(hint) is not Annotated:
+        return []
+    notes = (note for note in hint.__metadata__ if isinstance(note, msgspec.Meta))
+    named = ((name, getattr(note, name)) for note in notes for name in BOUNDS)
+    return [bound for bound in named if bound[1] is not None] + _bounds(hint.__origin__)
+
+
+def _origin(hint: Any) -> Any:
+    origin = get_origin(hint)
+    return Union if origin is UnionType else origin
+
+
+def _has_no_class(hint: Any) -> bool:
+    hint = _bare(dict_hint(hint) or hint)
+    if get_origin(hint) in (*CONTAINERS, set, frozenset):
+        return all(map(_has_no_class, get_args(hint)))
+    return hint is Ellipsis or hint in IMMUTABLE or get_origin(hint) is Literal
+
+
+def _is_enum(hint: Any) -> bool:
+    return isinstance(hint, type) and issubclass(hint, Enum) and not issubclass(hint, Flag)
+
+
+def _values(enum: Any) -> set[tuple[type, object]]:
+    return {(member.value.__class__, member.value) for member in enum}
+
+
+def _runs_no_code(cls: type) -> bool:
+    if not is_record(cls) or any(hasattr(cls, hook) for hook in (*HOOKS, "__attrs_pre_init__")):
+        return False
+    return not attrs.has(cls) or all(field.validator is None for field in attrs.fields(cls))
+
+
+def _defaults(cls: type) -> dict[str, object]:
+    fields = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
+    return {field.name: field.default for field in fields}

@@ -1,0 +1,65 @@
+"""Gives a migration the members of enums and the items of NamedTuples by name.
+
+Both are stored by number or by position, which may mean something else to the new build.
+"""
+
+from collections.abc import Iterator
+from enum import Enum, Flag
+from typing import Any
+
+from ...codec.former_names import former_names_of
+
+
+def namesake(member: Enum, heir: Any) -> Enum | None:
+    """The member of the enum `heir` that means the same; None if there is none. A text spells out
+    its meaning, so such a member may also have a name that is new."""
+    old: Any = type(member)
+    for name in _names_of(member):
+        if name in heir.__members__:
+            return heir[name]
+    if isinstance(member, Flag) and issubclass(heir, Flag) and len(member) != 1:
+        parts: list[Any] = [namesake(part, heir) for part in member]
+        return None if None in parts else heir(sum({part.value for part in parts}))
+    holder = _declared_with(member.value, heir)
+    is_renamed = holder is not None and old.__members__.keys().isdisjoint(_names_of(holder))
+    return holder if is_renamed and type(member.value) is str else None
+
+
+def holder_of(value: object, enum: Any) -> Enum | None:
+    """The member as which an enum would read this value."""
+    try:
+        return enum(value)
+    except ValueError:
+        return None
+
+
+def would_misread(member: Enum, enum: Any) -> bool:
+    """Whether an enum has a member's name, and reads its value as another member."""
+    right = namesake(member, enum)
+    return right is not None and _declared_with(member.value, enum) not in (None, right)
+
+
+def new_field_names(old: Any, heir: Any) -> list[str | None]:
+    """For each field of a NamedTuple, the one of `heir` that takes its value, if any."""
+    heirs = {
+        former: name
+        for name in heir._fields
+        for former in (name, *former_names_of(heir).get(name, ()))
+    }
+    return [heirs.get(name) for name in old._fields]
+
+
+def would_misplace(old: Any, other: Any) -> bool:
+    """Whether another NamedTuple has a field of this one at another position."""
+    names = enumerate(new_field_names(old, other))
+    return any(name is not None and other._fields.index(name) != at for at, name in names)
+
+
+def _declared_with(value: object, enum: Any) -> Enum | None:
+    """Unlike `holder_of`, it runs no `_missing_`."""
+    return next((each for each in enum.__members__.values() if each.value == value), None)
+
+
+def _names_of(member: Enum) -> Iterator[str]:
+    """Yield its name, and then its aliases."""
+    return (name for name, each in type(member).__members__.items() if each is member)

@@ -1,0 +1,512 @@
+"""Converts the actors for another build in small slices, while the active build goes on serving.
+
+This only makes `build_change.convert` faster: at the switch, the copy holds exactly what that would
+make of the final state. It is not replicated, and a replica may begin or abandon it at any time.
+
+The copy of each type holds the oldest actors, in their order of creation, and each slice adds the
+next ones. Commits mark the actors that they change or delete, and later slices convert those again.
+The copy shares nothing mutable with the state. A huge actor would be a pause in any slice, so it is
+left for the switch, where its unchanged fields are moved and not copied.
+"""
+
+import decimal
+from collections.abc import Callable, Generator, Iterable
+from contextlib import AbstractContextManager, contextmanager
+from itertools import accumulate, islice
+
+import attrs
+import msgspec
+from attrs import Factory, define, frozen
+
+from ... import _native
+from ...app import App
+from ...errors import ActorsError, BuildRefused, IndexViolated
+from ...indexes import indexes
+from ...limits import Limits
+from ...machine import adoption
+from ...machine_state.state import State
+from ...protocol.build_record import BuildRecord
+from ...protocol.failure import describe_error
+from ...protocol.rules import Rules
+from ...schema.routes import ActorType
+from ...snapshot import reader, writer
+from ...table import Table
+from ..judge_protocol import Judge
+from ..judges import try_upcasters
+from ..predicting.refusal_reasons import RefusalReasons
+from . import build_change
+from .build_change import Actors, Indexes
+from .findings import Check, Findings, Instances, converting
+from .kept_types import Plan, plans_for
+
+VALUES_PER_ACTOR = 16
+"""A slice is measured in actors. One with more fields and items than this counts as several."""
+HUGE_VALUES = 50_000
+"""An actor with this many fields and items would take several slices' time to copy."""
+SMALL_ACTORS = 1_000
+"""Fewer actors than this, with fewer than HUGE_VALUES in all, are converted faster than a slice is
+arranged."""
+STEP_MAX = 256
+"""The most actors between two looks at the clock. A step through the writer has a high fixed cost."""
+UPCAST_STEP_MAX = 8
+"""Replaces STEP_MAX if upcasters run, since they may be far slower for some actors than for others."""
+SWITCH_SLICE = 4_096
+"""The switch converts this many actors at a time, which bounds the memory for their encodings."""
+
+
+def is_worthwhile(app: App, state: State, build: bytes) -> bool:
+    """Whether the state can be prepared for this build, and is large enough to need it. Replicas may
+    disagree about a quarantined actor, and older rules do not tell which actors change."""
+    if state.quarantined or not build_change.is_exact(state, build):
+        return False
+    return is_large(app, state)
+
+
+def is_large(app: App, state: State) -> bool:
+    """Whether clients would notice one uninterrupted pass over all actors."""
+    sizes = (
+        _native.count_values(app.shapes.classes[app.actor_types[id].cls], instance, HUGE_VALUES)
+        for id, instances in state.actors.items()
+        for instance in instances.values()
+    )
+    return state.actors_count >= SMALL_ACTORS or any(
+        total >= HUGE_VALUES for total in accumulate(sizes)
+    )
+
+
+@frozen
+class Prepared:
+    """What a preparation contributes to the switch."""
+
+    actors: dict[int, Actors] = Factory(dict[int, Actors])
+    """The converted actors, by type."""
+    findings: dict[int, Findings] = Factory(dict[int, Findings])
+    """What the judge's checks have found in those actors, by type."""
+
+
+@define(eq=False)
+class Copy:
+    """The actors of one type, as the new build reads them.
+
+    Between entries, these invariants hold, and `check` asserts them:
+
+    - Apart from those in `deleted`, `instances` has the first keys of `source`, in the same order.
+    - `huge` has exactly the keys whose actor is a placeholder.
+    - The findings of `checker` are only about keys in `instances`.
+    """
+
+    new: ActorType
+    source: Instances
+    """The live actors of the active build."""
+    old_shape: _native.Shape
+    shape: _native.Shape
+    plans: dict[type, Plan] | None
+    """How the actors take their new classes; None if they have to pass through `recode`."""
+    recode: Callable[[Instances], Instances]
+    indexes: dict[str, _native.Index]
+    """The indexes that cannot be taken over from the old build."""
+    checker: Check | None
+    """Examines each actor before it is converted, if its class has changed in a risky way."""
+    instances: Instances = Factory(Instances)
+    """The converted actors. Each one in `huge` has the placeholder 0, which keeps its position."""
+    changed: Table[bytes, None] = Factory(Table[bytes, None])
+    """The actors that commits have changed since they were converted."""
+    deleted: Table[bytes, None] = Factory(Table[bytes, None])
+    """The actors that commits have deleted. Their keys may be in use again."""
+    huge: set[bytes] = Factory(set[bytes])
+    """The actors that are left for the switch. Besides the huge ones, these are actors of any size
+    that the checker has refused: they have no converted form, so they need a placeholder too. If a
+    command corrects such an actor, a later slice converts it and takes it out of this set."""
+    suspects: set[bytes] = Factory(set[bytes])
+    """The actors that have had the unique value of another."""
+    _step: int = 1
+    """How many actors to convert before the next look at the clock. It adapts to their cost."""
+
+    def check(self) -> None:
+        """Assert the invariants. This looks at every actor, so only tests call it."""
+        copied = [key for key in self.instances if key not in self.deleted]
+        assert copied == list(islice(self.source, len(copied)))
+        assert self.huge == {key for key, actor in self.instances.items() if type(actor) is int}
+        if self.checker is not None:
+            tables = self.checker.findings.tables
+            assert all(key in self.instances for table in tables for key in table)
+
+    @property
+    def backlog(self) -> int:
+        """About how many actors are left to do; 0 only if none is."""
+        return self.uncopied + len(self.changed) + len(self.deleted)
+
+    @property
+    def uncopied(self) -> int:
+        """About how many actors have not been converted even once."""
+        return abs(len(self.source) - len(self.instances))
+
+    def advance_in_steps(self, budget: int, is_late: Callable[[], bool]) -> int:
+        """Like `advance`, but look at the clock between steps. The first step is always taken, so
+        that no type starves behind a slow one."""
+        while budget > 0 and self.backlog:
+            step = min(self._step, budget)
+            budget -= step - self.advance(step)
+            if is_late():
+                self._step = max(1, self._step // 2)
+                break
+            self._step = min(2 * self._step, self._step_max)
+        return budget
+
+    @property
+    def _step_max(self) -> int:
+        if self.checker is not None and self.checker.converts:
+            return UPCAST_STEP_MAX
+        return STEP_MAX
+
+    def advance(self, budget: int) -> int:
+        """Do about this many actors. Returns what is left of that budget."""
+        if self.deleted:
+            budget -= self._delete(list(islice(self.deleted, budget)))
+        if budget > 0:  # Without deletions to do, the last actor in the copy is in the state too.
+            last = next(reversed(self.instances), None)
+            budget -= self._convert(_native.keys_after(self.source, last, budget), budget)
+        if budget > 0 and len(self.instances) == len(self.source):
+            budget -= self._convert(list(islice(self.changed, budget)), budget)
+        return budget
+
+    def _delete(self, keys: list[bytes]) -> int:
+        self._unindex(keys)
+        self._forget_findings(keys)
+        for key in keys:
+            for table in (self.instances, self.changed, self.deleted):
+                table.pop(key, None)
+        self.huge.difference_update(keys)
+        self.suspects.difference_update(keys)
+        return len(keys)
+
+    def _convert(self, keys: list[bytes], budget: int) -> int:
+        """Convert as many of these as the budget allows. Returns their cost."""
+        chosen: list[bytes] = []
+        ordinary = Instances()
+        cost = 0
+        for key in keys:
+            instance = self.source[key]
+            values = _native.count_values(self.old_shape, instance, HUGE_VALUES)
+            chosen.append(key)
+            if values < HUGE_VALUES:
+                ordinary[key] = instance
+            cost += 1 + values // VALUES_PER_ACTOR
+            if cost >= budget:
+                break
+        if chosen:
+            self._forget_findings(chosen)  # An actor may have become huge.
+            converted = self._converted(ordinary, moves=False)
+            self.shape.track(converted, True)
+            self._put(chosen, converted)
+        return cost
+
+    def _converted(self, batch: Instances, *, moves: bool) -> Instances:
+        if self.checker is not None:
+            batch = self.checker.examine(batch)
+            if self.checker.converts:
+                return batch
+        if self.plans is not None:
+            return _native.convert_instances(batch, self.plans, moves)
+        return self.recode(batch) if batch else batch
+
+    def _put(self, keys: list[bytes], converted: Instances) -> None:
+        """Store converted actors. If an index refuses a value, they stay marked for another try."""
+        self._unindex(keys)
+        self.instances.extend(keys, (converted.get(key, 0) for key in keys))
+        self.huge.difference_update(keys)
+        if len(converted) < len(keys):
+            self.huge.update(key for key in keys if key not in converted)
+        try:
+            self.suspects.update(later for _, later in self._index(converted))
+        except Exception:
+            self.changed.update(dict.fromkeys(keys))
+            raise
+        if self.changed:
+            for key in keys:
+                self.changed.pop(key, None)
+
+    def _forget_findings(self, keys: list[bytes]) -> None:
+        if self.checker is not None:
+            self.checker.findings.forget(keys)
+
+    def _some(self, keys: Iterable[bytes]) -> Instances:
+        return Table((key, self.instances[key]) for key in keys if key in self.instances)
+
+    def _index(self, batch: Instances) -> list[tuple[bytes, bytes]]:
+        return [pair for index in self.indexes.values() for pair in index.update(batch, True)]
+
+    def _unindex(self, keys: list[bytes]) -> None:
+        if self.indexes and (batch := self._some(keys)):
+            for index in self.indexes.values():
+                index.update(batch, False)
+
+    def duplicates(self) -> Instances:
+        """Some actors that break a unique index; empty if there are none. Call it without a backlog."""
+        while suspects := list(islice(self.suspects, indexes.DUPLICATES_SHOWN_MAX)):
+            if pairs := self._index(self._some(suspects)):
+                return self._some(key for pair in pairs for key in pair)
+            self.suspects.difference_update(suspects)
+        return Instances()
+
+    def finish(self) -> None:
+        """Do all that is left. From now on, the copy may share containers with the state."""
+        while self.backlog:
+            left = self.advance(SWITCH_SLICE)
+            assert left < SWITCH_SLICE, "the copy has lost track of an actor"
+        keys = list(self.huge)
+        self._put(keys, self._converted(Table((key, self.source[key]) for key in keys), moves=True))
+        self.huge.update(keys)
+
+    def result(self) -> Actors:
+        """The copy, once it is finished."""
+        return Actors(self.instances, self.indexes, untracked=self._some(self.huge))
+
+
+@define(eq=False)
+class Preparation:
+    """The preparation of one state for one build."""
+
+    old: App
+    new: App
+    """Both Apps have the ids that the log has, or will have at the switch."""
+    state: State
+    build: bytes
+    limits: Limits
+    old_indexes: Indexes
+    judge: Judge | None
+    load: reader.LoadBuild
+    reasons: RefusalReasons | None
+    """With these, a failure waits until each type was examined, and then lists all reasons."""
+    copies: dict[int, Copy] = Factory(dict[int, Copy])
+    failure: str = ""
+    """Why the last slice could not go on."""
+    _errors: dict[int, Exception] = Factory(dict[int, Exception])
+    """Why the copies of some types have stopped, while that failure waits."""
+    _is_checked: bool = False
+    _decimal_context: decimal.Context = Factory(lambda: decimal.getcontext().copy())
+    """The `decimal` context of the new build, which is loaded when the preparation begins."""
+
+    def __attrs_post_init__(self) -> None:
+        old = self.old
+        new = self.new
+        checks_defaults = self._rules.stored_values_checked
+        nothing = writer.empty(self.limits)
+        for id in sorted(old.actor_types.keys() & new.actor_types.keys()):
+            before = old.actor_types[id]
+            after = new.actor_types[id]
+            plans = plans_for(old, new, id, is_exact=True, checks_defaults=checks_defaults)
+            kept = {} if plans is None else self.old_indexes[id]
+            kept = build_change.still_valid(kept, before, after, self.state, self._rules)
+            empty = indexes.build(after, nothing, self._rules)
+            self.copies[id] = Copy(
+                after,
+                self.state.actors[id],
+                old.shapes.classes[before.cls],
+                new.shapes.classes[after.cls],
+                plans,
+                lambda batch, id=id: self._recoded(id, batch),
+                {name: index for name, index in empty.items() if name not in kept},
+                self.judge.checks.get(id) if self.judge else None,
+            )
+
+    def check(self) -> None:
+        """Assert the invariants of each copy. Only tests call this."""
+        for id, copy in self.copies.items():
+            assert copy.source is self.state.actors[id]
+            copy.check()
+
+    @property
+    def marks(self) -> dict[int, tuple[object, object]]:
+        """Where commits have to mark the actors that they change and delete, by type."""
+        return {id: (copy.changed, copy.deleted) for id, copy in self.copies.items()}
+
+    @property
+    def backlog(self) -> int:
+        """About how many actors are left to do."""
+        return sum(copy.backlog for copy in self.copies.values())
+
+    @property
+    def _rules(self) -> Rules:
+        return build_change.rules_of(self.build)
+
+    def is_for(self, app: App, build: bytes) -> bool:
+        """Whether it serves an entry with this record, which the leader has packed itself. Call it
+        with that build loaded: the record may give it another `decimal` context."""
+        return (
+            app.written is self.new.written
+            and build_change.rules_of(build) == self._rules
+            and _settings(decimal.getcontext()) == _settings(self._decimal_context)
+        )
+
+    def advance(self, budget: int, is_late: Callable[[], bool]) -> None:
+        """Do a slice between two entries: about this many actors, or fewer if time runs out."""
+        self.failure = ""
+        try:
+            with self._new_build(), self._converting():
+                self._advance(budget, is_late)
+        except MemoryError:
+            raise
+        except Exception as error:  # noqa: BLE001 (the new build's classes may raise anything)
+            self.failure = _described(error)
+            self._errors.clear()  # A command may correct the data.
+
+    def _advance(self, budget: int, is_late: Callable[[], bool]) -> None:
+        if self.reasons is not None:
+            self._advance_past_errors(self.reasons, budget, is_late)
+            return
+        if not self._is_checked:
+            self._check_code()
+            self._is_checked = True
+        # A type with few actors must not wait behind one whose backlog never ends.
+        for copy in sorted(self.copies.values(), key=lambda copy: copy.backlog):
+            budget = copy.advance_in_steps(budget, is_late)
+        for id in self.copies:
+            self._check_indexes(id)
+        if self.judge is not None and not self.backlog:
+            self.judge.judge_actors()
+
+    def _advance_past_errors(
+        self, reasons: RefusalReasons, budget: int, is_late: Callable[[], bool]
+    ) -> None:
+        assert self.judge is not None
+        hopeless = reasons.unconvertible_types()
+        ids = self.copies.keys() - self._errors.keys() - set(hopeless)
+        for id in sorted(ids, key=lambda id: (self.copies[id].backlog, id)):
+            try:
+                budget = self.copies[id].advance_in_steps(budget, is_late)
+                self._check_indexes(id)
+            except MemoryError:
+                raise
+            except Exception as error:  # noqa: BLE001 (the new build's classes may raise anything)
+                self._errors[id] = error
+        if any(self.copies[id].uncopied for id in ids - self._errors.keys()):
+            return
+        if hopeless or self._errors or not (self.backlog or self._passes(self.judge)):
+            self._refuse(reasons)
+
+    @staticmethod
+    def _passes(judge: Judge) -> bool:
+        try:
+            judge.judge_actors()
+        except BuildRefused:
+            return False
+        return True
+
+    def _refuse(self, reasons: RefusalReasons) -> None:
+        """Raise what the switch would: the judge's refusal, or else the first error."""
+        findings = {id: copy.checker.findings for id, copy in self.copies.items() if copy.checker}
+        for id, each in findings.items():  # A refusal quotes an actor, so it must still exist.
+            each.forget(list(self.copies[id].deleted))
+        errors = [error for _, error in sorted(self._errors.items())]
+        broken_indexes = [str(error) for error in errors if isinstance(error, IndexViolated)]
+        if refusal := reasons.given(findings, broken_indexes):
+            raise BuildRefused(refusal)
+        if errors:
+            raise errors[0]
+
+    def _check_indexes(self, id: int) -> None:
+        copy = self.copies[id]
+        if not copy.backlog and (duplicates := copy.duplicates()):
+            indexes.build(copy.new, self._with_only(id, duplicates), self._rules, checks=True)
+
+    def _check_code(self) -> None:
+        """Raise what the switch would raise before it looks at any actor."""
+        judge = self.judge
+        try_upcasters(self.old, self.new, self._rules)
+        state = self.state
+        if judge is not None and (judge.pending or judge.may_drop):
+            # A migration may take over the timers that the new build cannot read, and an operator
+            # may drop them. The judge's state has no timers.
+            state = judge.state
+        if judge is None or judge.compares_types:
+            build_change.check_fits(self.old, self.new, state)
+        if judge is not None:
+            judge.judge_code()
+
+    def finish(self) -> Prepared:
+        """Convert what is left, at the switch and with the new build loaded. A type that has a
+        problem is left out, so that `build_change` gives the verdict."""
+        prepared = Prepared()
+        for id, copy in self.copies.items():
+            try:
+                with self._converting():
+                    copy.finish()
+            except MemoryError:
+                raise
+            except Exception:  # noqa: BLE001, S112 (the new build's classes may raise anything)
+                continue
+            if not copy.duplicates():
+                prepared.actors[id] = copy.result()
+                if copy.checker is not None:
+                    prepared.findings[id] = copy.checker.findings
+        return prepared
+
+    def _with_only(self, id: int, instances: Instances) -> State:
+        return attrs.evolve(self.state, actors={id: instances}, build=self.build)
+
+    def _recoded(self, id: int, batch: Instances) -> Instances:
+        """Some actors, written and read as in a snapshot."""
+        heir = build_change.heir_of(self.new, self.state, self.build)
+        records = writer.actor_records(self.old, self._with_only(id, batch), id, heir)
+        converted = self._with_only(id, Instances())
+        reader.read_actors(self.new, converted, records)
+        adoption.adopt_upgraded(self.new, converted)
+        return converted.actors[id]
+
+    @contextmanager
+    def _new_build(self) -> Generator[None]:
+        """In this block, the new build's modules and settings replace those of the active one."""
+        active = BuildRecord.read(self.state.build)
+        record = BuildRecord.read(self.build)
+        assert active is not None and record is not None
+        try:
+            self.load(record)
+            # How often an upcaster runs must leave no trace in it.
+            with decimal.localcontext(self._decimal_context):
+                yield
+        finally:
+            self.load(active)
+
+    def _converting(self) -> AbstractContextManager[None]:
+        if self.judge is not None:
+            return self.judge.converting()
+        schema = msgspec.json.decode(self.old.schema_json())
+        return converting(schema, self._rules, sorts_sets=self.old.sorts_sets(self._rules))
+
+
+def _described(error: Exception) -> str:
+    return str(error) if isinstance(error, ActorsError) else describe_error(error)
+
+
+def _settings(context: decimal.Context) -> tuple[object, ...]:
+    """The settings of a `decimal` context, without the flags that computations raise."""
+    limits = context.prec, context.Emin, context.Emax, context.clamp
+    return *limits, context.rounding, context.capitals, dict(context.traps)
+
+
+@define(eq=False)
+class Leftovers:
+    """Actors and indexes that nothing uses any more. Freeing them all at once would be a pause."""
+
+    _waiting: list[tuple[Instances, Iterable[_native.Index]]] = Factory(
+        list[tuple[Instances, Iterable[_native.Index]]]
+    )
+
+    def __bool__(self) -> bool:
+        return bool(self._waiting)
+
+    def add(self, instances: Instances, their_indexes: Iterable[_native.Index]) -> None:
+        """Queue these actors, and the indexes that refer to them, to be freed."""
+        self._waiting.append((instances, their_indexes))
+
+    def free(self, count: int) -> None:
+        """Free up to this many actors."""
+        instances, their_indexes = self._waiting[-1]
+        keys = _native.keys_after(instances, None, count)
+        batch = Instances()
+        batch.extend(keys, map(instances.pop, keys))
+        for index in their_indexes:
+            index.update(batch, False)
+        if not instances:
+            self._waiting.pop()

@@ -1,0 +1,73 @@
+"""Takes the fields that a build has lost out of the stored effects and wills.
+
+A worker refuses an effect with an unknown field, and so does the machine for a will, because newer code
+must have meant something by it. Once the judge has accepted the loss, that must not hold them up.
+"""
+
+from typing import TypeVar
+
+import msgspec
+from attrs import evolve
+
+from ...machine_state.pending_effects import PendingEffect, decode_effect
+from ...machine_state.state import State
+from ...post import EncodedCommand
+from ...schema.field_compatibility import Schema, names_of
+
+M = TypeVar("M", PendingEffect, EncodedCommand)
+Removed = dict[tuple[int, int], set[str]]
+"""The names of the fields that are gone, by the id and the version of their message."""
+
+
+def strip_removed_fields(state: State, old: Schema, new: Schema) -> None:
+    """Rewrite the messages of a state that the build with the schema `new` has taken over."""
+    removed = _removed_fields(old, new)
+    if not removed:
+        return
+    timers = state.timers
+    effects = {id for actor in new["actors"].values() for id in actor.get("results", ())}
+    if changed := effects.intersection(id for id, _ in removed):
+        for id in timers.effects.timers_holding(changed):
+            timer = timers.by_id[id]
+            if effect := _stripped(decode_effect(timer.body), removed):
+                timers.restore(evolve(timer, body=msgspec.msgpack.encode(effect)))
+    for owner in state.wills.by_owner.values():
+        # Adding a will moves it to the end, so all of them are added again to keep their order.
+        wills = [(command, _stripped(command, removed)) for command in owner.commands]
+        if any(stripped for _, stripped in wills):
+            for command, stripped in wills:
+                state.wills.add(
+                    owner.owner,
+                    owner.caller,
+                    stripped or command,
+                    owner.deadline_ns,
+                    is_admitted=owner.has_admitted(command),
+                )
+
+
+def _removed_fields(old: Schema, new: Schema) -> Removed:
+    removed: Removed = {}
+    for id, was in old["messages"].items():
+        now = new["messages"].get(id, was)
+        if now != was and now["version"] == was["version"] and (gone := _names(was) - _names(now)):
+            removed[int(id), was["version"]] = gone
+    return removed
+
+
+def _names(message: Schema) -> set[str]:
+    return {name for field in message["fields"] for name in names_of(field)}
+
+
+def _stripped(message: M, removed: Removed) -> M | None:
+    """The message without the removed fields; None if it has none of them."""
+    gone = removed.get((message.message_id, message.version))
+    if gone is None:
+        return None
+    try:
+        fields = msgspec.msgpack.decode(message.body, type=dict[str, msgspec.Raw])
+    except msgspec.DecodeError, UnicodeError, RecursionError:  # A will holds what a client sent.
+        return None
+    if gone.isdisjoint(fields):
+        return None
+    kept = {name: value for name, value in fields.items() if name not in gone}
+    return evolve(message, body=msgspec.msgpack.encode(kept))

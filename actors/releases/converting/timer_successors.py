@@ -1,0 +1,139 @@
+"""Finds the timers that migrations set in place of those from `take_timers`, and passes on their causes
+(machine_state/timer_causes.py).
+
+A wrong guess would give one payment the key of another, so equal deadlines prove nothing. A new timer
+succeeds a taken one in two cases:
+
+- It was set with the very object that is the taken timer's `due`, `cron` or `every`.
+- It was only moved to another time: it has the same actor and the same message.
+
+If a timer has several successors and exactly one is still the same call, that one keeps the keys.
+"""
+
+from collections.abc import Iterable, Iterator
+
+from attrs import Factory, define, evolve
+
+from ... import _native
+from ...context import hash_of
+from ...machine_state.timer_causes import cause_of, with_cause
+from ...machine_state.timers import Timer, Timers
+from ...migration import FormerTimer
+from .former_timers import PendingTimer
+
+Call = tuple[int, bytes, int, bytes, bool]
+"""A timer's actor type, key, message id and body, and whether it recurs."""
+
+
+@define(eq=False)
+class TimerSuccessors:
+    """Follows the migrations of one upgrade, and changes nothing before they have been committed."""
+
+    _timers: Timers
+    """The timers of the new build."""
+    _first_new_id: int
+    _taken: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
+    """The taken timers, by id."""
+    _by_time: dict[int, FormerTimer] = Factory(dict[int, FormerTimer])
+    """What the migrations were given, by the address of each of its times. This keeps them alive."""
+    _predecessors: dict[int, int] = Factory(dict[int, int])
+    """For each timer that was set with one of those times, the id of the taken timer."""
+
+    def note_taken(self, taken: PendingTimer, described: FormerTimer) -> FormerTimer:
+        """Record that a migration takes this timer, and return the description to give to it."""
+        if described.cron:  # Many schedules may share one string, so each gets a copy.
+            described = evolve(described, cron=described.cron.encode().decode())
+        self._taken[described.id] = taken
+        for time in described.due, described.cron, described.every:
+            if time is not None:
+                self._by_time[id(time)] = described
+        return described
+
+    def note_set(self, timer_id: int, time: object) -> None:
+        """Record that a migration has set a timer, with this as its `at`, `cron` or `every`."""
+        if described := self._by_time.get(id(time)):
+            self._predecessors[timer_id] = described.id
+            _native.on_rollback(self._predecessors.pop, timer_id)
+
+    def replaced_schedules(self) -> set[int]:
+        """The ids of the new timers that were set with one of the times of a taken schedule."""
+        return {new for new, old in self._predecessors.items() if self._taken[old].schedule}
+
+    def pass_on_causes(self) -> None:
+        """Give each successor the cause of its predecessor."""
+        by_id = self._timers.by_id
+        # A call that was rolled back has not cancelled what it took.
+        successors = {old_id: list[Timer]() for old_id in self._taken if old_id not in by_id}
+        for new_id, old_id in self._predecessors.items():
+            if new_id in by_id and old_id in successors:
+                successors[old_id].append(by_id[new_id])
+        for old, new in self._moved(self._may_have_moved(successors)):
+            successors[old.timer.id].append(new)
+        for old_id, found in successors.items():
+            self._pass_on(self._taken[old_id], found)
+
+    def _may_have_moved(self, successors: dict[int, list[Timer]]) -> Iterator[PendingTimer]:
+        """Yield the taken timers whose own call was not set at their time again. Among equal calls,
+        those that have no successor at all take precedence."""
+        unmatched = [self._taken[old_id] for old_id, found in successors.items() if not found]
+        yield from unmatched
+        unmatched_calls = set(map(_taken_call, unmatched))
+        for old_id, found in successors.items():
+            old = self._taken[old_id]
+            if _taken_call(old) not in unmatched_calls and not self._same_calls(old, found):
+                yield old
+
+    def _same_calls(self, old: PendingTimer, successors: list[Timer]) -> list[Timer]:
+        return [new for new in successors if self._new_call(new) == _taken_call(old)]
+
+    def _new_call(self, new: Timer) -> Call:
+        return _call_of(new, recurs=new.id in self._timers.schedules)
+
+    def _moved(self, taken: Iterable[PendingTimer]) -> Iterator[tuple[PendingTimer, Timer]]:
+        """Pair these timers with the new ones that differ only in their time."""
+        before: dict[Call, list[PendingTimer]] = {}
+        for old in sorted(taken, key=lambda old: (old.due_ns, old.timer.id)):
+            before.setdefault(_taken_call(old), []).append(old)
+
+        after: dict[Call, list[Timer]] = {}
+        for owner in {call[:2] for call in before}:
+            for new in self._timers.of_actor(*owner):
+                if new.id >= self._first_new_id and new.id not in self._predecessors:
+                    after.setdefault(self._new_call(new), []).append(new)
+
+        for call, old_timers in before.items():
+            new_timers = sorted(after.get(call, ()), key=lambda new: (new.deadline_ns, new.id))
+            if len(new_timers) == len(old_timers):  # Otherwise, nothing says which is which.
+                yield from zip(old_timers, new_timers, strict=True)
+
+    def _pass_on(self, old: PendingTimer, successors: list[Timer]) -> None:
+        original = cause_of(old.timer)._replace(turn_delay_ns=0, utc_offset_s=0)
+        original_due_ns = old.due_ns - original.delay_ns
+        same_calls = self._same_calls(old, successors)
+        for number, new in enumerate(successors):
+            cause = original._replace(delay_ns=self._delay_ns(new, original_due_ns))
+            if len(successors) > 1 and same_calls != [new]:
+                # The timer was split. This part gets keys of its own, which are the same whenever
+                # this migration runs.
+                part = hash_of((original.body, number, new.key, new.body))
+                cause = cause._replace(body=part)
+            self._timers.restore(with_cause(new, cause))
+
+    def _delay_ns(self, new: Timer, original_due_ns: int) -> int:
+        delay_ns = new.deadline_ns - original_due_ns
+        schedule = self._timers.schedules.get(new.id)
+        if schedule is None:
+            return delay_ns
+        if schedule.cron:
+            return 0
+        # The interval now counts from the migration. Each run stands for the last one that the
+        # original would have had by then.
+        return delay_ns % schedule.every_ns
+
+
+def _taken_call(old: PendingTimer) -> Call:
+    return _call_of(old.timer, recurs=old.schedule is not None)
+
+
+def _call_of(timer: Timer, *, recurs: bool) -> Call:
+    return timer.actor_type, timer.key, timer.message_id, timer.body, recurs

@@ -1,0 +1,76 @@
+"""What actor_check.py has found in the actors of one type."""
+
+from collections.abc import Collection, Iterable
+from hashlib import blake2b
+from typing import Protocol
+
+from attrs import Factory, define
+
+from ... import _native
+from ...codec.integers import encode
+from ..converting.findings import Holders, Instances
+from .meanings import Problem
+
+HASH_BYTES = 7
+"""A hash of this size is an ordinary integer to a Table and to msgpack."""
+
+
+@define(eq=False)
+class Findings:
+    """What is known about the actors that were examined.
+
+    The *fingerprint* decides whether a release that raised a class's version can be rolled back.
+    No upcaster runs backwards, so that is safe only while the actors still have their old values.
+    If the upcasters changed no actor, the release stores a hash of them all in
+    `State.fingerprints`. A rollback computes that hash again, and is refused if the stored one is
+    missing or differs. XOR lets a preparation replace one actor's share when a command changes it.
+
+    Invariant: `fingerprint` is the XOR of `hashes`.
+    """
+
+    holders: Holders[Problem] = Factory(Holders[Problem])
+    """By problem."""
+    rewritten: Holders[str] = Factory(Holders[str])
+    """By field that an upcaster has returned with another value; empty unless a migration follows."""
+    hashes: Instances = Factory(Instances)
+    """If the version changes: a hash of each actor whose values are the same in both versions. It
+    covers the key, and the encoding under the higher version."""
+    fingerprint: int = 0
+
+    def add(self, key: bytes, problems: Iterable[Problem]) -> None:
+        """Record the problems of an actor."""
+        self.holders.add(key, problems)
+
+    def add_hash(self, key: bytes, instance: object) -> None:
+        """Include an actor in the fingerprint."""
+        encoded = _native.with_sorted_sets(encode, (key, instance))
+        self.hashes[key] = int.from_bytes(blake2b(encoded, digest_size=HASH_BYTES).digest())
+        self.fingerprint ^= self.hashes[key]
+
+    def forget(self, keys: Collection[bytes]) -> None:
+        """Remove the results for actors that have changed, or were deleted."""
+        for holders in self.holders, self.rewritten:
+            holders.forget(keys)
+        if self.hashes:
+            for key in keys:
+                self.fingerprint ^= self.hashes.pop(key, 0)
+
+    @property
+    def tables(self) -> list[Instances]:
+        """The parts that grow with the number of actors."""
+        return [
+            self.hashes,
+            *self.holders.values(),
+            *self.rewritten.values(),
+        ]
+
+
+class Check(Protocol):
+    """What `ActorCheck` has in common with the check of cluster version 8."""
+
+    findings: Findings
+
+    @property
+    def converts(self) -> bool: ...
+
+    def examine(self, batch: Instances) -> Instances: ...

@@ -1,0 +1,134 @@
+"""What an activation, a preparation and a migration need of the judge of a release.
+
+A judge changes nothing. It refuses the build or returns a verdict with a plan, which transfer.py carries
+out. judging/strict_judge.py and releases/frozen/version_9.py implement it, and share no rule.
+"""
+
+from collections.abc import Callable, Collection, Mapping
+from contextlib import AbstractContextManager
+from functools import cached_property
+from typing import Any, Protocol
+
+from attrs import frozen
+
+from ..app import App
+from ..context import Output
+from ..machine_state.state import AppliedMigration, FormerEventClass, FormerKeyType, State
+from ..machine_state.timers import Timer
+from ..schema.field_compatibility import Schema
+from .converting.build_change import Actors
+from .converting.findings import Check
+from .report import ReleaseReport
+
+GiveUp = tuple[Callable[[State, Any], None], Any]
+"""A thing that the new build must not decode, after the function that sees to that."""
+
+
+@frozen
+class Plan:
+    """What has to leave the state, so that the new build can load it."""
+
+    unreadable_timers: list[Timer]
+    """A migration may take them. The others end with the old build."""
+    dropped_types: Collection[int]
+    """The actor types that end with the old build."""
+    schemas_to_strip: tuple[Schema, Schema] | None
+    """The arguments for converting/removed_fields.py, under the rules that call for it."""
+
+
+@frozen
+class Verdict:
+    """A judge's consent to a build. Its migrations can still have it refused."""
+
+    plan: Plan
+    converted: dict[int, Actors]
+    """The actors that the checks have converted, by type, so that no upcaster runs again."""
+    dropped: list[str]
+    """What is lost by the operator's consent."""
+    given_up: list[str]
+    """What can no longer be retried or read, and needs no consent."""
+    give_ups: list[GiveUp]
+    """The things of both kinds, apart from timers."""
+
+
+@frozen
+class Records:
+    """What the new state notes for the judges of later releases. `State` documents these names."""
+
+    fingerprints: dict[int, int]
+    former_events: tuple[FormerEventClass, ...]
+    former_keys: tuple[FormerKeyType, ...]
+    migrations: dict[str, AppliedMigration]
+
+
+@frozen
+class MigrationRun:
+    """What the migrations of one release have done, before their transaction commits."""
+
+    state: State
+    """The state of the new build, with their changes."""
+    outputs: list[Output]
+    seen: Mapping[int, Collection[bytes]]
+    """The keys of the actors that `former` was called for, by actor type."""
+    replaced_schedules: set[int]
+    """The ids of the new timers that were set with one of the times of a taken schedule."""
+
+
+class Judge(Protocol):
+    """Decides whether the App `new` may take over from `old`. Both have the ids of the log."""
+
+    old: App
+    new: App
+    state: State
+    """The state as the old build has left it."""
+    may_drop: bool
+    """Whether an operator has consented to the loss of values."""
+
+    @property
+    def pending(self) -> list[str]:
+        """The migrations that are to run, in their order."""
+        ...
+
+    @property
+    def compares_types(self) -> bool:
+        """Whether the new build must read all that the old types allow, and not only what is stored."""
+        ...
+
+    @cached_property
+    def checks(self) -> Mapping[int, Check]:
+        """The checks of the actor types whose values could be harmed, by id."""
+        ...
+
+    def loses_within(self, actor_type: int, field: str) -> bool:
+        """Whether a field of a class that keeps its version is gone, or something within it is."""
+        ...
+
+    def converting(self) -> AbstractContextManager[None]:
+        """The setting in which the new build's upcasters and decoders run."""
+        ...
+
+    def judge(self, prepared: Mapping[int, Any]) -> Verdict:
+        """Raises an ActorsError if the build must not take over. `prepared` has the findings of the
+        checks that a preparation has run; those types are not examined again."""
+        ...
+
+    def judge_code(self) -> None:
+        """The part of `judge` that looks at no actor."""
+
+    def judge_actors(self) -> None:
+        """The part of `judge` that follows from the findings of `checks`, once they are complete."""
+
+    def judge_migrations(self, run: MigrationRun) -> list[str]:
+        """Return what else is lost. Raises BuildRefused if the migrations must be rolled back."""
+        ...
+
+    def plan(self) -> Plan:
+        """The plan without a verdict, for a tool that loads the state whatever is lost."""
+        ...
+
+    def records(self, state: State) -> Records | None:
+        """What the new state has to note, once all else is done; None under rules that note nothing."""
+        ...
+
+    def report_drops(self, report: ReleaseReport) -> None:
+        """Fill in what the release drops, as far as `judge` has come."""

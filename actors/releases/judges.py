@@ -1,0 +1,87 @@
+"""Chooses the judge of a release.
+
+the incoming build has cluster version 16 or later         judging/strict_judge.py
+or it has version 10 or later, and `strict_releases=True`  judging/strict_judge.py
+otherwise, if either build has version 9 or later          releases/frozen/version_9.py
+otherwise                                                  releases/frozen/version_8.py
+
+Most restarts need no judge, but all are imported at the start: by the time that an operator rolls
+back, another leftfold may have been installed over this one.
+"""
+
+from collections.abc import Collection
+
+from ..app import App
+from ..machine_state.state import State
+from ..protocol.build_record import BuildRecord
+from ..protocol.rules import NEWEST, Rules
+from .converting.build_change import rules_of
+from .converting.former_timers import FormerTimers
+from .frozen.version_8 import Version8Handover
+from .frozen.version_9 import Handover
+from .inspecting import upcaster_trials
+from .judging.build_pair import BuildPair
+from .judging.class_traits import classes_with_code
+from .judging.stored_classes import changed_classes
+from .judging.strict_judge import StrictJudge
+from .transfer import Transfer
+
+NEWEST_RULES = Rules(NEWEST)
+
+
+def transfer_for(
+    old: App,
+    new: App,
+    state: State,
+    rules: Rules = NEWEST_RULES,
+    *,
+    is_rollback: bool = False,
+    is_rollout: bool = False,
+    may_drop: bool = False,
+    dropped_classes: Collection[str] = (),
+) -> Transfer:
+    """A transfer, with the judge of whether `new` may take over under `rules`. Both Apps have the ids
+    of the log."""
+    timers = FormerTimers(state)
+    if new.is_strict_under(rules):
+        is_compared = compares_values(state, rules)
+        builds = BuildPair(
+            old,
+            new,
+            rules,
+            is_rollback=is_rollback,
+            compares_values=is_compared,
+            is_rollout=is_rollout,
+        )
+        return Transfer(StrictJudge(builds, state, may_drop, dropped_classes), timers)
+    checks_values = rules.stored_values_checked or rules_of(state.build).stored_values_checked
+    frozen = Handover if checks_values else Version8Handover
+    judge = frozen(old, new, state, timers, is_rollback, may_drop, dropped_classes, rules)
+    return Transfer(judge, timers)
+
+
+def goes_back(record: BuildRecord, state: State) -> bool:
+    """Whether this build is the one that was active before."""
+    previous = BuildRecord.read(state.previous_build)
+    if previous is None:
+        return False
+    name = previous.name_beside(BuildRecord.read(state.build))
+    return record == previous or record.is_called(name)
+
+
+def compares_values(state: State, rules: Rules) -> bool:
+    """Whether that rule holds when a build with these rules takes over. A rollback has it too if
+    only the outgoing build does."""
+    return rules.values_compared or rules_of(state.build).values_compared
+
+
+def cache_changed_classes(old: App, new: App) -> None:
+    """Find the classes that differ, so that no client waits while the judge of `new` does."""
+    changed_classes(old, new)
+    classes_with_code(new)
+
+
+def try_upcasters(old: App, new: App, rules: Rules) -> None:
+    """The first of the frozen verdicts, which is older than any judge. Raises UpcastFailed."""
+    if not new.is_strict_under(rules):
+        upcaster_trials.try_upcasters(old, new, rules)

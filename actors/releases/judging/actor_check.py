@@ -1,0 +1,160 @@
+"""Applies class_change.py to the actors of one type, and keeps count of what it finds.
+
+If the version changes, a rename is undone, or loading could change a value, the check converts the
+actors too. Each upcaster and hook then runs once for an actor, and what is judged is the very result
+that is kept.
+"""
+
+from contextlib import suppress
+
+from attrs import Factory, define, evolve
+
+from ...app import App
+from ...codec.former_names import renamer_for
+from ...codec.integers import decode_any, encode
+from ...errors import SnapshotRefused
+from ...machine import adoption
+from ...protocol.entry_rules import RUNNING_ENTRY
+from ...schema.routes import ActorType
+from ...snapshot.writer import named
+from ...versions import Fields
+from ..converting.findings import Instances
+from ..converting.rewritten_fields import RewrittenFields
+from .class_change import DECODER_HARMS, ClassChange
+from .declarations import Problem
+from .findings import Findings
+from .inventory import Harm
+from .key_check import KeyCheck
+from .load_check import Examples, LoadCheck
+
+
+@define(eq=False)
+class ActorCheck:
+    """The check of one actor type whose class has changed."""
+
+    old: ActorType
+    new: ActorType
+    new_app: App
+    change: ClassChange
+    keys: KeyCheck | None
+    rewritten: RewrittenFields | None
+    """None unless a migration follows."""
+    loading: LoadCheck | None
+    """None before cluster version 11, where an actor that cannot be read also ends the check."""
+    findings: Findings = Factory(Findings)
+    examples: Examples = Factory(Examples)
+    """The examples from the actor that was last found to have each problem."""
+
+    @property
+    def converts(self) -> bool:
+        """Whether `examine` returns actors of the new class."""
+        return self.old.version != self.new.version or bool(self.change.renames) or self._compares
+
+    @property
+    def _compares(self) -> bool:
+        return self.loading is not None and self.loading.is_needed
+
+    @property
+    def unreadable(self) -> Problem:
+        """The problem of the actors for which an upcaster or the decoder raises."""
+        return Problem(self.new.name, "", "cannot be read", Harm.UNREADABLE)
+
+    def example_of(self, problem: Problem, key: bytes, instance: object) -> str:
+        """What a problem does to one of its actors; empty if the problem itself says that. Call it
+        within `converting`."""
+        again = evolve(self, findings=Findings(), examples={})
+        again.examine(Instances({key: instance}))
+        return again.examples.get(problem, "")
+
+    def examine(self, batch: Instances) -> Instances:
+        """Record the problems of these actors, and return those that the new build can take.
+        It may raise SnapshotRefused. Call it within `converting`."""
+        self.findings.forget(batch)
+        try:
+            return self._examine(batch)
+        except SnapshotRefused:
+            self.findings.forget(batch)  # The caller keeps nothing of this batch either.
+            raise
+
+    def _examine(self, batch: Instances) -> Instances:
+        passed = Instances()
+        unchanged: list[bytes] = []
+        for key, instance in batch.items():
+            if self.keys is not None:
+                self.findings.add(key, self.keys.problems_of(key))
+            try:
+                if self.new.version > self.old.version:
+                    result = self._upcast(key, instance, unchanged)
+                else:
+                    result = self._read(key, instance)
+            except MemoryError:
+                raise
+            except Exception as error:  # The app's classes may raise anything.
+                reason = f"its class {self.new.name} cannot read the stored {named(self.old, key)}: {error}"
+                if self.loading is None:
+                    raise SnapshotRefused(reason) from error
+                self._note_unreadable(key, instance, reason)
+                continue
+            if result is not None:
+                passed[key] = result
+        if self.converts and RUNNING_ENTRY.rules.hooks_keep_writes:
+            adoption.adopt_decoded(self.new_app, self.new, passed)
+        for key in unchanged:
+            self.findings.add_hash(key, passed[key])
+        return passed
+
+    def _note_unreadable(self, key: bytes, instance: object, reason: str) -> None:
+        with suppress(TypeError, ValueError, OverflowError):  # That may be what has failed.
+            problems = self.change.problems(decode_any(encode(instance)))
+            self.findings.add(key, (each for each in problems if each.harm not in DECODER_HARMS))
+        self.findings.add(key, [self.unreadable])
+        self.examples[self.unreadable] = reason
+
+    def _upcast(self, key: bytes, instance: object, unchanged: list[bytes]) -> object:
+        body = encode(instance)
+        stored = decode_any(body)
+        between: list[Fields] = []
+        upcast = self.new.versions.lift(
+            self.old.version, decode_any(body), removed=self.change.droppable, between=between
+        )
+        returned = encode(upcast)
+        converted = self.new.decode(returned)
+        results = [*between, upcast]
+        problems = self.change.problems_after(stored, results)
+        self.findings.add(key, self._with_changes(problems, returned, converted, stored))
+        if self.rewritten is not None:
+            self.findings.rewritten.add(key, self.rewritten.of(stored, results))
+        if upcast == stored:
+            unchanged.append(key)
+        return converted
+
+    def _read(self, key: bytes, instance: object) -> object | None:
+        names = self.old.versions.fields.intersection(self.change.risky_fields)
+        fields = {name: getattr(instance, name) for name in names}
+        problems = self.change.problems(decode_any(encode(fields)))
+        if self.new.version < self.old.version:
+            self.findings.add_hash(key, instance)
+        is_harmed = not all(problem.is_loss for problem in problems)
+        is_readable = not any(problem.harm in DECODER_HARMS for problem in problems)
+        if not self.converts or (is_harmed and not (self._compares and is_readable)):
+            self.findings.add(key, problems)
+            return None if is_harmed else instance
+        body = encode(instance)
+        if renamer := renamer_for(self.old.cls):
+            body = encode(renamer.renamed(decode_any(body), self._names_for_new_build))
+        converted = self.new.decode(body)
+        self.findings.add(key, self._with_changes(problems, body, converted))
+        return converted
+
+    def _with_changes(
+        self, problems: set[Problem], body: bytes, loaded: object, stored: Fields | None = None
+    ) -> set[Problem]:
+        """These problems, and those of the values that loading has changed."""
+        if self.loading is None or not self.loading.is_needed:
+            return problems
+        changes = self.loading.changes(body, loaded, stored)
+        self.examples |= changes
+        return self.loading.combined(problems, changes) if problems or changes else problems
+
+    def _names_for_new_build(self, cls: type, names: tuple[str, ...]) -> list[str]:
+        return sorted(self.change.renames.get((cls.__name__, names[0]), names[:1]))

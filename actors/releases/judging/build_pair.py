@@ -1,0 +1,92 @@
+"""The two builds of a release, and how each class differs between them."""
+
+from contextlib import AbstractContextManager
+from functools import cached_property, lru_cache
+
+import msgspec
+
+from ...app import App
+from ...message import message_versions
+from ...protocol.rules import Rules
+from ...schema.field_compatibility import Schema
+from ...versions import Versions
+from ..converting.findings import converting
+from .class_change import ClassChange
+from .class_traits import classes_with_code, equates_more
+from .declarations import Declarations
+from .stored_classes import StoredClass, StoredClasses, changed_classes
+from .unit_changes import UnitChanges
+
+
+@lru_cache(2)
+def _decoded(schema_json: bytes) -> Schema:
+    """Several steps of one release compare the same two builds, and none changes a schema."""
+    return msgspec.json.decode(schema_json)
+
+
+class BuildPair:
+    """The active App and the one that is to take over under `rules`. Both have the ids of the log."""
+
+    def __init__(
+        self,
+        old: App,
+        new: App,
+        rules: Rules,
+        *,
+        is_rollback: bool,
+        compares_values: bool,
+        is_rollout: bool = False,
+    ) -> None:
+        self.old = old
+        self.new = new
+        self.rules = rules
+        self.is_rollback = is_rollback
+        self.is_rollout = is_rollout
+        """Whether the voters offer `new`. A rollback may happen that way too, instead of by `--back`."""
+        self.compares_values = compares_values
+        """Whether the rule `values_compared` applies."""
+        self.old_classes = StoredClasses(_decoded(old.schema_json()), old)
+        self.new_classes = StoredClasses(_decoded(new.schema_json()), new)
+        self.changed = changed_classes(old, new)
+        self.removed = frozenset[str]() if is_rollback else new.removed
+        """What the new build lets go. An earlier build knows nothing of the values of a later one."""
+
+    @cached_property
+    def _sorts_sets(self) -> bool:
+        return self.old.sorts_sets(self.rules)
+
+    def converting(self) -> AbstractContextManager[None]:
+        """The setting in which the new build's upcasters and decoders run."""
+        return converting(self.old_classes.schema, self.rules, sorts_sets=self._sorts_sets)
+
+    def may_load_differently(self, kind: str, id: int) -> bool:
+        """Whether an "actor" or a "message" class needs a comparison even if its schema is the same."""
+        if kind == "actor":
+            old, new = self.old.actor_types[id].cls, self.new.actor_types[id].cls
+        else:
+            old, new = self.old.messages[id], self.new.messages[id]
+        return self.compares_values and (id in self._with_code[kind] or equates_more(old, new))
+
+    @cached_property
+    def _with_code(self) -> dict[str, frozenset[int]]:
+        return classes_with_code(self.new)
+
+    def actor_change(self, id: int) -> ClassChange:
+        """The change of an actor class that both builds have."""
+        return self._change("actors", id, self.new.actor_types[id].versions)
+
+    def message_change(self, id: int) -> ClassChange:
+        """The change of a message class that both builds have."""
+        return self._change("messages", id, message_versions(self.new.messages[id]))
+
+    @cached_property
+    def _unit_changes(self) -> UnitChanges:
+        return UnitChanges.between(self.old_classes, self.new_classes, self.new)
+
+    def _change(self, table: str, id: int, versions: Versions) -> ClassChange:
+        was = StoredClass(self.old_classes, table, str(id))
+        now = StoredClass(self.new_classes, table, str(id))
+        declared = Declarations.of(self.removed, versions, was.body["version"])
+        if table == "messages" and self.rules.all_releases_strict:
+            declared = self._unit_changes.applied_to(now, declared)
+        return ClassChange(was, now, declared, by_name=self.compares_values)

@@ -1,0 +1,130 @@
+"""What a release does to one stored object of an actor or message class.
+
+Which fields are gone, and which values mean something else, follows from the schemas and the stored
+object, whatever an upcaster makes of it. What an upcaster's result loses is found here for the
+top-level fields, and by nested_losses.py for the others.
+"""
+
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Any
+
+from ...codec.unions import TAG
+from ...schema.field_compatibility import names_of
+from ...versions import Fields
+from ..converting.rewritten_fields import as_stored, is_same
+from .declarations import GONE, LEFT_OUT, Consent, Place, Problem
+from .inventory import Harm
+from .nested_losses import NestedLosses
+from .type_changes import Choice, Field, Record, TypeChanges
+
+DECODER_HARMS = (Harm.UNREADABLE, Harm.RETIRED)
+"""An upcaster may repair these without naming the field, because the decoder notices if it does not."""
+
+
+class ClassChange(TypeChanges):
+    """The changes of a class's types, applied to its objects."""
+
+    def problems(self, stored: Fields) -> set[Problem]:
+        """The risks that this object really has. It needs only the `risky_fields`."""
+        problems = {each for each in self.root.required if each.name not in stored}
+        for name in self.risky_fields:
+            if name in stored:
+                problems.update(_in_field(self.root.fields[name], name, stored[name]))
+        return problems
+
+    def problems_after(self, stored: Fields, results: list[Fields]) -> set[Problem]:
+        """Like `problems`, given each upcaster's result, once the new class has decoded the last."""
+        problems = {each for each in self.problems(stored) if each.harm not in DECODER_HARMS}
+        problems.update(self._left_out(stored, results))
+        problems.update(self._moved_to_gone_fields(results[-1]))
+        problems.update(self._nested_losses.of(stored, results[-1]))
+        return problems
+
+    @cached_property
+    def _nested_losses(self) -> NestedLosses:
+        return NestedLosses(self)
+
+    def _moved_to_gone_fields(self, result: Fields) -> Iterator[Problem]:
+        for name in result.keys() - self._new_names.keys():
+            field = self.root.fields.get(name)
+            if field and not self.root.old.is_default(field.place.name, as_stored(result[name])):
+                yield field.loss
+
+    def _left_out(self, stored: Fields, results: list[Fields]) -> Iterator[Problem]:
+        *earlier, last = results
+        values = stored
+        for result in earlier:  # A cluster that had taken each release would have stored these.
+            values = values | result
+        for name, value in values.items():
+            names = self._new_names.get(name)
+            if names is None:
+                if name not in stored:
+                    yield self._loss(name, GONE)
+            elif self._is_left_out(name, value, names, last):
+                yield self._loss(name, LEFT_OUT)
+
+    def _is_left_out(self, name: str, value: object, new_names: list[str], result: Fields) -> bool:
+        for returned in new_names:
+            if returned in result:
+                # An upcaster that knows only a field's new name overwrites the stored value.
+                if returned == name or is_same(value, result[returned]):
+                    return False
+                break
+        return not self.root.new.is_default(new_names[0], as_stored(value))
+
+    @cached_property
+    def droppable(self) -> set[str]:
+        """The names of the class's own fields that the build lets go. An old upcaster may write them."""
+        declared = self.declared
+        names = {name.rpartition(".")[2] for name in declared.removed | declared.drops}
+        return {name for name in names if self._loss(name, GONE).is_named}
+
+    @cached_property
+    def _new_names(self) -> dict[str, list[str]]:
+        """All names of each field of the new class, under each of them."""
+        fields = map(names_of, self.root.new.body["fields"])
+        return {name: names for names in fields for name in names}
+
+    def _loss(self, name: object, change: str) -> Problem:
+        root = self.root
+        place = Place(
+            root.old, root.old, root.new, str(name), self.declared, Consent(), change == GONE
+        )
+        return place.problem(change, Harm.DROPPED)
+
+
+def _in_record(record: Record, stored: Fields) -> Iterator[Problem]:
+    yield from (problem for problem in record.required if problem.name not in stored)
+    for name, value in stored.items():
+        # Any other name is a tag, or a field that an earlier build has dropped.
+        if field := record.fields.get(name):
+            yield from _in_field(field, name, value)
+
+
+def _in_field(field: Field, stored_name: str, value: object) -> Iterator[Problem]:
+    yield from _in_value(field.choices, value)
+    is_read = stored_name in field.heir_names
+    if not is_read and not field.place.old.is_default(field.place.name, value):
+        yield field.loss
+
+
+def _in_value(choices: list[Choice], value: Any) -> Iterator[Problem]:
+    choice = next((choice for choice in choices if _is_of(choice, value)), None)
+    if choice is None:
+        return
+    yield from (problem for problem, test in choice.tests if test(value))
+    if choice.record:
+        yield from _in_record(choice.record, value)
+    elif choice.items:
+        for item in value.items() if dict in choice.plain_classes else value:
+            yield from _in_value(choice.items, item)
+    elif choice.positions:
+        for position, item in zip(choice.positions, value, strict=False):
+            yield from _in_value(position, item)
+
+
+def _is_of(choice: Choice, value: Any) -> bool:
+    if issubclass(value.__class__, dict):
+        return dict in choice.plain_classes and choice.tag in (None, value.get(TAG))
+    return value.__class__ in choice.plain_classes

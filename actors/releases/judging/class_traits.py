@@ -1,0 +1,103 @@
+"""What can make a class load a value differently, although its schema is the same in both builds.
+
+Every release asks this of each class, so the answers need no stored value, and run none of the app's
+code.
+"""
+
+import dataclasses
+from functools import lru_cache
+from typing import Any
+
+import attrs
+import msgspec
+
+from ...app import App
+from ...codec.records import is_record
+from ...fields.default_values import DefaultValue
+from ...schema.field_compatibility import Schema
+from ..converting.rewritten_fields import as_stored
+from .stored_classes import StoredClass, StoredClasses
+
+EMPTY_FACTORIES: tuple[Any, ...] = (list, dict, set, frozenset, tuple)
+
+
+def runs_code(excerpt: Schema) -> bool:
+    """Whether a class in the result of `StoredClass.excerpt` has a hook or a validator."""
+    tables = (table for name, table in excerpt.items() if name != "enums")
+    return any(
+        "hooks" in body or any("validator" in field for field in body["fields"])
+        for table in tables
+        for body in table.values()
+    )
+
+
+def classes_with_code(app: App) -> dict[str, frozenset[int]]:
+    """The ids of the classes that run code when they are loaded, under "actor" and "message"."""
+    return _classes_with_code(app.schema_json())
+
+
+@lru_cache(2)  # A release and its rollback.
+def _classes_with_code(schema_json: bytes) -> dict[str, frozenset[int]]:
+    classes = StoredClasses(msgspec.json.decode(schema_json))
+
+    def with_code(table: str) -> frozenset[int]:
+        found = (StoredClass(classes, table, id) for id in classes.schema[table])
+        return frozenset(int(each.key) for each in found if runs_code(each.excerpt()))
+
+    return {"actor": with_code("actors"), "message": with_code("messages")}
+
+
+def equates_more(old: type, new: type) -> bool:
+    """Whether `==` ignores more fields of a record in the new class, so that a set may shrink."""
+    return bool(_uncompared_in(new) - _uncompared_in(old))
+
+
+def changes_defaults(old: type, new: type) -> bool:
+    """Whether a field of the old class, at any depth, has a default that the new one lacks."""
+    defaults = _defaults_in(old)
+    return bool(defaults and defaults - _defaults_in(new))
+
+
+def fixed_defaults(cls: Any) -> dict[str, object]:
+    """The plain default of each field of a class, unless the app's code computes it."""
+    defaults: dict[str, object] = {}
+    for field in _fields(cls):
+        default = field.default
+        factory: Any = getattr(default, "factory", getattr(field, "default_factory", None))
+        if isinstance(factory, DefaultValue):
+            default = factory.original
+        elif any(factory is each for each in EMPTY_FACTORIES):
+            default = factory()
+        elif callable(factory) or default is attrs.NOTHING or default is dataclasses.MISSING:
+            continue
+        defaults[field.name] = as_stored(default)
+    return defaults
+
+
+def _defaults_in(root: type) -> set[tuple[str, str, str]]:
+    classes = [("", root), *((cls.__name__, cls) for cls in _records_in(root))]
+    return {
+        (owner, name, repr(default))  # As values, 1 and True are equal.
+        for owner, cls in classes
+        for name, default in fixed_defaults(cls).items()
+    }
+
+
+def _uncompared_in(root: type) -> set[tuple[str, str]]:
+    return {
+        (cls.__name__, field.name)
+        for cls in _records_in(root)
+        for field in _fields(cls)
+        if not (field.eq if attrs.has(cls) else field.compare)
+    }
+
+
+def _records_in(root: type) -> frozenset[type]:
+    return getattr(root, "__record_types__", frozenset[type]())
+
+
+def _fields(cls: Any) -> tuple[Any, ...]:
+    """A TypedDict has none."""
+    if attrs.has(cls):
+        return attrs.fields(cls)
+    return dataclasses.fields(cls) if is_record(cls) else ()

@@ -1,0 +1,158 @@
+"""The problems that a release can cause in a field, and whether the build has named that field."""
+
+from typing import Any
+
+from attrs import frozen
+
+from ...protocol.assigned_ids import ACTOR
+from ...schema.field_compatibility import Schema, names_of
+from ...versions import Versions
+from .inventory import Harm
+from .stored_classes import StoredClass
+
+GONE = "is gone"
+LEFT_OUT = "is left out by an upcaster"
+UNKNOWN = "is not a field, but an upcaster writes it"
+REQUIRED = "is not stored and has no default"
+UNLISTED = "which its `Was` no longer lists"
+CHANGES = "would change when it is loaded"
+BY_POSITION = "since a NamedTuple is stored by position"
+LOSSES = (Harm.DROPPED, Harm.REPLACED)
+
+Retyping = tuple[str, str]
+"""The old and the new type of a number, such as "int" and "Decimal"."""
+
+
+@frozen(order=True, cache_hash=True)
+class Problem:
+    """One change of one field, which harms some of its values."""
+
+    owner: str
+    """The class that has the field: the one that is compared, or one inside it."""
+    name: str
+    """The field; empty if the problem is with a whole message."""
+    change: str
+    harm: Harm
+    is_named: bool = False
+    """Whether the build has declared it."""
+    declaration: str = ""
+    """What declares it; empty if nothing can."""
+    is_upcast: bool = False
+    """Whether an upcaster gets the value."""
+    alternative: str = ""
+    """What the author may write instead of converting the value, although the field stays unnamed."""
+
+    @property
+    def is_loss(self) -> bool:
+        """Whether the field's value disappears, while the rest of the object is read correctly."""
+        return self.harm in LOSSES
+
+    @property
+    def subject(self) -> str:
+        """The full name of the field or the message."""
+        return f"{self.owner}.{self.name}" if self.name else self.owner
+
+    def __str__(self) -> str:
+        return f"{self.subject} {self.change}"
+
+
+def removal_of(full_name: str, schema: Schema) -> str:
+    """The declaration that this is removed, for a build with this schema."""
+    owner, _, part = full_name.partition(".")
+    if part and ACTOR + owner in schema.get("ids", ()):
+        return f'class {owner}(Actor[...], removed=["{part}"])'
+    return f'App(..., removed=["{full_name}"])'
+
+
+@frozen
+class Declarations:
+    """What a build says about the fields of one actor or message class, at any depth."""
+
+    removed: frozenset[str] = frozenset()
+    """The full names of all that the App lists as removed."""
+    is_upcast: bool = False
+    """Whether any upcaster of the class runs. Only then can the next two have names."""
+    drops: frozenset[str] = frozenset()
+    reinterprets: frozenset[str] = frozenset()
+    unit_changes: frozenset[Retyping] = frozenset()
+    """For a message: the changes of type that may be changes of unit (unit_changes.py)."""
+
+    @staticmethod
+    def of(removed: frozenset[str], versions: Versions, stored_version: int) -> Declarations:
+        """The declarations that apply to objects of this version."""
+        steps = versions.steps.items()
+        upcasters: list[Any] = [lift for step, (_, lift) in steps if step >= stored_version]
+        return Declarations(
+            removed,
+            bool(upcasters),
+            frozenset(name for each in upcasters for name in each.__drops__),
+            frozenset(name for each in upcasters for name in each.__reinterprets__),
+        )
+
+
+@frozen
+class Consent:
+    """What the upcasters allow for a field, and so for everything inside it."""
+
+    may_drop: bool = False
+    may_reinterpret: bool = False
+
+
+@frozen(eq=False)
+class Place:
+    """A stored field, with what the new build says about it."""
+
+    root: StoredClass
+    """The actor or message class of the old build."""
+    old: StoredClass
+    """The class that has the field: `root`, or one inside it."""
+    new: StoredClass
+    name: str
+    declared: Declarations
+    outer: Consent
+    """The consent for the field that holds this one."""
+    is_gone: bool = False
+
+    @property
+    def consent(self) -> Consent:
+        """What the upcasters allow for this field."""
+        names = self._full_names
+        if self.old is self.root or not self._has_namesake_in_root:
+            names.add(self.name)
+        is_dropped = bool(names & self.declared.drops)
+        is_reinterpreted = bool(names & self.declared.reinterprets)
+        if self.is_gone:  # Naming it says nothing about values that live on under another name.
+            is_dropped |= bool(self._full_names & self.declared.removed)
+        else:
+            is_reinterpreted |= is_dropped
+        return Consent(
+            self.outer.may_drop or is_dropped, self.outer.may_reinterpret or is_reinterpreted
+        )
+
+    def problem(self, change: str, harm: Harm) -> Problem:
+        """A problem of this field."""
+        is_named = False
+        declaration = ""
+        if harm in LOSSES:
+            is_named = self.consent.may_drop
+            declaration = removal_of(f"{self.new.name}.{self.name}", self.new.schema)
+            if self.declared.is_upcast:
+                declaration = self._upcast_with("drops")
+        elif harm is Harm.MISREAD and self.declared.is_upcast:
+            is_named = self.consent.may_reinterpret
+            declaration = self._upcast_with("reinterprets")
+        return Problem(
+            self.old.name, self.name, change, harm, is_named, declaration, self.declared.is_upcast
+        )
+
+    def _upcast_with(self, option: str) -> str:
+        name = self.name if self.old is self.root else f"{self.new.name}.{self.name}"
+        return f'@upcast(..., {option}=["{name}"]) in {self.root.name}'
+
+    @property
+    def _full_names(self) -> set[str]:
+        return {f"{owner.name}.{self.name}" for owner in (self.old, self.new)}
+
+    @property
+    def _has_namesake_in_root(self) -> bool:
+        return any(self.name in names_of(field) for field in self.root.body["fields"])

@@ -1,0 +1,142 @@
+"""Keeps the meaning of the retained events that the active build does not fully describe.
+
+An event may keep its bytes when a build lacks its class, its version, one of its fields or a member of an
+enum, as is usual after a rollback. A later build could then give those bytes another meaning, and a
+comparison with the active build would not show it. So the state remembers the former class, and each
+build is compared with that too, until the events are gone or the class is back.
+
+Only a wrong reading counts here. A build that merely cannot read such an event loses nothing.
+"""
+
+from collections.abc import Iterator
+from functools import cached_property, lru_cache
+
+import msgspec
+from attrs import define, frozen
+
+from ...app import App
+from ...codec.integers import decode_any
+from ...machine_state.retained_events import position_of
+from ...machine_state.state import FormerEventClass, State
+from ...message import message_versions
+from ..converting.stored_messages import Message
+from .class_change import ClassChange
+from .declarations import Declarations, Problem
+from .inventory import EVENTS, Harm, Part
+from .message_check import Harmed
+from .message_rewrites import REMEMBERED_MAX
+from .stored_classes import StoredClass, StoredClasses
+
+
+@frozen(eq=False)
+class _Reading:
+    """How the new build would read the events of one former class."""
+
+    change: ClassChange
+    harms: set[Harm]
+
+    def problems(self, body: bytes) -> set[Problem]:
+        problems = self.change.problems(decode_any(body))
+        return {each for each in problems if each.harm in self.harms and not each.is_named}
+
+
+@define(eq=False, slots=False)
+class FormerEvents:
+    """The former event classes of a state whose build changes from `old` to `new`."""
+
+    old: StoredClasses
+    new: StoredClasses
+    new_app: App
+    state: State
+
+    def misread(self, part: Part, besides: list[Harmed]) -> list[Harmed]:
+        """The other events in a part that the new build would misread. Call it within `converting`."""
+        if not self._readings:
+            return []
+        known = {slot for slot, _ in besides}
+        problems_of = lru_cache(REMEMBERED_MAX)(_Reading.problems)
+        suspects = {former.message_id for former in self._readings}
+        harmed: list[Harmed] = []
+        for slot, (message,) in part.items(self.state, suspects):
+            reading = self._reading_of(slot, message)
+            if reading and slot not in known and (problems := problems_of(reading, message.body)):
+                harmed.append((slot, problems))
+        return harmed
+
+    def after_switch(self) -> tuple[FormerEventClass, ...]:
+        """The classes to remember once the new build is active. This looks at no event."""
+        if self.old.schema == self.new.schema:
+            return self.state.former_events
+        kept: list[FormerEventClass] = []
+        for former in reversed([*self._remembered, *self._changed_classes()]):
+            # Without this entry, its events would be taken for those of a later one.
+            has_successor = any(later.is_for(former.message_id, former.version) for later in kept)
+            if has_successor or not self._is_described(former):
+                kept.append(former)
+        return tuple(reversed(kept))
+
+    @cached_property
+    def _remembered(self) -> list[FormerEventClass]:
+        """The former classes that may still have events."""
+        floor_index, _, _ = self.state.events.floor
+        return [each for each in self.state.former_events if each.until_index > floor_index]
+
+    @cached_property
+    def _emitted(self) -> set[int]:
+        return EVENTS.classes(self.new.schema)
+
+    def _changed_classes(self) -> Iterator[FormerEventClass]:
+        if not self.state.events:
+            return
+        for id in sorted(EVENTS.classes(self.old.schema)):
+            if id not in self._emitted or self._changes(id):
+                was = StoredClass(self.old, "messages", str(id))
+                schema = msgspec.json.encode(was.excerpt(), order="sorted")
+                yield FormerEventClass(id, was.body["version"], self.state.index, schema)
+
+    def _changes(self, id: int) -> bool:
+        was = self.old.find("messages", id)
+        now = self.new.find("messages", id)
+        return was is None or now is None or was.excerpt() != now.excerpt()
+
+    def _is_described(self, former: FormerEventClass) -> bool:
+        """Whether the new class can stand for this one in all later checks."""
+        id = former.message_id
+        if id not in self._emitted or self.new_app.versions.get(id, 0) != former.version:
+            return False
+        return not self._compare(former, Declarations()).risks
+
+    def _compare(self, former: FormerEventClass, declared: Declarations) -> ClassChange:
+        key = str(former.message_id)
+        was = StoredClass(StoredClasses(msgspec.json.decode(former.schema)), "messages", key)
+        return ClassChange(was, StoredClass(self.new, "messages", key), declared)
+
+    @cached_property
+    def _readings(self) -> dict[FormerEventClass, _Reading]:
+        """The former classes whose events the new build could misread, judged by the types."""
+        readings: dict[FormerEventClass, _Reading] = {}
+        for former in self._remembered:
+            id = former.message_id
+            if id not in self.new_app.messages or not self._changes(id):
+                continue
+            versions = message_versions(self.new_app.messages[id])
+            if versions.refusal(former.version):
+                continue
+            harms = {Harm.MISREAD}
+            active = self.old.find("messages", id)
+            if active is None or active.body["version"] < former.version:
+                # Otherwise the field was lost earlier, and the new one is not its replacement.
+                harms.add(Harm.REPLACED)
+            change = self._compare(
+                former, Declarations.of(self.new_app.removed, versions, former.version)
+            )
+            if any(risk.harm in harms for risk in change.risks):
+                readings[former] = _Reading(change, harms)
+        return readings
+
+    def _reading_of(self, slot: bytes, message: Message) -> _Reading | None:
+        index, _, _ = position_of(slot)
+        for former in self._remembered:
+            if former.is_for(message.id, message.version) and index < former.until_index:
+                return self._readings.get(former)
+        return None

@@ -1,0 +1,274 @@
+"""Applies class_change.py to the messages in a part of the state (inventory.py).
+
+A part is searched only if one of its classes has changed in a way that could harm it, or if loading
+could change the values of its messages.
+"""
+
+from collections.abc import Callable, Iterator
+from functools import cache, cached_property, lru_cache, partial
+from typing import Any
+
+from attrs import Factory, define
+
+from ...codec.integers import decode_any, encode
+from ...machine_state.state import State
+from ...message import message_versions
+from ...schema.field_compatibility import Schema
+from ...versions import Fields
+from ..converting.stored_messages import UNREADABLE_VERSION, Message
+from .build_pair import BuildPair
+from .class_change import ClassChange
+from .class_traits import runs_code
+from .declarations import GONE, Problem, removal_of
+from .inventory import EVENTS, HELD_EVENTS, TIMERS, Harm, Part
+from .load_check import Examples, LoadCheck
+from .message_rewrites import REMEMBERED_MAX, MessageRewrites
+
+Harmed = tuple[Any, set[Problem]]
+"""A thing in a part of the state, and what the new build would do to it."""
+
+
+@define(eq=False, slots=False)
+class MessageCheck:
+    """The check of all stored messages."""
+
+    builds: BuildPair
+    state: State
+    examples: Examples = Factory(Examples)
+    """For each change of a value, the first one that was found."""
+    _harmed: dict[Part, list[Harmed]] = Factory(dict[Part, list[Harmed]])
+    _changes: dict[int, ClassChange | None] = Factory(dict[int, ClassChange | None])
+    _first_errors: dict[int, str] = Factory(dict[int, str])
+    """One error stands for all of a class, so that a refusal does not grow with the data."""
+
+    def harms_to(self, part: Part) -> frozenset[Harm]:
+        """The kinds of harm that count in a part."""
+        if self.builds.is_rollback:
+            return part.harms_of_rollback
+        if part in (EVENTS, HELD_EVENTS):
+            return part.harms | {Harm.DROPPED}
+        return part.harms
+
+    def _counts_misfits(self, part: Part) -> bool:
+        """Whether this part has events, and the new class of each must be able to read it."""
+        builds = self.builds
+        return part in (EVENTS, HELD_EVENTS) and builds.compares_values and not builds.is_rollback
+
+    def harmed(self, part: Part) -> list[Harmed]:
+        """The things in a part that have problems, named or not, as they were at the first call."""
+        if part not in self._harmed:
+            with self.builds.converting():
+                self._harmed[part] = list(self._search(part, self.harms_to(part)))
+        return self._harmed[part]
+
+    def _search(self, part: Part, harms: frozenset[Harm]) -> Iterator[Harmed]:
+        builds = self.builds
+        changed = builds.changed["message"]
+        compares = builds.compares_values and Harm.CHANGED in harms
+        if part.is_empty(self.state) or not (changed or compares):
+            return
+        held = part.classes(builds.old_classes.schema)
+        suspects = {id for id in held & changed if self._may_harm(id, harms)}
+        if compares:
+            suspects.update(filter(self._may_change, held))
+        elif self._counts_misfits(part):
+            suspects.update(filter(self._may_misfit, held & changed))
+            harms |= {Harm.UNREADABLE}
+        if not suspects:
+            return
+        problems_of = lru_cache(REMEMBERED_MAX)(partial(self._problems_of, part))
+        are_kept = self._shortcut_for(suspects - changed)
+        for thing, messages in part.items(self.state, suspects):
+            if are_kept(messages):
+                continue
+            if any(message.version == UNREADABLE_VERSION for message in messages):
+                continue
+            messages = [message for message in messages if message.id in suspects]
+            if builds.compares_values and part.rewrite is not None:
+                messages = map(self._rewrites.as_meant, messages)
+            found = map(problems_of, messages)
+            if problems := {problem for each in found for problem in each if problem.harm in harms}:
+                yield thing, problems
+
+    def _may_harm(self, id: int, harms: frozenset[Harm]) -> bool:
+        change = self._change_of(id)
+        if change is None:
+            return Harm.UNREADABLE in harms
+        was, now = change.root.old.body, change.root.new.body
+        possible = {risk.harm for risk in change.risks}
+        if (was["version"], was["oldest"]) != (now["version"], now["oldest"]):
+            possible |= {Harm.UNREADABLE, Harm.DROPPED}
+        return bool(possible & harms)
+
+    def _may_change(self, id: int) -> bool:
+        """Whether loading could change a value in a message of this class."""
+        builds = self.builds
+        if id not in builds.new.messages:
+            return False
+        is_suspect = id in builds.changed["message"] or builds.may_load_differently("message", id)
+        return is_suspect and self._change_of(id) is not None and self._loading(id).is_needed
+
+    def _may_misfit(self, id: int) -> bool:
+        """Whether an event's changed class could fail on it. A build may lack the class altogether."""
+        change = self._change_of(id)
+        if change is None:
+            return False
+        # Such events may still have a field of the name that a new field takes.
+        has_former_class = any(each.message_id == id for each in self.state.former_events)
+        may_fail = self._may_harm(id, frozenset([Harm.UNREADABLE]))
+        return may_fail or has_former_class or runs_code(change.root.new.excerpt())
+
+    @cached_property
+    def _loading(self) -> Callable[[int], LoadCheck]:
+        @cache
+        def check_for(id: int) -> LoadCheck:
+            change = self._change_of(id)
+            assert change is not None
+            return LoadCheck(change, self.builds.is_rollback)
+
+        return check_for
+
+    @cached_property
+    def _rewrites(self) -> MessageRewrites:
+        return MessageRewrites(self.builds)
+
+    def _change_of(self, id: int) -> ClassChange | None:
+        """None if the message is gone, or no longer goes to the same kind of method and actor."""
+        if id not in self._changes:
+            old = self.builds.old_classes.find("messages", id)
+            new = self.builds.new_classes.find("messages", id)
+            is_kept = old and new and _receiver(old.body) in (None, _receiver(new.body))
+            self._changes[id] = self.builds.message_change(id) if is_kept else None
+        return self._changes[id]
+
+    def _problems_of(self, part: Part, message: Message) -> set[Problem]:
+        builds = self.builds
+        change = self._change_of(message.id)
+        if change is None:
+            return {self._absence_of(message.id)}
+        stored = results = None
+        try:
+            stored = self._as_read_now(message)
+            results = self._upcast(message, change)
+            builds.new.decode(message.id, encode(results[-1]))
+            changes = self._changes_in(message, stored, results[-1])
+        except MemoryError:
+            raise
+        except Exception as error:  # noqa: BLE001 (an upcaster or a validator may raise anything)
+            # What even the active build cannot read is no fault of the new one. But the conversion
+            # upcasts every timer, so one on which that fails has to go.
+            is_stuck = part is TIMERS and results is None and change.declared.is_upcast
+            is_excused = builds.compares_values and not (is_stuck or self._is_readable_now(message))
+            if stored is None or is_excused:
+                return set()
+            problems = change.problems(stored)
+            if change.declared.is_upcast or all(problem.is_loss for problem in problems):
+                reason = self._first_errors.setdefault(message.id, str(error))
+                name = change.root.old.name
+                problems.add(Problem(name, "", f"cannot be read ({reason})", Harm.UNREADABLE))
+            return problems
+        if change.declared.is_upcast:
+            problems = change.problems_after(stored, results)
+        else:
+            problems = {
+                each for each in change.problems(stored) if each.harm is not Harm.UNREADABLE
+            }
+        if not builds.compares_values:
+            return problems
+        if not (changes or self.builds.is_rollback):
+            return problems
+        self.examples = changes | self.examples
+        return self._loading(message.id).combined(problems, changes)
+
+    def _shortcut_for(self, ids: set[int]) -> Callable[[list[Message]], bool]:
+        """A quick test that messages load as they were stored, for classes that have a hook and are
+        otherwise unchanged. Every release makes it, while clients wait."""
+        decoders = {id: self._loading(id).decoder for id in ids}
+        versions = self.builds.old.versions
+
+        def are_kept(messages: list[Message]) -> bool:
+            for id, version, body in messages:
+                if id not in decoders or (version is not None and version != versions.get(id, 0)):
+                    return False
+                try:
+                    if encode(decoders[id](body)) != body:
+                        return False
+                except Exception:  # noqa: BLE001 (the full check reports it)
+                    return False
+            return True
+
+        return are_kept
+
+    def _is_readable_now(self, message: Message) -> bool:
+        try:
+            self.builds.old.decode(message.id, message.body, message.version)
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001 (an upcaster or a validator may raise anything)
+            return False
+        return True
+
+    def _changes_in(self, message: Message, stored: Fields, result: Fields) -> Examples:
+        """A hook runs whenever a message is read, so what counts is what the active build's makes of it."""
+        loading = self._loading(message.id)
+        if not (self.builds.compares_values and loading.is_needed):
+            return {}
+        body = encode(result)
+        loaded = loading.load(body)
+        if loading.change.declared.is_upcast:
+            return loading.changes(body, loaded, stored)
+        return loading.changes(encode(loading.load_as_before(encode(stored))), loaded)
+
+    def _absence_of(self, id: int) -> Problem:
+        builds = self.builds
+        old, new = builds.old_classes.schema, builds.new_classes.schema
+        was = old["messages"][str(id)]
+        if "taken" not in was:
+            return Problem(was["name"], "", GONE, Harm.UNREADABLE)
+        name = name_of_method(was["taken"], old, new, builds.removed)
+        is_named = name in builds.removed
+        return Problem(
+            was["taken"]["method"], "", GONE, Harm.UNREADABLE, is_named, removal_of(name, new)
+        )
+
+    def _version_of(self, message: Message) -> int:
+        active = self.builds.old.versions.get(message.id, 0)
+        return active if message.version is None else message.version
+
+    def _as_read_now(self, message: Message) -> Fields:
+        """The plain values that the active build's decoder gets."""
+        old = self.builds.old
+        fields = decode_any(message.body)
+        if self._version_of(message) == old.versions.get(message.id, 0):
+            return fields
+        versions = message_versions(old.messages[message.id])
+        removed = (name.rpartition(".")[2] for name in old.removed)
+        return decode_any(encode(versions.lift(self._version_of(message), fields, removed=removed)))
+
+    def _upcast(self, message: Message, change: ClassChange) -> list[Fields]:
+        """The result of each upcaster that is new. The last item is what the new decoder gets."""
+        version = self._version_of(message)
+        fields = decode_any(message.body)
+        if version == self.builds.new.versions.get(message.id, 0):
+            return [fields]
+        versions = message_versions(self.builds.new.messages[message.id])
+        between: list[Fields] = []
+        last = versions.lift(version, fields, removed=change.droppable, between=between)
+        known_steps = change.root.old.body["version"] - version
+        return [*between[known_steps:], last]
+
+
+def name_of_method(taken: Schema, old: Schema, new: Schema, removed: frozenset[str]) -> str:
+    """The name in `removed` that covers a method of the old schema, given its message's "taken"."""
+    method = taken["method"]
+    actor = old["actors"][str(taken["actor"])]
+    heir = new["actors"].get(str(taken["actor"]))
+    if "keyless" in actor or method in removed:
+        return method
+    return actor["name"] if heir is None else f"{heir['name']}.{method.rpartition('.')[2]}"
+
+
+def _receiver(message: dict[str, Any]) -> tuple[int, bool] | None:
+    """The actor type that takes a message, and whether it does so as a timer."""
+    taken = message.get("taken")
+    return None if taken is None else (taken["actor"], taken["kind"] == "on_timer")

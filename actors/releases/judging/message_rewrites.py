@@ -1,0 +1,263 @@
+"""Rewrites the stored messages whose bytes would mean something else to a later build.
+
+A message is stored as it was written. So it would keep a field that its class loses, and hand the
+value to the next field of that name. And where it is older than a field, it would follow each change
+of that field's default. From cluster version 11 on, a release takes the first kind of field out, at
+any depth, and writes the second kind in before its default changes.
+
+Retained events and stored answers are read by clients, each with its own defaults. So they only lose
+fields, and only in a strict release. A rollback leaves them whole for the release that it withdraws,
+and former_events.py keeps any other from misreading them.
+"""
+
+from collections.abc import Callable
+from functools import cached_property, lru_cache, partial
+from typing import Any
+
+from attrs import Factory, define
+
+from ...codec.integers import decode_any, encode
+from ...codec.message_sizes import outside_bytes_max
+from ...codec.unions import TAG
+from ...machine_state.state import State
+from ...message import message_versions
+from ...schema.field_compatibility import names_of
+from ...versions import Fields
+from ..converting.stored_messages import Message
+from .build_pair import BuildPair
+from .class_change import ClassChange
+from .class_traits import changes_defaults, fixed_defaults
+from .inventory import PARTS, Part
+from .nested_records import RecordFinder
+from .stored_classes import StoredClass
+
+REMEMBERED_MAX = 10_000
+"""Many timers and events have the same message, so this many results are kept."""
+
+
+@define(eq=False)
+class MessageRewrites:
+    """What one release does to the bytes of the stored messages."""
+
+    builds: BuildPair
+    _rewriters: dict[int, _Rewriter | None] = Factory(dict[int, "_Rewriter | None"])
+    _planned: list[tuple[Part, Any, list[Message | None]]] = Factory(
+        list[tuple[Part, Any, list[Message | None]]]
+    )
+    _replaced: dict[Part, list[tuple[Any, Message]]] = Factory(
+        dict[Part, list[tuple[Any, Message]]]
+    )
+
+    def as_meant(self, message: Message) -> Message:
+        """A message with exactly the fields that the active build reads in it."""
+        rewriter = self._rewriter_for(message.id)
+        return (rewriter and _unless_unreadable(rewriter.as_meant, message)) or message
+
+    def plan(self, state: State) -> None:
+        """Find the messages to rewrite in the state of the old build, without changing it."""
+        builds = self.builds
+        is_strict_release = builds.new.is_strict_under(builds.rules) and not builds.is_rollback
+        with builds.converting():
+            for part in PARTS:
+                if part.rewrite is not None and not part.is_empty(state):
+                    self._plan_rewrites(part, state)
+                elif part.replace is not None and is_strict_release and builds.changed["message"]:
+                    self._plan_replacements(part, state)
+
+    def _plan_rewrites(self, part: Part, state: State) -> None:
+        rewritten = lru_cache(REMEMBERED_MAX)(self._rewritten)
+        suspects = set(filter(self._rewriter_for, part.classes(self.builds.old_classes.schema)))
+        for thing, messages in part.items(state, suspects) if suspects else ():
+            results = [rewritten(message) for message in messages]
+            if any(results):
+                self._planned.append((part, thing, results))
+
+    def _plan_replacements(self, part: Part, state: State) -> None:
+        changed = part.classes(self.builds.old_classes.schema) & self.builds.changed["message"]
+        strippers = {
+            id: lru_cache(REMEMBERED_MAX)(partial(_unless_unreadable, rewriter.stripped))
+            for id in changed
+            if (rewriter := self._rewriter_for(id)) and rewriter.lost_names
+        }
+        for thing, (message,) in part.items(state, strippers) if strippers else ():
+            if stripped := strippers[message.id](message):
+                self._replaced.setdefault(part, []).append((thing, stripped))
+
+    def apply(self, state: State) -> None:
+        """Rewrite those of the messages that the state of the new build still has."""
+        for part, thing, messages in self._planned:
+            assert part.rewrite is not None
+            part.rewrite(state, thing, messages)
+        for part, things in self._replaced.items():
+            assert part.replace is not None
+            part.replace(state, things)
+        self._planned.clear()
+        self._replaced.clear()
+
+    def _rewritten(self, message: Message) -> Message | None:
+        rewriter = self._rewriter_for(message.id)
+        return rewriter and _unless_unreadable(rewriter.rewritten, message)
+
+    def _rewriter_for(self, id: int) -> _Rewriter | None:
+        if id not in self._rewriters:
+            self._rewriters[id] = self._new_rewriter(id)
+        return self._rewriters[id]
+
+    def _new_rewriter(self, id: int) -> _Rewriter | None:
+        builds = self.builds
+        if id not in builds.old.messages or id not in builds.new.messages:
+            return None
+        pins_defaults = changes_defaults(builds.old.messages[id], builds.new.messages[id])
+        if not pins_defaults and id not in builds.changed["message"]:
+            return None
+        rewriter = _Rewriter(
+            builds.message_change(id),
+            builds.old.removed,
+            pins_defaults,
+            outside_bytes_max(builds.rules),
+        )
+        return rewriter if pins_defaults or rewriter.changed_names else None
+
+
+@define(eq=False, slots=False)
+class _Rewriter:
+    """Rewrites the messages of one class."""
+
+    change: ClassChange
+    removed_earlier: frozenset[str]
+    pins_defaults: bool
+    bytes_max: int
+
+    @cached_property
+    def changed_names(self) -> set[bytes]:
+        """The fields that come or go, as msgpack. Most bodies hold none, and need no decoding."""
+        added = (_names_in(new) - _names_in(old) for old, new in self.change.class_pairs)
+        return {*map(encode, self.lost_names.union(*added))}
+
+    @cached_property
+    def lost_names(self) -> set[str]:
+        """The fields that go, at any depth."""
+        names = set(self.change.droppable if self.change.declared.is_upcast else ())
+        return names.union(
+            *(_names_in(old) - _names_in(new) for old, new in self.change.class_pairs)
+        )
+
+    def as_meant(self, message: Message) -> Message:
+        if not self._may_change(message):
+            return message
+        versions = message_versions(self._old.root.cls)
+        fields = decode_any(message.body)
+        if self._version_of(message) != versions.current:
+            removed = (name.rpartition(".")[2] for name in self.removed_earlier)
+            lifted = versions.lift(self._version_of(message), fields, removed=removed)
+            fields = decode_any(encode(lifted))
+        count = self._old.remove_unknown(fields)
+        if self.pins_defaults:
+            count += self._old.add_defaults(fields)
+        return Message(message.id, versions.current, encode(fields)) if count else message
+
+    def rewritten(self, message: Message) -> Message | None:
+        """The message for the new build; None if its bytes can stay."""
+        if not self._may_change(message):
+            return None
+        meant = self.as_meant(message)
+        fields = self._for_new_class(meant)
+        if self._new.remove_unknown(fields) or meant is not message:
+            return Message(message.id, self._new.version, encode(fields))
+        return None
+
+    def stripped(self, message: Message) -> Message | None:
+        """The message without the lost fields; None if the new class would get none of them."""
+        fields = self._for_new_class(message)
+        if not self._new.remove_unknown(fields, among=self.lost_names):
+            return None
+        body = encode(fields)
+        if len(body) > max(len(message.body), self.bytes_max):
+            return None  # An upcaster has made it too large to be sent.
+        return Message(message.id, self._new.version, body)
+
+    def _for_new_class(self, message: Message) -> Fields:
+        fields = decode_any(message.body)
+        version = self._version_of(message)
+        if version == self._new.version:
+            return fields
+        versions = message_versions(self._new.root.cls)
+        return decode_any(encode(versions.lift(version, fields, removed=self.change.droppable)))
+
+    def _may_change(self, message: Message) -> bool:
+        is_upcast = self._version_of(message) != self._new.version
+        has_name = any(name in message.body for name in self.changed_names)
+        return is_upcast or self.pins_defaults or has_name
+
+    def _version_of(self, message: Message) -> int:
+        return self._old.version if message.version is None else message.version
+
+    @cached_property
+    def _old(self) -> _Editor:
+        return _Editor(self.change.root.old)
+
+    @cached_property
+    def _new(self) -> _Editor:
+        return _Editor(self.change.root.new)
+
+
+class _Editor:
+    """Changes the plain objects of one class in place. Each method returns its number of changes."""
+
+    def __init__(self, root: StoredClass) -> None:
+        self.root = root
+        self.version: int = root.body["version"]
+        self._finder = RecordFinder(root)
+        self._classes = {"": root} | {key: root.nested(key) for key in root.excerpt()["classes"]}
+        self._known = {key: {TAG, *_names_in(each)} for key, each in self._classes.items()}
+
+    def remove_unknown(self, fields: Fields, among: set[str] | None = None) -> int:
+        count = 0
+        for key, record in self._records_in(fields):
+            unknown = record.keys() - self._known[key]
+            for name in unknown if among is None else unknown & among:
+                del record[name]
+                count += 1
+        return count
+
+    def add_defaults(self, fields: Fields) -> int:
+        count = 0
+        for key, record in self._records_in(fields):
+            for names, default in self._defaults[key]:
+                if record.keys().isdisjoint(names):
+                    record[names[-1]] = default
+                    count += 1
+        return count
+
+    @cached_property
+    def _defaults(self) -> dict[str, list[tuple[list[str], object]]]:
+        """For each class, the names and the default of each field that has one."""
+        found: dict[str, list[tuple[list[str], object]]] = {}
+        for key, owner in self._classes.items():
+            defaults = fixed_defaults(owner.cls)
+            fields = (field for field in owner.body["fields"] if field["name"] in defaults)
+            found[key] = [(names_of(field), defaults[field["name"]]) for field in fields]
+        return found
+
+    def _records_in(self, fields: Fields) -> list[tuple[str, Fields]]:
+        found = [("", fields)]
+        if self._finder.fields:
+            nested = self._finder.records_in(fields)
+            found += ((key, record) for key, records in nested.items() for record in records)
+        return found
+
+
+def _unless_unreadable(
+    rewrite: Callable[[Message], Message | None], message: Message
+) -> Message | None:
+    """What cannot be read is for the judge to refuse, or to give up."""
+    try:
+        return rewrite(message)
+    except MemoryError:
+        raise
+    except Exception:  # noqa: BLE001 (an upcaster may raise anything)
+        return None
+
+
+def _names_in(owner: StoredClass) -> set[str]:
+    return {name for field in owner.body["fields"] for name in names_of(field)}

@@ -1,0 +1,218 @@
+"""Which migrations of a strict build run, and which must have run before it.
+
+1. A migration runs if the log does not know its name.
+2. One that returns, after a build without it, needs `after_rollback`. If that build lists it in
+   `past_migrations`, the default is to skip it, unless something in `removed` returns with it.
+3. None runs while an earlier backfill is unfinished, unless it `overtakes` that.
+4. Those in `past_migrations`, and in the `after=` of an upcaster that runs, must have run: their
+   backfills are finished, and their release has not been rolled back since.
+"""
+
+from collections.abc import Iterable, Iterator
+
+from ...machine_state.jobs import StoredJob
+from ...machine_state.state import AppliedMigration, State
+from ...message import message_names, message_versions
+from ...migration import MigrationMark
+from ...versions import Versions
+from .build_pair import BuildPair
+
+OUTDATED, UNDONE, REVERTED = MARKS = "outdated", "undone", "reverted"
+"""What the state can say about a migration, in the form that the frozen rules gave it
+(releases/frozen/migration_history.py). Any release or rollback may pass from those rules to these and
+back. So a rollback here sets the first two: it cannot know that the migration's work has survived."""
+
+
+def dependencies(versions: Versions, stored_version: int) -> Iterator[tuple[str, str]]:
+    """Yield each upcaster from this version on that has `after=`, with that migration's name."""
+    for step, (upcaster, function) in versions.steps.items():
+        if step >= stored_version and (needed := vars(function)["__after__"]):
+            yield upcaster, needed
+
+
+def returning_fault(name: str) -> str:
+    """The refusal of a migration that returns without its author's word."""
+    return (
+        f"the migration {name} has already run, but a build without it has been active since. To "
+        'run it again, write @migration(after_rollback="run"); if its work is still complete, '
+        'write @migration(after_rollback="skip")'
+    )
+
+
+class MigrationRules:
+    """The migrations of one release."""
+
+    def __init__(self, builds: BuildPair, state: State) -> None:
+        self._old = builds.old
+        self._new = builds.new
+        self._is_rollback = builds.is_rollback
+        self._is_rollout = builds.is_rollout
+        self._rules = builds.rules
+        self._undoes_a_removal = bool(builds.old.removed - builds.new.removed)
+        self._state = state
+        self._returning = [name for name in self._new.migrations if self._returns(name)]
+        self.pending = [name for name in self._new.migrations if self._runs(name)]
+        """The migrations that are to run, in their order."""
+
+    def faults(self) -> Iterator[str]:
+        """Yield the reasons to refuse the build before any migration has run."""
+        for name in self._returning:
+            if self._after_rollback(name) is None:
+                yield returning_fault(name)
+        if self._is_rollback and self._is_rollout and self._undoes_a_removal:
+            yield from self._ambiguous_returns()
+        for dependent, name in self._requirements():
+            if reason := self._why_not_run(name):
+                yield f"{dependent} relies on the migration {name}, {reason}"
+        for name in self.pending:
+            yield from self._overtaking(name, self._state.jobs.unfinished_backfills())
+
+    def faults_after(self, started: list[StoredJob]) -> Iterator[str]:
+        """Yield the reasons to refuse the build, now that its migrations have started these jobs."""
+        unfinished = [job for job in started if job.total or job.then]
+        earlier = set[int]()
+        for name in self.pending:
+            backfills = (job for job in unfinished if job.migration_id in earlier)
+            yield from self._overtaking(name, backfills)
+            earlier.add(self._id_of(name))
+
+    def recorded(self, known: dict[str, AppliedMigration]) -> dict[str, AppliedMigration]:
+        """`State.migrations`, once it notes which have returned, and which were rolled back."""
+        known = dict(known)
+        for name in self._returning:
+            for mark in MARKS:
+                known.pop(self._key(mark, name), None)
+        if not self._is_rollback:
+            return known
+        for name, route in self._old.migrations.items():
+            if route.message_id not in self._new.messages and name not in self._new.past_migrations:
+                for mark in OUTDATED, UNDONE:
+                    known[self._key(mark, name)] = AppliedMigration("", (), ())
+        return known
+
+    def _runs(self, name: str) -> bool:
+        if name in self._returning:
+            return self._after_rollback(name) == "run"
+        return not self._is_logged(name) and not self._is_past(name)
+
+    def _returns(self, name: str) -> bool:
+        if self._is_restored(name) and not self._is_rollback:
+            return self._undoes_a_removal or self._after_rollback(name) is not None
+        if not self._is_logged(name) or self._is_past(name):
+            return False
+        if self._is_rollback:  # The active build has usually just deleted it.
+            return self._has(UNDONE, name)
+        if self._id_of(name) in self._old.messages:
+            # The frozen rules let it return unasked. Its author may still say what is to happen.
+            return self._has(OUTDATED, name) and self._options(name).after_rollback is not None
+        return True
+
+    def _is_restored(self, name: str) -> bool:
+        """Whether the active build has deleted this migration, and listed it as past."""
+        is_deleted = self._is_past(name) and self._id_of(name) not in self._old.messages
+        return is_deleted and self._rules.past_migrations_return
+
+    def _ambiguous_returns(self) -> Iterator[str]:
+        """Deploying the previous build may undo a revert, or a cleanup. Its migration must run in the
+        first case, and could destroy values in the second."""
+        for name in self._new.migrations:
+            if self._is_restored(name) and self._after_rollback(name) == "run":
+                yield (
+                    f"it is the previous build, and brings back the past migration {name}. To roll "
+                    "back without running that, use `leftfold upgrade --back`; to run it again, "
+                    "make this a new build, with any other change to the code"
+                )
+
+    def _after_rollback(self, name: str) -> str | None:
+        return self._options(name).on_return
+
+    def _requirements(self) -> Iterator[tuple[str, str]]:
+        """Yield each migration that must have run, after what relies on it."""
+        old, new = self._old, self._new
+        stored = [
+            actor
+            for id, actor in sorted(old.actor_types.items())
+            if self._state.actors.get(id) and not actor.is_keyless
+        ]
+        if stored and not self._is_rollback:
+            yield from (("it", name) for name in new.past_migrations)
+        for actor in stored:
+            if actor.id in new.actor_types:
+                yield from dependencies(new.actor_types[actor.id].versions, actor.version)
+        for id in sorted(old.messages.keys() & new.versions.keys()):
+            yield from dependencies(message_versions(new.messages[id]), old.versions.get(id, 0))
+
+    def _why_not_run(self, name: str) -> str:
+        if self._is_past(name):
+            return ""
+        if not self._is_logged(name):
+            return (
+                "which this cluster has not run: first activate the release that brought it. If "
+                "that migration was wrong, correct it there, or leave its body empty"
+            )
+        if self._has(OUTDATED, name):
+            return (
+                "whose release was rolled back: first activate a release that has this "
+                'migration, marked with @migration(after_rollback="run") or "skip"'
+            )
+        jobs = self._state.jobs
+        for job in (*jobs.running.values(), *jobs.debts.values()):
+            # Cluster version 8 did not record what has started a job, so that may be any migration.
+            if job.migration_id == self._id_of(name) or not job.cause:
+                return (
+                    f"whose job {job.id} is not complete: finish or discard it with `leftfold jobs`"
+                )
+        return ""
+
+    def _overtaking(self, name: str, backfills: Iterable[StoredJob]) -> Iterator[str]:
+        allowed = set(map(self._id_of, self._options(name).overtakes))
+        # A debt comes after the running jobs, and is named in preference: waiting does not end it.
+        jobs = {job.migration_id: job for job in backfills if job.migration_id not in allowed}
+        for id, job in sorted(jobs.items()):
+            if id == self._id_of(name):
+                yield (
+                    f"the migration {name} would run again, but its earlier backfill is unfinished: "
+                    f"first finish or discard job {job.id} with `leftfold jobs`"
+                )
+                continue
+            other = self._name_of(id)
+            remedy = "wait until `leftfold jobs` shows that it is"
+            if job.id in self._state.jobs.debts:
+                remedy = (
+                    f"job {job.id} has missed actors, so finish or discard it with `leftfold jobs`, "
+                    f"and release any fix for it without {name}"
+                )
+            yield (
+                f"the migration {name} would run before the backfill of {other} is finished: "
+                f"{remedy}. If {name} does not depend on the backfill, write "
+                f'@migration(overtakes=["{other}"])'
+            )
+
+    def _is_logged(self, name: str) -> bool:
+        return any(each in self._state.ids for each in self._names_of(name))
+
+    def _is_past(self, name: str) -> bool:
+        """Whether the active build vouches for it. A cluster may be younger than a migration."""
+        return any(each in self._old.past_migrations for each in self._names_of(name))
+
+    def _has(self, mark: str, name: str) -> bool:
+        return self._key(mark, name) in self._state.migrations
+
+    def _key(self, mark: str, name: str) -> str:
+        return f"{mark} {self._id_of(name)}"
+
+    def _options(self, name: str) -> MigrationMark:
+        return vars(self._new.migrations[name].message)["__migration__"]
+
+    def _names_of(self, name: str) -> tuple[str, ...]:
+        route = self._new.migrations.get(name)
+        return message_names(route.message) if route else (name,)
+
+    def _id_of(self, name: str) -> int:
+        """The id of a migration, which stays the same when it is renamed; 0 if it has none."""
+        route = self._new.migrations.get(name)
+        return route.message_id if route else self._state.ids.get(name, 0)
+
+    def _name_of(self, id: int) -> str:
+        names = (*self._new.migrations, *filter(str.isidentifier, self._state.ids))
+        return next(name for name in names if self._id_of(name) == id)

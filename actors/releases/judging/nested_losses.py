@@ -1,0 +1,105 @@
+"""Finds the values that the records inside an upcaster's last result lose.
+
+The decoder discards each key that a record's class lacks, and gives each missing field its default.
+Records have no identity, so none is matched with a stored one: they are counted by class.
+"""
+
+from collections.abc import Iterator
+from functools import cached_property
+
+from ...codec.unions import TAG
+from ...schema.field_compatibility import names_of
+from ...versions import Fields
+from ..converting.rewritten_fields import as_stored
+from .declarations import LEFT_OUT, UNKNOWN, Consent, Place, Problem
+from .inventory import Harm
+from .nested_records import RecordFinder, Records
+from .type_changes import Field, Record, TypeChanges
+
+
+class NestedLosses:
+    """The check of one actor or message class."""
+
+    def __init__(self, changes: TypeChanges) -> None:
+        self._changes = changes
+        self._old = RecordFinder(changes.root.old)
+        self._new = RecordFinder(changes.root.new)
+        self._whole_layouts: set[tuple[str, tuple[str, ...]]] = set()
+
+    def of(self, stored: Fields, result: Fields) -> Iterator[Problem]:
+        """Yield the losses of one object."""
+        names = [name for name in self._new.fields if name in result]
+        untouched = {name for name in names if self._is_untouched(name, stored, result)}
+        if len(untouched) == len(names):
+            return
+        returned = {name: as_stored(result[name]) for name in names if name not in untouched}
+        after = self._new.records_in(returned)
+        if all(self._is_whole(key, keys) for key in after for keys in {*map(tuple, after[key])}):
+            return
+        before = self._old.records_in({name: stored[name] for name in stored.keys() - untouched})
+        for key, records in after.items():
+            yield from self._discarded(key, before, records)
+            for pair in self._pairs_by_new_class.get(key, ()):
+                yield from _left_out(pair, before[pair.old.key], records)
+
+    def _is_untouched(self, name: str, stored: Fields, result: Fields) -> bool:
+        """Whether a field has its old value, and a type that reads all of it."""
+        is_safe = name in self._changes.root.fields and name not in self._changes.risky_fields
+        return is_safe and name in stored and stored[name] == result[name]
+
+    def _is_whole(self, key: str, keys: tuple[str, ...]) -> bool:
+        """Whether a record with these keys has every field that stays, and nothing unknown."""
+        if (key, keys) in self._whole_layouts:
+            return True
+        pairs = self._pairs_by_new_class.get(key, ())
+        kept = (field.heir_names for pair in pairs for field in pair.fields.values())
+        has_all = all({*names}.intersection(keys) for names in kept if names)
+        if has_all and self._known_keys[key].issuperset(keys):
+            self._whole_layouts.add((key, keys))
+        return (key, keys) in self._whole_layouts
+
+    def _discarded(self, key: str, before: Records, records: list[Fields]) -> Iterator[Problem]:
+        pairs = self._pairs_by_new_class.get(key, [])
+        for name in set[str]().union(*records) - self._known_keys[key]:
+            if fields := [pair.fields[name] for pair in pairs if name in pair.fields]:
+                yield from (field.loss for field in fields if _holds_value(field, name, records))
+            # A stored message may still have a field that an earlier build has dropped.
+            elif not any(name in each for pair in pairs for each in before[pair.old.key]):
+                root = self._changes.root
+                owner = root.new.nested(key)
+                declared = self._changes.declared
+                place = Place(root.old, owner, owner, str(name), declared, Consent(), is_gone=True)
+                yield place.problem(UNKNOWN, Harm.DROPPED)
+
+    @cached_property
+    def _known_keys(self) -> dict[str, set[str]]:
+        """What the decoder reads in a record, by the key of its new class."""
+        return {
+            key: {TAG}.union(*map(names_of, body["fields"]))
+            for key, body in self._changes.root.new.excerpt()["classes"].items()
+        }
+
+    @cached_property
+    def _pairs_by_new_class(self) -> dict[str, list[Record]]:
+        pairs: dict[str, list[Record]] = {}
+        for pair in self._changes.nested:
+            pairs.setdefault(pair.new.key, []).append(pair)
+        return pairs
+
+
+def _holds_value(field: Field, name: str, records: list[Fields]) -> bool:
+    values = (each[name] for each in records if name in each)
+    return not all(field.place.old.is_default(field.place.name, value) for value in values)
+
+
+def _left_out(pair: Record, before: list[Fields], after: list[Fields]) -> Iterator[Problem]:
+    """A field is left out if fewer records have it than before, and more lack it. To add a record
+    with defaults does only the second, and to delete a record only the first."""
+    for name, field in pair.fields.items():
+        if not field.heir_names:
+            continue
+        values = [each[name] for each in before if name in each]
+        having = sum(not each.keys().isdisjoint(field.heir_names) for each in after)
+        is_left_out = having < len(values) and len(after) - having > len(before) - len(values)
+        if is_left_out and not all(pair.new.is_default(field.heir_names[0], v) for v in values):
+            yield field.place.problem(LEFT_OUT, Harm.DROPPED)

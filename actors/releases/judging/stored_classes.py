@@ -1,0 +1,228 @@
+"""The classes of one build as the strict rules compare them: their schemas, and their defaults.
+
+A schema says only whether a field has a default. Its value comes from the App, if there is one. For
+a saved schema, no value counts as a default.
+"""
+
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from decimal import Decimal, InvalidOperation
+from enum import Flag
+from functools import cached_property, lru_cache
+from typing import Any, get_type_hints
+
+import msgspec.inspect
+from attrs import Factory, define
+
+from ...app import App
+from ...codec.former_names import Was, former_names_of
+from ...codec.integers import decode_any, encode
+from ...schema.field_compatibility import Schema, alternatives
+from ...schema.schema import Description, Type, split_type
+from ..converting.lost_fields import ARRAYS, NO_DEFAULT, default_of
+
+
+@define(eq=False, slots=False)
+class StoredClasses:
+    """All classes of one build."""
+
+    schema: Schema
+    app: App | None = None
+    description: Description | None = None
+    """Without an App, what has described the classes, if they exist."""
+
+    def find(self, table: str, id: int | str) -> StoredClass | None:
+        """The class with this id in the schema's table "actors" or "messages"."""
+        return StoredClass(self, table, str(id)) if str(id) in self.schema[table] else None
+
+    def class_of(self, table: str, key: str) -> type | None:
+        """The real class behind an entry of the schema; None without an App."""
+        if self.app is None:
+            return None
+        if table == "actors":
+            return self.app.actor_types[int(key)].cls
+        if table == "messages":
+            return self.app.messages[int(key)]
+        return self._nested[key]
+
+    def may_be_flags(self, enum: str) -> bool:
+        """Whether members of this enum may be combined. A schema alone does not tell."""
+        if self.app is None:
+            return True
+        name = enum.partition("~")[0]
+        classes = self._description.described
+        return any(cls.__name__ == name and issubclass(cls, Flag) for cls in classes)
+
+    def former_names_in(self, fields: list[str]) -> set[tuple[str, str]]:
+        """Each field of the NamedTuple with these fields, paired with each name in its `Was`."""
+        description = self._description if self.app else self.description
+        classes: list[Any] = description.named_tuples if description else []
+        return {
+            (name, former)
+            for cls in classes
+            if [*cls._fields] == fields
+            for name, former in _renames_in(cls)
+        }
+
+    @cached_property
+    def _nested(self) -> dict[str, type]:
+        return self._description.by_name
+
+    @cached_property
+    def _description(self) -> Description:
+        # The order is that of `schema_of`, so classes of the same name get the same numbers.
+        assert self.app is not None
+        messages = [cls for _, cls in sorted(self.app.messages.items())]
+        actors = [actor.cls for _, actor in sorted(self.app.actor_types.items())]
+        description = Description()
+        for info in msgspec.inspect.multi_type_info([*messages, *actors]):
+            description.body(info)
+        return description
+
+
+@define(eq=False)
+class StoredClass:
+    """An actor class, a message class, or a class inside one of them."""
+
+    build: StoredClasses
+    table: str
+    key: str
+    _defaults: dict[str, Any] = Factory(dict[str, Any])
+
+    @property
+    def schema(self) -> Schema:
+        """The schema of the whole build."""
+        return self.build.schema
+
+    @property
+    def body(self) -> Schema:
+        """The schema's entry for this class."""
+        return self.schema[self.table][self.key]
+
+    @property
+    def name(self) -> str:
+        """The name that the class has in the code."""
+        return self.body.get("name") or self.key.partition("~")[0]
+
+    @property
+    def cls(self) -> type:
+        """The class itself, which takes a build with an App."""
+        cls = self.build.class_of(self.table, self.key)
+        assert cls is not None
+        return cls
+
+    @property
+    def kinds(self) -> set[str]:
+        """The kinds of all types in it, at any depth."""
+        return {split_type(each)[0] for each in self._types()}
+
+    @property
+    def hashes_records(self) -> bool:
+        """Whether it has records in a set, or as the keys of a dict."""
+        containers = [*map(split_type, self._types())]
+        hashed = [inner for kind, inner, _ in containers if kind in ("set", "frozenset")]
+        hashed += (inner[0] for kind, inner, _ in containers if kind == "dict")
+        return any(split_type(each)[0] == "class" for each in types_in(self.schema, hashed))
+
+    def _types(self) -> Iterator[Type]:
+        return types_in(self.schema, (field["type"] for field in self.body["fields"]))
+
+    @property
+    def is_message(self) -> bool:
+        """Whether its objects are written with the oldest names of their fields."""
+        return self.table == "messages"
+
+    def nested(self, name: str) -> StoredClass:
+        """A class that one of its types names."""
+        return StoredClass(self.build, "classes", name)
+
+    def excerpt(self) -> Schema:
+        """A schema with only this class, and the classes and enums inside it."""
+        classes: Schema = {}
+        enums: Schema = {}
+        for kind, inner, _ in map(split_type, self._types()):
+            if kind == "enum":
+                enums[inner] = self.schema["enums"][inner]
+            elif kind == "class":
+                classes[inner] = self.schema["classes"][inner]
+        return {self.table: {self.key: self.body}, "classes": classes, "enums": enums}
+
+    def is_default(self, field: str, value: object) -> bool:
+        """Whether a plain value is the default of this field."""
+        if field not in self._defaults:
+            self._defaults[field] = self._plain_default(field)
+        default = self._defaults[field]
+        if isinstance(default, Decimal) and isinstance(value, str):  # 0.00 is 0.
+            with suppress(InvalidOperation):  # It was stored before the field became a Decimal.
+                return value == str(default) or Decimal(value) == default
+            return False
+        if default is NO_DEFAULT:
+            return False
+        if type(value) in (int, str):
+            return value == default
+        return value == default or encode(value) == encode(default)  # NaN does not equal itself.
+
+    def _plain_default(self, field: str) -> object:
+        cls = self.build.class_of(self.table, self.key)
+        default = NO_DEFAULT if cls is None else default_of(cls, field)
+        (declared,) = (each["type"] for each in self.body["fields"] if each["name"] == field)
+        kinds = [split_type(member)[0] for member in alternatives(self.schema, declared)]
+        if "Decimal" in kinds and isinstance(default, int | Decimal):
+            return Decimal(default)
+        with suppress(TypeError, ValueError, OverflowError, RecursionError):
+            (plain,) = decode_any(encode([default]))  # In a list, a member of a union gets its tag.
+            return plain
+        return NO_DEFAULT
+
+
+def _renames_in(cls: type) -> Iterator[tuple[str, str]]:
+    """Yield each field with each of its former names. Those of a key's class are not recorded."""
+    names = former_names_of(cls)
+    for name, hint in get_type_hints(cls, include_extras=True).items():
+        notes = (note for note in getattr(hint, "__metadata__", ()) if isinstance(note, Was))
+        written = (former for note in notes for former in note.names)
+        yield from ((name, former) for former in (*names.get(name, ()), *written))
+
+
+def types_in(schema: Schema, types: Iterable[Type]) -> Iterator[Type]:
+    """Yield these types, and all inside them. The fields of each class are followed once."""
+    waiting = [*types]
+    seen: set[str] = set()
+    while waiting:
+        yield (type_ := waiting.pop())
+        kind, inner, _ = split_type(type_)
+        if kind == "class" and inner not in seen:
+            seen.add(inner)
+            waiting += (field["type"] for field in schema["classes"][inner]["fields"])
+        elif kind in ("dict", "tuple", "union"):
+            waiting += inner
+        elif kind in ARRAYS:
+            waiting.append(inner)
+
+
+def changed_classes(old: App, new: App) -> dict[str, frozenset[int]]:
+    """The ids of the old classes that are gone or differ at any depth, under "actor" and "message".
+
+    An app may have thousands of classes, and a release leaves most of them as they are. No check of
+    fields needs to look at those. The types within a key do not count here (key_check.py).
+    """
+    return _changes_between(old.schema_json(), new.schema_json())
+
+
+@lru_cache(2)  # A release and its rollback.
+def _changes_between(old_json: bytes, new_json: bytes) -> dict[str, frozenset[int]]:
+    old = StoredClasses(msgspec.json.decode(old_json))
+    new = StoredClasses(msgspec.json.decode(new_json))
+
+    def described(classes: StoredClasses, table: str, id: str) -> bytes | None:
+        found = classes.find(table, id)
+        return found and msgspec.json.encode(found.excerpt())  # As values, 1 and True are equal.
+
+    def changed(table: str) -> frozenset[int]:
+        return frozenset(
+            int(id)
+            for id in old.schema[table]
+            if described(old, table, id) != described(new, table, id)
+        )
+
+    return {"actor": changed("actors"), "message": changed("messages")}

@@ -1,0 +1,223 @@
+"""Names each way in which a release or a rollback admits someone new, or may do so.
+
+Two guard functions cannot be ranked, so every change of one is named, as is that of a handler's check
+or of its `to=`. A change that only narrows access is not.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterator
+
+from ...access import ANYONE, OWNER, USERS, Guard, class_guard
+from ...access.private_events import event_guard
+from ...app import App
+from ...machine_state.state import State
+from ...schema.field_compatibility import Schema
+from ...schema.routes import ActorType
+from .declared_access import (
+    NOBODY,
+    UNGUARDED,
+    Access,
+    Permission,
+    access_of,
+    calls_of,
+    handlers_of,
+    name_of_call,
+    name_of_event,
+    rule_of,
+    saved_access,
+    with_access,
+)
+from .guard_digests import UNKNOWN
+from .handler_decisions import Decision
+
+WIDENS, MAY_WIDEN = "widens", "may widen"
+Change = tuple[str, str]
+"""One of those two verbs, and what has changed."""
+
+SOME_USERS = 1
+REACH = {NOBODY: 0, OWNER: SOME_USERS, USERS: 2, UNGUARDED: 3, ANYONE: 4}
+"""A function admits SOME_USERS. A web server may keep guests from what has no guard."""
+AUDIENCES = {
+    NOBODY: "no client",
+    OWNER: "the owner",
+    USERS: "all users",
+    UNGUARDED: "anyone, since there is no guard",
+    ANYONE: "anyone",
+}
+CORRECTIONS = "Access widens: operators may now change values and call internal commands."
+
+
+def widenings_between(old: App, new: App, state: State, *, is_return: bool = False) -> list[str]:
+    """As `widenings`, for two Apps that have the ids of this state. With `is_return`, `new` is still
+    active, so it may emit more events before `old` replaces it for a while."""
+    recorded = state.first_events.actor_types()
+    emitting = {id for id, actor in new.actor_types.items() if actor.audience.is_current}
+
+    def was_current(actor_type: int, _: int) -> bool:
+        return recorded is None or actor_type in recorded or (is_return and actor_type in emitting)
+
+    return widenings(with_access(old.shared_schema(), old, was_current), new)
+
+
+def widenings(saved: Schema, app: App) -> list[str]:
+    """A sentence for each change from a saved schema to an App that has its ids. There is none if that
+    schema records no access."""
+    if (old := saved_access(saved)) is None:
+        return []
+    subjects = defaultdict[Change, set[str]](set)
+    for changes_of in _of_calls, _of_events, _of_handlers:
+        for name, change in changes_of(saved, old, app):
+            subjects[change].add(name)
+    sentences = [
+        f"Access {verb} for {', '.join(sorted(names))}: {what}."
+        for (verb, what), names in subjects.items()
+    ]
+    return [*sorted(sentences), *[CORRECTIONS] * (app.corrections and not old.corrections)]
+
+
+def _of_calls(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Change]]:
+    has_guards = old.has_guards
+    for id, route in calls_of(app).items():
+        name = name_of_call(app.shared_schema(), id)
+        was, now = old.calls.get(name_of_call(saved, id)), access_of(app).calls[name]
+        if was is not None:
+            changes = _of_call(was, now)
+        elif has_guards and now.allow == UNGUARDED and not now.web:
+            changes = [(WIDENS, "it is new, and has no guard")]
+        else:
+            changes = _of_new(now, route.method.guard, route.actor, app)
+        yield from ((name, change) for change in changes)
+
+
+def _of_new(now: Permission, own: Guard | None, actor: ActorType, app: App) -> Iterator[Change]:
+    """A new method or event gives clients nothing unexpected, unless its `own` guard is more open than
+    that of its class."""
+    yield from _of_ways_in(Permission(NOBODY), now)
+    guard = class_guard(actor.cls)
+    if now.web or guard is None or own is None:
+        return
+    if _of_rule(Permission(*rule_of(guard, actor, app)), now):
+        yield WIDENS, f"it is new, and admits {_audience(now)}, unlike its class"
+
+
+def _of_call(was: Permission, now: Permission) -> Iterator[Change]:
+    yield from _of_rule(was, now)
+    yield from _of_ways_in(was, now)
+    if now.allow == NOBODY:
+        return
+    if was.creates and not now.creates:
+        yield WIDENS, "without creates=True, callers can run it on an existing actor"
+    if now.leaves and not was.leaves:
+        yield WIDENS, "with leaves=True, it runs for a user who has lost access"
+
+
+def _of_events(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Change]]:
+    for actor in app.actor_types.values():
+        for event, id in actor.emits.items():
+            name = name_of_event(app.shared_schema(), actor.id, id)
+            was = old.events.get(name_of_event(saved, actor.id, id))
+            now = access_of(app).events[name]
+            changes = _of_event(was, now) if was else _of_new(now, event_guard(event), actor, app)
+            yield from ((f"the event {name}", change) for change in changes)
+
+
+def _of_event(was: Permission, now: Permission) -> Iterator[Change]:
+    # NOBODY withholds an event only from pages, so it widens nothing to take it off the web.
+    if now.web or was.allow != NOBODY:
+        past = ", also for earlier events" if was.current else ""
+        yield from ((verb, what + past) for verb, what in _of_rule(was, now))
+    yield from _of_ways_in(was, now)
+    if was.web and now.web and was.needs_key and not now.needs_key:
+        yield WIDENS, "pages can follow it without a key, and so learn the actors' keys"
+    if now.current and not was.current and _reach(was) == SOME_USERS:
+        yield WIDENS, 'with audience="current", those who get access later can fetch it too'
+    if was.was_current and _reach(was) > _reach(now) == SOME_USERS and now.allow != OWNER:
+        yield (
+            MAY_WIDEN,
+            f'its events from when it had audience="current" reach {_audience(now)} again',
+        )
+
+
+def _of_handlers(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Change]]:
+    access = access_of(app)
+    names = zip(handlers_of(saved, app), handlers_of(app.shared_schema(), app), strict=True)
+    for (former_name, _), (name, _) in names:
+        was, now = old.handlers.get(former_name, []), access.handlers.get(name, [])
+        whats = *_lost_checks(was, now), *_new_receivers(was, now, access)
+        yield from ((name, (MAY_WIDEN, what)) for what in whats)
+
+
+def _lost_checks(was: list[Decision], now: list[Decision]) -> Iterator[str]:
+    kept = {each.code for each in now if each.check} - {UNKNOWN}
+    shown = {_shown_check(each) for each in now if each.check}
+    for check in (_shown_check(each) for each in was if each.check and each.code not in kept):
+        if check in shown:
+            yield f"the check {check} has changed, or something that it depends on"
+        else:
+            yield f"it no longer has the check {check}"
+
+
+def _shown_check(decision: Decision) -> str:
+    return f"`{decision.check}`" + f" of `{decision.through}`" * bool(decision.through)
+
+
+def _new_receivers(was: list[Decision], now: list[Decision], access: Access) -> Iterator[str]:
+    """An event that is no longer sent, or is now kept from an open audience, widens nothing."""
+    events = {each.emits for each in now}
+    renamed = {each.code for each in was if each.emits and each.emits not in events}
+    for sent in (each for each in now if each.emits and each.code not in renamed):
+        earlier = [each for each in was if each.emits == sent.emits]
+        before = [each.to for each in earlier]
+        if any(each.code == sent.code for each in earlier):
+            continue
+        if not before and (not sent.to or _is_open(sent.emits, access)):
+            continue
+        receivers = _receivers(sent.to)
+        if sent.to in before:
+            yield f"its sending of {sent.emits} to {receivers} depends on something that has changed"
+        else:
+            former = " or ".join(dict.fromkeys(map(_receivers, before)))
+            yield f"it sends {sent.emits} to {receivers}" + f", rather than to {former}" * bool(
+                former
+            )
+
+
+def _receivers(to: str) -> str:
+    return f"`{to}`" if to else "the usual audience"
+
+
+def _is_open(event: str, access: Access) -> bool:
+    """Whether all users get the event of this name, from whichever class."""
+    prefix = f"{event.rpartition('.')[2]} of "
+    reaches = [_reach(each) for name, each in access.events.items() if name.startswith(prefix)]
+    return min(reaches, default=SOME_USERS) > SOME_USERS
+
+
+def _of_rule(was: Permission, now: Permission) -> list[Change]:
+    what = f"from {_audience(was)} to {_audience(now)}"
+    if (was.allow, now.allow) == (UNGUARDED, ANYONE):
+        return [(MAY_WIDEN, 'allow="anyone" admits guests despite `--default-allow users`')]
+    if _reach(now) > _reach(was):
+        return [(WIDENS, what)]
+    if _reach(now) == _reach(was) == SOME_USERS and (was.code != now.code or now.code == UNKNOWN):
+        changed = f"`{now.allow}` has changed, or something that it uses"
+        return [(MAY_WIDEN, changed if was.allow == now.allow else what)]
+    return []
+
+
+def _of_ways_in(was: Permission, now: Permission) -> Iterator[Change]:
+    if now.web and not was.web:
+        whom = "those in `to=`" if now.allow == NOBODY else _audience(now)
+        yield WIDENS, f"it is now offered to pages, for {whom}"
+    if now.redis and not was.redis:
+        yield WIDENS, "it is now offered to Redis clients"
+    if now.imports and not was.imports:
+        yield WIDENS, "streams and other clusters can now send it"
+
+
+def _reach(permission: Permission) -> int:
+    return REACH.get(permission.allow, SOME_USERS)
+
+
+def _audience(permission: Permission) -> str:
+    return AUDIENCES.get(permission.allow, f"those whom `{permission.allow}` names")

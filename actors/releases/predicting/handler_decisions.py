@@ -1,0 +1,286 @@
+"""What handlers decide about access: where they raise `Forbidden`, make a guarded call, or name `to=`.
+
+This follows a handler into the app's functions and methods that it calls, its decorators among them. A
+decision's digest covers its slices (code_slices.py) and all that they use (guard_digests.py), so an edit
+elsewhere in the handler does not change it.
+"""
+
+import ast
+import inspect
+from collections import Counter, defaultdict, deque
+from collections.abc import Iterator, Mapping
+from functools import cached_property
+from types import FunctionType, ModuleType
+from typing import Any, NamedTuple, cast
+
+import msgspec
+
+from ... import _native
+from ...access.function_source import definition_of
+from ...access.private_events import UsualAudience
+from ...app import App
+from ...plain.mentions import OWN, is_library
+from ...protocol.client_errors import Forbidden
+from ...schema.routes import Route
+from .code_slices import Slicer, variables_in
+from .guard_digests import UNKNOWN, Excerpt, digest_of_excerpts, own_packages, scope_of
+
+TRAILS_MAX = 1_000
+"""A function with more ways to a decision counts as unknown."""
+NESTED_GUARD = "the guard of "
+BUILTIN_METHODS = frozenset(name for cls in (list, set, dict, deque, str) for name in dir(cls))
+
+
+class Decision(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Either a check that can refuse the caller, or the sending of an event."""
+
+    check: str = ""
+    emits: str = ""
+    to: str = ""
+    """Empty for the event's usual audience."""
+    through: str = ""
+    """The function that the handler calls for this, if it does not decide by itself."""
+    code: str = ""
+    """Its digest; empty for an event that the handler never sends with `to=`."""
+
+
+UNREADABLE = Decision(check="code that leftfold cannot follow", code=UNKNOWN)
+
+
+class _Code:
+    """A function of the app, as the actors of `cls` run it."""
+
+    def __init__(
+        self, function: FunctionType, cls: type, slicer: Slicer, packages: set[str]
+    ) -> None:
+        self.function, self.cls, self.slicer = function, cls, slicer
+        self._packages = packages
+
+    @cached_property
+    def scope(self) -> Mapping[str, object]:
+        """What its names refer to."""
+        return scope_of(self.function, self._packages)
+
+    def value_of(self, node: ast.AST) -> object:
+        """What a name, or an attribute of a module or a class, refers to; None for anything else."""
+        if isinstance(node, ast.Name):
+            return self.scope.get(node.id)
+        if not isinstance(node, ast.Attribute):
+            return None
+        owner = self.value_of(node.value)
+        is_static = isinstance(owner, ModuleType | type)
+        return inspect.getattr_static(owner, node.attr, None) if is_static else None
+
+
+class _Trail(NamedTuple):
+    """The way from a function to one decision."""
+
+    decision: Decision
+    inputs: list[ast.AST]
+    """The parts of the deciding expression that matter."""
+    steps: tuple[tuple[_Code, Any], ...]
+    """That expression, and then each call that leads to it, from the innermost outward."""
+
+
+class _TooManyTrails(Exception):
+    pass
+
+
+class DecisionReader:
+    """Reads the handlers of one App."""
+
+    def __init__(self, app: App) -> None:
+        self._app = app
+        self._packages = {name for name in own_packages(app) if name.partition(".")[0] != OWN}
+        """Without leftfold's own actors, whose code is not part of an app's releases."""
+        self._routes: dict[object, Route] = {
+            route.message: route for route in (app.commands | app.queries).values()
+        }
+        self._trails: dict[tuple[FunctionType, type], list[_Trail]] = {}
+        self._classes_with = defaultdict[str, list[type]](list)
+        """The app's actors and stored classes, by the names of their methods."""
+        for cls in (*(actor.cls for actor in app.actor_types.values()), *app.shapes.classes):
+            for name in {name for base in cls.__mro__ if self._is_own(base) for name in vars(base)}:
+                self._classes_with[name].append(cls)
+
+    def decisions_of(self, route: Route) -> list[Decision]:
+        """In the order of the source. There are none for a handler without a source."""
+        try:
+            trails = self._trails_of(route.method.function, route.actor.cls)
+            if route.method.kind not in ("query", "handler") or not self._app.guards_by_default:
+                trails = [
+                    each for each in trails if not each.decision.check.startswith(NESTED_GUARD)
+                ]
+            return [*dict.fromkeys(self._decisions_at(trails))]
+        except Exception:  # noqa: BLE001 (an import in a handler runs the app's code)
+            return [UNREADABLE]
+
+    def _decisions_at(self, trails: list[_Trail]) -> Iterator[Decision]:
+        emits = Counter(trail.decision.emits for trail in trails)
+        addressed = {trail.decision.emits for trail in trails if trail.decision.to}
+        for trail in trails:
+            event = trail.decision.emits
+            if not event:
+                yield self._digested(trail, with_all_conditions=True)
+            elif event in addressed:
+                # Among several ways to send one event, the conditions choose its receivers.
+                yield self._digested(trail, with_all_conditions=emits[event] > 1)
+            else:
+                yield trail.decision
+
+    def _digested(self, trail: _Trail, *, with_all_conditions: bool) -> Decision:
+        excerpts: list[Excerpt] = []
+        for code, site in trail.steps:
+            inputs = _inputs_of(site, excerpts[-1]) if excerpts else trail.inputs
+            nodes = code.slicer.slice_of(site, inputs, with_all_conditions=with_all_conditions)
+            excerpts.append(Excerpt(code.function, code.cls, nodes))
+        digest = digest_of_excerpts(excerpts, self._app, self._packages)
+        return msgspec.structs.replace(trail.decision, code=digest)
+
+    def _is_own(self, value: object) -> bool:
+        return not is_library(value, self._packages)
+
+    def _trails_of(self, function: object, cls: type) -> list[_Trail]:
+        if not isinstance(function, FunctionType) or not self._is_own(function):
+            return []
+        if (function, cls) not in self._trails:
+            self._trails[function, cls] = []  # A recursive call adds nothing.
+            if definition := definition_of(function):
+                code = _Code(function, cls, Slicer(definition), self._packages)
+                self._trails[function, cls] = [*self._trails_in(code)]
+        if len(self._trails[function, cls]) > TRAILS_MAX:
+            raise _TooManyTrails
+        return self._trails[function, cls]
+
+    def _trails_in(self, code: _Code) -> Iterator[_Trail]:
+        for site in code.slicer.nodes:
+            if found := _refusal(code, site) or _guarded_call(site) or _emit(code, site):
+                yield _Trail(*found, ((code, site),))
+            if not isinstance(site, ast.Call):
+                continue
+            for name in self._guarded_queries(code, site):
+                yield _Trail(
+                    Decision(check=NESTED_GUARD + name), [ast.Constant(name)], ((code, site),)
+                )
+            for function, cls in dict.fromkeys(self._callees(code, site.func)):
+                for decision, inputs, steps in self._trails_of(function, cls):
+                    named = msgspec.structs.replace(decision, through=f"{function.__name__}()")
+                    yield _Trail(named, inputs, (*steps, (code, site)))
+
+    def _guarded_queries(self, code: _Code, site: ast.Call) -> Iterator[str]:
+        """The names of those that a call may run without `guarded=`."""
+        for value, _ in self._values_called(code, site.func):
+            message = value.message if isinstance(value, _native.Method) else value
+            route = self._routes.get(message) if isinstance(message, type) else None
+            if route and route.guard and route.method.kind == "query" and not route.method.internal:
+                declared = (node for node in code.slicer.nodes if _keyword(node, "guarded"))
+                if not any(site in cast(ast.Call, call).args for call in declared):
+                    yield route.method.name
+
+    def _callees(self, code: _Code, called: ast.expr) -> Iterator[tuple[FunctionType, type]]:
+        """The functions that a call may run, each with the class of its `self`."""
+        for value, cls in self._values_called(code, called):
+            match value:
+                case FunctionType():
+                    yield value, cls
+                case staticmethod() | classmethod():
+                    yield cast(Any, value).__func__, cls
+                case _native.Method(message=message) | (type() as message):
+                    # A timer has no route here, since it runs later, and for no caller.
+                    if route := self._routes.get(message):
+                        yield cast(FunctionType, route.method.function), route.actor.cls
+                case _:
+                    pass
+
+    def _values_called(self, code: _Code, called: ast.expr) -> list[tuple[object, type]]:
+        if (value := code.value_of(called)) is not None:
+            return [(value, code.cls)]
+        if not isinstance(called, ast.Attribute) or called.attr not in self._classes_with:
+            return []
+        name, receiver = called.attr, ast.unparse(called.value)
+        if receiver == "super()":
+            return [(vars(base).get(name), code.cls) for base in code.cls.__mro__[1:]]
+        classes = self._classes_of_receiver(code, called)
+        return [(inspect.getattr_static(cls, name), cls) for cls in classes]
+
+    def _classes_of_receiver(self, code: _Code, called: ast.Attribute) -> list[type]:
+        """The classes that the code names for it, as in `Account.at(key)`; or else all that fit."""
+        fitting = self._classes_with[called.attr]
+        if ast.unparse(called.value) == "self" and code.cls in fitting:
+            return [code.cls]
+        sources = code.slicer.with_setters(called, [called.value])
+        values = map(code.scope.get, variables_in(sources))
+        named = {value for value in values if isinstance(value, type)}
+        if classes := [cls for cls in fitting if cls in named]:
+            return classes
+        is_context = ast.unparse(called.value).endswith("context")
+        return [] if is_context or called.attr in BUILTIN_METHODS else fitting
+
+
+Found = tuple[Decision, list[ast.AST]]
+"""A decision without its digest, and its inputs."""
+
+
+def _refusal(code: _Code, site: ast.AST) -> Found | None:
+    match site:
+        case ast.Call(error) | ast.Raise(ast.expr() as error):
+            value = code.value_of(error)
+        case _:
+            return None
+    if not issubclass(value if isinstance(value, type) else type(value), Forbidden):
+        return None
+    conditions = "".join(f"if {each}: " for each in code.slicer.shown_conditions(site))
+    return Decision(check=f"{conditions}raise {ast.unparse(error)}"), []
+
+
+def _guarded_call(site: ast.AST) -> Found | None:
+    guarded = _keyword(site, "guarded")
+    if not isinstance(site, ast.Call) or not site.args or guarded is None:
+        return None
+    if isinstance(guarded, ast.Constant) and not guarded.value:
+        return None
+    *key, message = site.args
+    name = _name_of(message)
+    # Only by its name, or every edit of the method would change the digest.
+    inputs: list[ast.AST] = [*key, ast.Constant(name), guarded]
+    return Decision(check=f"{name}, guarded={ast.unparse(guarded)}"), inputs
+
+
+def _emit(code: _Code, site: ast.AST) -> Found | None:
+    match site:
+        case ast.Call(ast.Attribute(_, "emit") | ast.Name("emit"), [event]):
+            to = _keyword(site, "to")
+        case _:
+            return None
+    if to is None or ast.unparse(to) == "None" or code.value_of(to) is UsualAudience:
+        return Decision(emits=_name_of(event)), []
+    return Decision(emits=_name_of(event), to=ast.unparse(to)), [to]
+
+
+def _keyword(site: ast.AST, name: str) -> ast.expr | None:
+    keywords = site.keywords if isinstance(site, ast.Call) else []
+    return next((each.value for each in keywords if each.arg == name), None)
+
+
+def _name_of(message: ast.expr) -> str:
+    """Without its arguments."""
+    return ast.unparse(message.func if isinstance(message, ast.Call) else message)
+
+
+def _inputs_of(call: ast.Call, callee: Excerpt) -> list[ast.AST]:
+    """A call's receiver and its arguments, except those that are known not to reach the excerpt."""
+    code = callee.function.__code__
+    parameters = [*code.co_varnames[: code.co_argcount]]
+    unused = set(parameters) - variables_in(callee.nodes)
+    passed = [ast.unparse(argument) for argument in call.args]
+    if any(text.startswith("*") for text in passed):
+        parameters = []
+    elif parameters[:1] in (["self"], ["cls"], ["context"]):
+        is_passed = any(text.endswith(parameters[0]) for text in passed[:1])
+        parameters = [] if is_passed else parameters[1:]
+    skipped = {number for number, name in enumerate(parameters) if name in unused}
+    return [
+        *([call.func.value] if isinstance(call.func, ast.Attribute) else []),
+        *(argument for number, argument in enumerate(call.args) if number not in skipped),
+        *(keyword for keyword in call.keywords if keyword.arg not in unused),
+    ]

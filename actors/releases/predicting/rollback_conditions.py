@@ -1,0 +1,185 @@
+"""What could prevent the rollback of a release, as far as the two schemas tell.
+
+This is judging/type_changes.py in reverse, over the actors and the inventory, and without any data.
+A schema shows that a class has a validator or a hook, but not what that accepts. So one that a release
+removes is noticed, and one that it only relaxes is not.
+"""
+
+from collections.abc import Iterator
+from typing import cast
+
+from attrs import frozen
+
+from ...app import App
+from ...indexes.indexes import DeclaredIndex
+from ...schema.field_compatibility import Schema, heirs_of
+from ..judging.declarations import GONE, Declarations, Problem
+from ..judging.inventory import EFFECTS, PARTS, Harm, Part, Stake, effect_classes
+from ..judging.key_check import key_risks, key_schema
+from ..judging.stored_classes import StoredClasses
+from ..judging.type_changes import TypeChanges
+from .older_clients import added_arguments
+
+DROP_VALUES = "--drop-values"
+
+
+@frozen
+class Condition:
+    """Something that stands in the way of a rollback, or that a rollback cannot restore."""
+
+    when: str
+    flag: str | None = None
+    """The option of `leftfold upgrade --back` that overcomes it, if there is one."""
+    blocks: bool = True
+    """If false, the rollback goes ahead, and `when` says with what loss."""
+
+    def __str__(self) -> str:
+        if not self.blocks:
+            return f"It goes ahead, {self.when}."
+        verdict = "is refused" if self.flag is None else f"needs {self.flag}"
+        return f"It {verdict} {self.when}."
+
+
+def full_schema(app: App) -> Schema:
+    """The App's schema, in which each actor lists the fields of its `unique` indexes, if any. An
+    actor whose keys are tuples or enums also has their `key_type`."""
+    schema = app.schema()
+    for id, actor in app.actor_types.items():
+        indexes = cast(dict[str, DeclaredIndex], actor.indexes).values()
+        if unique := sorted([*index.names] for index in indexes if index.is_unique):
+            schema["actors"][str(id)]["unique"] = unique
+        if actor.has_text_keys:
+            schema["actors"][str(id)]["key_type"] = key_schema(actor)
+    return schema
+
+
+def rollback_conditions(old: Schema, new: Schema) -> list[Condition]:
+    """The conditions for a return from `new` to `old`, with those that no flag overcomes first.
+    Both schemas come from `full_schema`."""
+    previous = StoredClasses(old)
+    active = StoredClasses(new)
+    conditions = [*_of_actors(active, previous), *_of_messages(active, previous)]
+    conditions += (
+        Condition(
+            f"but refuses calls that pass {name}, and runs the others without it", blocks=False
+        )
+        for name in added_arguments(old, new)
+    )
+    return sorted(
+        dict.fromkeys(conditions), key=lambda each: (not each.blocks, each.flag is not None)
+    )
+
+
+def _of_actors(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
+    for id, actor in active.schema["actors"].items():
+        name = actor["name"]
+        now = active.find("actors", id)
+        was = previous.find("actors", id)
+        if now is None or "keyless" in actor:
+            continue
+        if was is None:
+            yield Condition(f"once there is an actor of {name}", f"--drop-actors {name}")
+        elif was.body["key"] != actor["key"]:
+            yield Condition(f"once there is an actor of {name}, whose keys have a new type")
+        elif was.body["version"] < actor["version"]:
+            yield Condition(
+                f"once an upcaster or a command has changed an actor of {name}, whose version rises"
+            )
+        else:
+            changes = TypeChanges(now, was, Declarations())
+            yield from _of_keys(actor, was.body)
+            yield from _of_unique_indexes(actor, was.body)
+            yield from _of_removed_fields(changes)
+            for risk in sorted(_risks(changes)):
+                flag = DROP_VALUES if risk.is_loss else None
+                yield Condition(f"while an actor of {name} {_has(risk)}", flag)
+
+
+def _of_keys(active: Schema, previous: Schema) -> Iterator[Condition]:
+    if "key_type" in previous:  # A file of 0.3.0 lacks it, whatever the keys were.
+        for risk in sorted(key_risks(active, previous)):
+            yield Condition(f"while an actor of {active['name']} {_has(risk)}")
+
+
+def _of_unique_indexes(active: Schema, previous: Schema) -> Iterator[Condition]:
+    heirs = heirs_of(previous, active)
+    for fields in previous.get("unique", ()):
+        kept = {heirs[name]["name"] for name in fields if name in heirs}
+        if not any(map(kept.issuperset, active.get("unique", ()))):
+            yield Condition(
+                f"while two actors of {active['name']} have the same {' and '.join(fields)}, which "
+                "only the old build keeps unique"
+            )
+
+
+def _of_removed_fields(changes: TypeChanges) -> Iterator[Condition]:
+    for active, previous in changes.class_pairs:
+        heirs = heirs_of(previous.body, active.body)
+        for field in previous.body["fields"]:
+            if field["default"] and field["name"] not in heirs:
+                yield Condition(
+                    f"but the removed field {previous.name}.{field['name']} comes back with its "
+                    "default, not with its old values",
+                    blocks=False,
+                )
+
+
+def _risks(changes: TypeChanges) -> set[Problem]:
+    """The risks of the types, and those of the checks that only the old build makes."""
+    risks = set(changes.risks)
+    for active, previous in changes.class_pairs:
+        heirs = heirs_of(previous.body, active.body)
+        for field in previous.body["fields"]:
+            heir = heirs.get(field["name"])
+            if heir and "validator" in field and "validator" not in heir:
+                risks.add(Problem(previous.name, field["name"], "has a validator", Harm.UNREADABLE))
+        for hook in previous.body.get("hooks", ()):
+            if hook not in active.body.get("hooks", ()):
+                risks.add(Problem(previous.name, hook, "may refuse it", Harm.UNREADABLE))
+    return risks
+
+
+def _of_messages(active: StoredClasses, previous: StoredClasses) -> Iterator[Condition]:
+    parts = {part: part.classes(active.schema) for part in PARTS if part.stake is not Stake.SPARE}
+    events = {id for actor in active.schema["actors"].values() for id in actor["emits"]}
+    parts[EFFECTS] -= events - effect_classes(active.schema)  # An event is rarely also a result.
+    new_messages: dict[tuple[str, str | None], list[str]] = {}
+    for id in active.schema["messages"]:
+        for risk in sorted(_risks_of_message(active, previous, id)):
+            nouns: dict[str | None, list[str]] = {}
+            for part, classes in parts.items():
+                if int(id) in classes and risk.harm in part.harms_of_rollback:
+                    nouns.setdefault(_flag_for(part, risk), []).append(part.noun)
+            for flag, listed in nouns.items():
+                holder = _one_of(listed)
+                if risk.name:
+                    yield Condition(f"while any {holder} {_has(risk)}", flag)
+                else:
+                    new_messages.setdefault((holder, flag), []).append(risk.owner)
+    for (holder, flag), names in new_messages.items():
+        yield Condition(f"while any {holder} uses the new {_one_of(sorted({*names}))}", flag)
+
+
+def _one_of(names: list[str]) -> str:
+    """As in "a, b or c"."""
+    *others, last = names
+    return f"{', '.join(others)} or {last}" if others else last
+
+
+def _risks_of_message(active: StoredClasses, previous: StoredClasses, id: str) -> set[Problem]:
+    now = active.find("messages", id)
+    was = previous.find("messages", id)
+    assert now is not None
+    if was is not None and was.body["version"] >= now.body["version"]:
+        return _risks(TypeChanges(now, was, Declarations()))
+    return {Problem(now.name.removesuffix(":reply"), "", GONE, Harm.UNREADABLE)}
+
+
+def _flag_for(part: Part, risk: Problem) -> str | None:
+    return DROP_VALUES if risk.is_loss or part.stake is Stake.OWED else None
+
+
+def _has(risk: Problem) -> str:
+    if risk.is_loss:
+        return f"holds a value in the new field {risk.owner}.{risk.name}"
+    return f"does not fit the old build: after a rollback, {risk}"

@@ -1,0 +1,137 @@
+"""Looks for the mistakes in a build that only its code, or a trial on samples, can show.
+
+These are guesses, so no entry depends on them. The leader asks before it proposes a build, and puts
+an objection into the log as a plain refusal, which replays without any rule.
+"""
+
+from collections.abc import Callable, Generator, Iterator, Mapping
+from contextlib import contextmanager, suppress
+from functools import partial
+from itertools import islice
+
+from ...app import App
+from ...codec.integers import decode_any, encode
+from ...errors import ActorsError, DefinitionError, UpcastFailed
+from ...machine_state.state import AppliedMigration, State
+from ...protocol.build_record import BuildRecord
+from ...protocol.rules import Rules
+from ...schema.compatibility import Incompatibility
+from ...schema.field_compatibility import Schema
+from ...versions import Fields
+from ..activation import Upgradable
+from ..converting.build_change import ids_with
+from ..converting.findings import converting
+from ..inspecting import upcaster_trials
+from ..inspecting.code_reading import applied_by, described, repeated_migration
+from ..inspecting.upcaster_comparisons import wrong_comparisons
+from ..judges import goes_back
+from ..judging.build_pair import BuildPair
+from ..judging.declarations import Declarations
+from .conversion_check import reordered_conversions
+from .refusal_reasons import RefusalReasons
+from .skipped_hooks import skipped_hook_mistakes
+
+
+def objection_to(machine: Upgradable, record: BuildRecord) -> str:
+    """Why this build should not be proposed; empty if screening finds nothing."""
+    return with_other_reasons(machine, record, mistakes_in(machine, record))
+
+
+def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None = None) -> list[str]:
+    """What screening finds in this build. It looks at hardly any stored value. `saved` is the
+    schema that was frozen for it, which tells whether this cluster would skip releases."""
+    if machine.load is None or machine.build is None:
+        return []
+    old, state, rules = machine.app, machine.state, Rules(record.rules)
+    schema = old.shared_schema()  # Each build is described while its own modules are loaded.
+    mistakes: list[str] = []
+    # The entry refuses the build for any other error.
+    with suppress(ActorsError), _loaded(machine, record) as new:
+        if new.written is old.written or not new.is_strict_under(rules):
+            return []
+        new = new.numbered(ids_with(new, old, state))
+        try:
+            upcaster_trials.try_upcasters(old, new, rules)
+        except UpcastFailed as failure:
+            mistakes.append(str(failure))
+        found = [
+            *faulty_upcasters(schema, new, partial(_some_actors, old, state, rules)),
+            *repeated_migrations(new, state.ids, applied_by(old, state)),
+        ]
+        if saved and state.actors_count:
+            found += _skipped_releases(saved, schema, new, new.migrations_after(state.ids))
+        mistakes += (each.sentence for each in found)
+        mistakes += (sentence[0].lower() + sentence[1:] for sentence in new.stray_migrations())
+        if new.has_computed_fields and not goes_back(record, state):
+            builds = BuildPair(old, new, rules, is_rollback=False, compares_values=True)
+            mistakes += skipped_hook_mistakes(builds, state)
+    return mistakes
+
+
+def _skipped_releases(
+    saved: Schema, active: Schema, new: App, running: list[str]
+) -> list[Incompatibility]:
+    try:
+        return [each for each in reordered_conversions(saved, active, new, running) if each.breaks]
+    except DefinitionError:  # The file describes another app.
+        return []
+
+
+def with_other_reasons(
+    machine: Upgradable,
+    record: BuildRecord,
+    mistakes: list[str],
+    on_batch: Callable[[], None] = lambda: None,
+) -> str:
+    """The objection for these mistakes, if there are any, with all that the judge would refuse the
+    build for. That takes as long as its check does."""
+    if not mistakes:
+        return ""
+    old, state = machine.app, machine.state
+    refusal = ""
+    with suppress(ActorsError), _loaded(machine, record) as new:
+        new = new.numbered(ids_with(new, old, state))
+        if reasons := RefusalReasons.of(old, new, state, record):
+            refusal = reasons.search(on_batch)
+    return "; ".join(filter(None, [*(each for each in mistakes if each not in refusal), refusal]))
+
+
+@contextmanager
+def _loaded(machine: Upgradable, record: BuildRecord) -> Generator[App]:
+    assert machine.load is not None and machine.build is not None
+    try:
+        yield machine.load(record)
+    finally:
+        machine.load(machine.build)
+
+
+def faulty_upcasters(
+    old: Schema, new: App, stored_actors: Callable[[int], list[Fields]] | None = None
+) -> Iterator[Incompatibility]:
+    """Yield the upcasters that keep state, invent a field, or compare a plain value with a typed one."""
+    named = set(new.removed)
+    for _, _, versions in upcaster_trials.classes_of(new):
+        named |= Declarations.of(new.removed, versions, 0).drops
+    field_names = {name.rpartition(".")[2] for name in named}
+    yield from upcaster_trials.impure_upcasters(old, new, stored_actors)
+    yield from upcaster_trials.invented_fields(old, new, field_names)
+    yield from wrong_comparisons(old, new)
+
+
+def repeated_migrations(
+    new: App, ids: Mapping[str, int], applied: Mapping[str, AppliedMigration]
+) -> Iterator[Incompatibility]:
+    """Yield the new migrations that seem to be applied ones under another name."""
+    for name in new.migrations_after(ids):
+        migration = described(new, new.migrations[name])
+        if problem := repeated_migration(new, name, migration, applied):
+            yield Incompatibility("message", new.ids[name], True, problem)
+
+
+def _some_actors(app: App, state: State, rules: Rules, actor_type: int) -> list[Fields]:
+    """The plain values of up to two actors, for an upcaster that rejects made-up ones."""
+    instances = state.actors.get(actor_type) or {}
+    keys = [key for key in islice(instances, 2) if (actor_type, key) not in state.quarantined]
+    with converting(app.shared_schema(), rules, sorts_sets=app.sorts_sets(rules)):
+        bodies = [encode(instances[key]) for key in keys]
+    return [decode_any(body) for body in bodies if len(body) <= upcaster_trials.SAMPLE_BYTES_MAX]

@@ -1,0 +1,64 @@
+"""Carries out a judge's plan: the changes to the state that a release makes besides converting it.
+
+Until `finish`, the old state only loses timers, and `undo` puts those back.
+"""
+
+from collections.abc import Collection
+
+from attrs import evolve, frozen
+
+from ..machine_state.state import State
+from .converting.former_timers import FormerTimers
+from .converting.removed_fields import strip_removed_fields
+from .judge_protocol import Judge, Plan, Verdict
+
+
+@frozen
+class Transfer:
+    """The passing of one state from a judge's old App to its new one."""
+
+    judge: Judge
+    timers: FormerTimers
+
+    def drop_timers_of(self, classes: Collection[str]) -> None:
+        """Set aside the timers and effects of the classes that an operator drops. They end with
+        their actors, so the judge must not see them."""
+        old, new = self.judge.old.actor_types, self.judge.new.actor_types
+        self.timers.set_aside_all_of(
+            [id for id in old if id not in new and old[id].name in classes]
+        )
+
+    def begin(self, plan: Plan) -> State:
+        """Set the unreadable timers aside, and return the state without the dropped classes."""
+        self.timers.set_aside(plan.unreadable_timers)
+        state = self.judge.state
+        gone = plan.dropped_types
+        return evolve(
+            state,
+            actors={id: each for id, each in state.actors.items() if id not in gone},
+            actors_count=state.actors_count - sum(len(state.actors.get(id, ())) for id in gone),
+            quarantined={who: why for who, why in state.quarantined.items() if who[0] not in gone},
+        )
+
+    def undo(self) -> None:
+        """Leave the old state as it was, since the build is refused."""
+        self.timers.restore()
+
+    def finish(self, verdict: Verdict, state: State) -> None:
+        """Make the changes to the new state that could not have been undone."""
+        assert state is not self.judge.state, "a refusal must find the old state as it was"
+        for give_up, thing in verdict.give_ups:
+            give_up(state, thing)
+        if verdict.plan.schemas_to_strip is not None:
+            strip_removed_fields(state, *verdict.plan.schemas_to_strip)
+        records = self.judge.records(state)
+        if records is None:
+            return
+        if gone := verdict.plan.dropped_types:
+            for name in [name for name, _ in state.creations if name[0] in gone]:
+                state.creations.remove(name)
+            state.first_events.remove_types(gone)
+        state.fingerprints.update(records.fingerprints)
+        state.former_events = records.former_events
+        state.former_keys = records.former_keys
+        state.migrations = records.migrations
