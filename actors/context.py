@@ -10,12 +10,14 @@ actors need the undo log, so machine/transaction_context.py implements them. Log
 1 to 5 get the subclass in machine/replay_only/context.py.
 """
 
+from __future__ import annotations
+
 from abc import abstractmethod
 from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta, timezone
 from hashlib import blake2b
 from random import Random
-from typing import TYPE_CHECKING, Any, Literal, TypeVar, cast, overload
+from typing import Any, Literal, TypeVar, cast, overload
 from uuid import UUID
 
 import attrs
@@ -85,10 +87,8 @@ from .protocol.failure import Undecodable, WrongValue
 from .protocol.rules import FIRST, Rules
 from .schema.declared_values import as_declared
 from .schema.routes import ActorType, Route, encode_body, encode_key
-
-if TYPE_CHECKING:
-    from .app import App
-    from .machine_state.state import State
+lazy from .app import App
+lazy from .machine_state.state import State
 
 R = TypeVar("R")
 INT64_MAX = (1 << 63) - 1

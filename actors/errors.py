@@ -12,6 +12,7 @@ from typing import Any, ClassVar, get_origin
 
 from . import _native
 from .base_error import LeftfoldError
+lazy from .app_modules.class_scope import own_annotations  # It imports this module.
 
 REMEMBERED_MAX = 4_096
 """Of the classes of rejections, and of the names of their attributes."""
@@ -63,8 +64,6 @@ def is_field_name(name: str) -> bool:
 
 def annotated_fields(cls: type[Rejected]) -> dict[str, tuple[type, object]]:
     """For each field of a subclass of `Rejected`, the class that annotates it, and its type."""
-    from .app_modules.class_scope import own_annotations  # It imports this module.
-
     return {
         name: (owner, hint)
         for owner in reversed(cls.__mro__)

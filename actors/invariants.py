@@ -9,12 +9,14 @@ step, a replica checks them when it takes a snapshot, `leftfold upgrade --check`
 release, and `leftfold replay --invariants` finds the command that broke one.
 """
 
+from __future__ import annotations
+
 import inspect
 import sys
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import lru_cache, partial
 from types import CodeType
-from typing import TYPE_CHECKING, Any, TypeVar, get_args, get_origin, get_type_hints
+from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 
 from attrs import frozen
 
@@ -24,10 +26,8 @@ from .errors import ActorsError, DefinitionError
 from .fields.text_keys import Key
 from .protocol.plain_text import str_of
 from .schema.routes import ActorType
-
-if TYPE_CHECKING:
-    from .app import App
-    from .machine_state.state import State
+lazy from .app import App
+lazy from .machine_state.state import State
 
 Invariant = Callable[..., object]
 F = TypeVar("F", bound=Invariant)

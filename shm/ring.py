@@ -20,10 +20,10 @@ from .doorbell import Doorbell
 from .errors import LayoutMismatch, RingBusy, RingCorrupt, UsedAfterClose, UsedAfterFork
 from .pinned_memory import Memory, pin
 from .segment import Segment
+lazy from .counters import Histogram
 
 if TYPE_CHECKING:
     from ._native import CData
-    from .counters import Histogram
 
 HEADER_BYTES: int = lib.RING_HEADER_BYTES
 ERRORS_END = 16  # ring_claim returns an address or, below this, an error code

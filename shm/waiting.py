@@ -21,10 +21,10 @@ from .doorbell import DOORBELL_COUNTS, Doorbell
 from .errors import DoorbellFailed, RingBusy, ShmError, UsedAfterClose, UsedAfterFork
 from .pinned_memory import pin
 from .ring import Consumer, Producer
+lazy from .counters import Histogram
 
 if TYPE_CHECKING:
     from ._native import CData
-    from .counters import Histogram
 
 Ends: TypeAlias = Sequence[Consumer | Producer]
 

@@ -43,6 +43,8 @@ from .exit_codes import (
 from .terminal.log_lines import ERROR, is_journal
 from .terminal.spellings import with_positionals
 from .terminal.streams import DispensableStdout, discard_stdout
+lazy from ..runtime.replica.settings_file import SettingsFile
+lazy from .replicas.run_settings import fill_in, fill_in_server
 
 TASKS = {
     "Start here": {
@@ -159,12 +161,8 @@ def _module_of(command: str) -> str:
 def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentCollection) -> None:
     """Fill in options from the environment and leftfold.toml."""
     if commands == ("run",):
-        from .replicas.run_settings import fill_in
-
         fill_in(arguments)
     elif commands in (("web",), ("fix",), ("mirror",)):
-        from .replicas.run_settings import fill_in_server
-
         fill_in_server(commands[0], arguments)
     elif commands and commands[0] in ("deploy", "export", "import", "schema", "types", "work"):
         _fill_in_app(arguments)
@@ -172,8 +170,6 @@ def _apply_settings(app: App, commands: tuple[str, ...], arguments: ArgumentColl
 
 def _configured_app() -> Token | None:
     """The app of `[run]`. This is not in run_settings.py, which needs Linux."""
-    from ..runtime.replica.settings_file import SettingsFile
-
     file = SettingsFile.find()
     app = file.table("run").get("app")
     return Token(value=app, source=file.place("run", "app")) if isinstance(app, str) else None

@@ -7,10 +7,10 @@ active build's rules for their zone (zones.py).
 
 from collections.abc import Iterator
 from datetime import UTC, datetime, timedelta, tzinfo
-from typing import TYPE_CHECKING
 
 from attrs import evolve
 from msgspec import UNSET, UnsetType
+lazy from cronsim import CronSim, CronSimError  # Few applications need it.
 
 from .. import _native
 from ..errors import ActorsError, ContextMisuse
@@ -22,9 +22,7 @@ from ..protocol.build_record import environment_of
 from ..protocol.rules import Rules
 from .instants import datetime_of, duration_ns, instant_ns
 from .zones import zone_of
-
-if TYPE_CHECKING:
-    from ..machine_state.state import State
+lazy from ..machine_state.state import State
 
 LIBRARIES = ("cronsim", "tzdata")
 """Their versions are part of the build of an app that has schedules."""
@@ -181,8 +179,6 @@ def _next_run_ns(
 
 
 def _matches(cron: str, after: datetime, zone: tzinfo, rules: Rules) -> Iterator[datetime]:
-    from cronsim import CronSim, CronSimError  # Few applications need it.
-
     local = after.astimezone(zone)
     try:
         # cronsim allows for clock changes only if there are five fields.

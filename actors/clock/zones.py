@@ -12,10 +12,9 @@ from datetime import UTC, tzinfo
 from functools import cache, lru_cache
 from io import BytesIO
 from struct import Struct, pack, unpack_from
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:
-    from importlib.resources.abc import Traversable
+lazy from importlib.resources import files
+lazy from importlib.resources.abc import Traversable
+lazy from zoneinfo import ZoneInfo  # Few applications need it.
 
 SINCE_S = 1_577_836_800
 HEADER = Struct(">4sc15x6L")
@@ -39,8 +38,6 @@ def installed_rules() -> dict[str, bytes]:
 
 @lru_cache(2_048)
 def _read(tzif: bytes) -> tzinfo:
-    from zoneinfo import ZoneInfo  # Few applications need it.
-
     return ZoneInfo.from_file(BytesIO(tzif))
 
 
@@ -61,8 +58,6 @@ def _tzdata_file(path: str) -> bytes:
 @cache
 def _tzdata() -> Traversable:
     """Finding the package takes longer than reading a zone."""
-    from importlib.resources import files
-
     return files("tzdata")
 
 

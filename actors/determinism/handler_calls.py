@@ -52,6 +52,7 @@ from .breakpoints import BREAKPOINTS
 from .caching import fills_cache
 from .handler_code import STORE_GLOBAL
 from .python_versions import RUNNING, sum_of
+lazy from .portable_math import call, tables  # Few applications need it.
 
 FUNCTIONS: tuple[tuple[object, str, Hazard], ...] = (
     (time, "time monotonic perf_counter process_time thread_time clock_gettime", CLOCK),
@@ -184,8 +185,6 @@ def _version_of_sum(wanted: int) -> int:
 
 @cache
 def _portable_call() -> Callable[[Callable[..., float], tuple[Any, ...]], float]:
-    from .portable_math import call, tables  # Few applications need it.
-
     _native.set_float_tables(tables())
     return call
 

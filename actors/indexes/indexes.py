@@ -7,7 +7,7 @@ machine is created, so snapshots do not contain it. index_updates.c keeps it up 
 
 from collections.abc import Container
 from functools import partial
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import Any, TypeVar, cast, overload
 
 import attrs
 from msgspec import inspect
@@ -23,9 +23,7 @@ from ..transaction.shapes import slot_owner
 from .indexed_fields import IndexedField, indexed_field
 from .keys import order_of, rank_of_parts
 from .late_rejections import explain_late_rejection
-
-if TYPE_CHECKING:
-    from ..machine_state.state import State
+lazy from ..machine_state.state import State
 
 T = TypeVar("T")
 DUPLICATES_SHOWN_MAX = 5

@@ -9,15 +9,13 @@ actor has no entry from that number or an earlier one. The numbers are not repli
 
 from collections.abc import Callable, Iterator, MutableMapping
 from itertools import islice
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import msgspec
 from attrs import evolve
 
 from ..table import Table
-
-if TYPE_CHECKING:
-    from .timers import Dropped
+lazy from .timers import Dropped
 
 Name = TypeVar("Name", bound=int | str)
 Owner = tuple[int, bytes]

@@ -7,14 +7,11 @@ version 16 on. The mark is replicated, since it decides which timers may give wa
 """
 
 from enum import IntEnum
-from typing import TYPE_CHECKING
 
 from msgspec import UNSET, UnsetType
 
 from ..limits import SECOND_NS
-
-if TYPE_CHECKING:
-    from .timers import Schedule
+lazy from .timers import Schedule
 
 TICK_NS_MAX = SECOND_NS
 EVERY_SECOND = ("*", "*/1", "0-59")

@@ -19,15 +19,13 @@ The cause also has what `context.due` and `context.local_due` need besides the t
 All other timers are their own cause, and store nothing.
 """
 
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from attrs import evolve
 from msgspec import UNSET
 
 from ..codec.integers import decode_untyped, encode
-
-if TYPE_CHECKING:
-    from .timers import Timer
+lazy from .timers import Timer
 
 
 class TimerCause(NamedTuple):

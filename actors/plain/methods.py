@@ -49,9 +49,7 @@ from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
 from .pickling import make_picklable
 from .unsent import truth_of_message
-
-if TYPE_CHECKING:
-    from .actor_class import Actor
+lazy from .actor_class import Actor
 
 A = TypeVar("A", bound="Actor[Any]")
 F = TypeVar("F", bound=Callable[..., object])

@@ -31,6 +31,7 @@ from operator import itemgetter
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+lazy from importlib.metadata import PackageNotFoundError, version
 
 from attrs import define, field, frozen
 
@@ -87,8 +88,6 @@ def code_hash(app: App, module: str | None = None, code: Code | None = None) -> 
 
 def schedule_versions() -> str:
     """The versions of the libraries behind `context.schedule`."""
-    from importlib.metadata import version  # It is slow to import.
-
     return " ".join(map(version, schedules.LIBRARIES))
 
 
@@ -119,8 +118,6 @@ def _number(shipped: str) -> str:
     library = LIBRARIES.get(shipped)
     release = ""
     if library is not None:
-        from importlib.metadata import PackageNotFoundError, version  # It is slow to import.
-
         with suppress(PackageNotFoundError):
             release = f" {library} {version(library)}"
     return f"{shipped} {SHIPPED[shipped]}{release}"

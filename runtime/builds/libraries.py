@@ -11,6 +11,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from zlib import crc32
+lazy from zoneinfo import TZPATH
 
 from .code_hash import INSTALLED, OWN
 
@@ -60,8 +61,6 @@ def _python() -> str:
 
 def _zone_files() -> str:
     """The release that `ZoneInfo` reads: the system's, or without one the package tzdata."""
-    from zoneinfo import TZPATH
-
     for folder in TZPATH:
         with suppress(OSError), Path(folder, "tzdata.zi").open(errors="replace") as file:
             if release := re.fullmatch(r"# version (\d\S*)\s*", file.readline()):

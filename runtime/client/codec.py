@@ -13,7 +13,7 @@ from enum import Enum
 from functools import lru_cache
 from itertools import chain, islice
 from operator import attrgetter
-from typing import TYPE_CHECKING, Any, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
+from typing import Any, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
 from uuid import UUID
 
 import msgspec
@@ -59,13 +59,7 @@ from .key_checks import NAMED
 from .positions import ClusterPosition, position_class, position_in
 from .request import Request
 
-if TYPE_CHECKING:
-    # A plain `Event` is an `Event[Any]`. Python itself knows such defaults from 3.13 on.
-    from typing import TypeVar as TypeVarWithDefault
-
-    M_co = TypeVarWithDefault("M_co", default=Any, covariant=True)
-else:
-    M_co = TypeVar("M_co", covariant=True)
+M_co = TypeVar("M_co", default=Any, covariant=True)
 M = TypeVar("M")
 Reply = TypeVar("Reply")
 

@@ -8,12 +8,10 @@ process are the same client, or a million tasks would open a million sessions.
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from .history import Recorder
-
-if TYPE_CHECKING:
-    from .cluster_client import ClusterClient
+lazy from .cluster_client import ClusterClient
 
 OPTIONS = (
     "deadline_s",

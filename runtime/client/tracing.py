@@ -11,6 +11,8 @@ from contextlib import contextmanager
 from typing import Any
 
 from attrs import define
+lazy from opentelemetry import propagate, trace
+lazy from opentelemetry.trace import StatusCode, get_current_span, use_span
 
 from ...actors.errors import Rejected
 from ...actors.system_messages.system_requests import SYSTEM
@@ -36,8 +38,6 @@ def start(
     name: str, kind: str, attributes: dict[str, Any], headers: Mapping[str, str] | None = None
 ) -> Any:
     """A new span of this SpanKind, below the one that the headers name or else the current one."""
-    from opentelemetry import propagate, trace
-
     parent = None if headers is None else propagate.extract(headers)
     return trace.get_tracer("leftfold").start_span(name, parent, trace.SpanKind[kind], attributes)
 
@@ -61,25 +61,17 @@ def end(span: Any, error: BaseException | None = None) -> None:
 def note_failure(error: str) -> None:
     """Give the current span, if there is one, the status ERROR."""
     if is_on():
-        mark_failed(_current_span(), error)
+        mark_failed(get_current_span(), error)
 
 
 def note_reply(reply: frames.Reply | frames.Answer) -> None:
     """Give the current span, if there is one, the position of this reply."""
     if is_on():
-        note_position(_current_span(), reply)
-
-
-def _current_span() -> Any:
-    from opentelemetry.trace import get_current_span
-
-    return get_current_span()
+        note_position(get_current_span(), reply)
 
 
 def mark_failed(span: Any, error: str) -> None:
     """Give a span the status ERROR."""
-    from opentelemetry.trace import StatusCode
-
     span.set_attribute("error.type", error)
     span.set_status(StatusCode.ERROR)
 
@@ -92,8 +84,6 @@ def current(
     if not is_on():
         yield None
         return
-    from opentelemetry.trace import use_span
-
     span = start(name, kind, attributes, headers)
     try:
         with use_span(span, record_exception=False, set_status_on_exception=False):
@@ -143,7 +133,7 @@ def trace_call(request: Request, message: object, server: tuple[str, int] | None
     """Give a single command or query its span. The polls of workers and exporters get none, and
     their commands only within another span."""
     is_system = getattr(message, "__message_id__", None) == SYSTEM
-    if not is_system or (not request.is_query and _current_span().is_recording()):
+    if not is_system or (not request.is_query and get_current_span().is_recording()):
         attributes = rpc_attributes(type(message))
         if server is not None:
             attributes |= {"server.address": server[0], "server.port": server[1]}

@@ -4,7 +4,6 @@ Each step uses only what the earlier ones have made. startup.py decides when thi
 """
 
 from collections.abc import Mapping
-from typing import TYPE_CHECKING
 
 from attrs import evolve
 
@@ -69,9 +68,7 @@ from .upgrades import Upgrades
 from .version_floor import VersionFloor
 from .watchdog import Watchdog
 from .windows import Windows
-
-if TYPE_CHECKING:
-    from .startup import Startup
+lazy from .startup import Startup
 
 NS_PER_MS = 1_000_000
 

@@ -9,9 +9,11 @@ members change, the gateway is told to which replicas it must connect; that mess
 and is never dropped.
 """
 
+from __future__ import annotations
+
 from collections import deque
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import define, evolve, field
 
@@ -48,10 +50,8 @@ from .member_clocks import MemberClocks
 from .network import Network
 from .preparations import Preparations
 from .windows import Windows
-
-if TYPE_CHECKING:
-    from .leadership.leader_placement import LeaderPlacement
-    from .state_repair import StateRepair
+lazy from .leadership.leader_placement import LeaderPlacement
+lazy from .state_repair import StateRepair
 
 FOR_REPAIR = 1 << 63
 """Added to a peer's id in a request to the journal: the chunk is for a repair, not for Raft."""

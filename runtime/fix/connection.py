@@ -9,12 +9,14 @@ A lone message leaves for the cluster in the callback that read it, and its answ
 callback that read the event.
 """
 
+from __future__ import annotations
+
 import asyncio
 import contextlib
 import socket
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from attrs import define, field
 
@@ -28,9 +30,7 @@ from .conversation import Admission, Conversation, Refused
 from .members import Credentials
 from .message_log import Transcript
 from .message_times import MessageTimes
-
-if TYPE_CHECKING:
-    from .process import Acceptor
+lazy from .process import Acceptor
 
 LINGER_S = 2.0
 """How long the last events may take, and then how long the member may take to close its side.

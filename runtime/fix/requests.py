@@ -5,12 +5,14 @@ app's classes. A command carries only fields that the session or a class declare
 cannot reach the log.
 """
 
+from __future__ import annotations
+
 import re
 from collections.abc import Mapping
 from datetime import datetime
 from functools import lru_cache, partial
 from itertools import pairwise
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from attrs import define, field
 
@@ -35,9 +37,7 @@ from ...actors.message import Command
 from ..errors import OperatorError
 from .dictionary import Dictionary
 from .wire import DATA_TAGS, Frame, check_order, read_message, read_value
-
-if TYPE_CHECKING:
-    from ..metrics.server_metrics import Outcome
+lazy from ..metrics.server_metrics import Outcome
 
 HEARTBEAT_MAX_S = 3_600
 REVERSE_ADDRESS = {

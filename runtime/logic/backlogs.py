@@ -8,7 +8,7 @@ holds and sources, and not on how much waits. It holds none of the app's values.
 
 from collections import Counter
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import define, field
 
@@ -20,9 +20,7 @@ from ...actors.plain.contents import ignore_result
 from ...actors.protocol.slot_layout import EVENT
 from ...actors.system_messages.effect_requests import EffectCount
 from ..replica.reporting import reporting
-
-if TYPE_CHECKING:
-    from ...actors.machine.machine import Machine
+lazy from ...actors.machine.machine import Machine
 
 REPORT_NS = SECOND_NS
 WARNING_NS = 60 * SECOND_NS

@@ -12,7 +12,7 @@ from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
 from contextvars import Context
 from time import monotonic_ns
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import define, field
 
@@ -23,10 +23,10 @@ from ...actors.determinism.breakpoints import BREAKPOINTS
 from ...actors.protocol.plain_text import one_line
 from ..error_log import ErrorLog, ErrorReport
 from ..replica.reporting import reporting
-
-if TYPE_CHECKING:
-    from ...actors.machine.failures import Failure, Failures
-    from ...actors.machine.machine import Machine
+lazy from ...actors.checks.warnings.hidden_state import HiddenState
+lazy from ...actors.machine.failures import Failure, Failures
+lazy from ...actors.machine.jobs.timer_jobs import count_postponed
+lazy from ...actors.machine.machine import Machine
 
 REPORT_NS = 1_000_000_000
 TRACEBACK_NS = 60 * REPORT_NS
@@ -182,10 +182,6 @@ class FailureReports:
         if (now_ns := self.clock_ns()) < self._warnings_due_ns:
             return
         self._warnings_due_ns = now_ns + TRACEBACK_NS  # In case the report is lost.
-        from ...actors.checks.warnings.hidden_state import (
-            HiddenState,  # Tools import this file too.
-        )
-
         with reporting("A warning about the app"):
             HiddenState.of(machine.app).report_changes()
             machine.check_counts()
@@ -208,7 +204,7 @@ class FailureReports:
     def _send(self, machine: Machine, now_ns: int) -> None:
         self.collect(machine)
         self._report_queries(machine.failures.queries, now_ns)
-        self._postponed = _count_postponed(machine)
+        self._postponed = count_postponed(machine.state.timers)
         parked = len(machine.state.timers.parked) - self._postponed
         dropped = len(machine.state.timers.dropped)
         timers = len(machine.state.timers.dropped_timers)
@@ -233,13 +229,6 @@ class FailureReports:
             self.report({"handler_failed": failure})
         for drop in self._drops.take_due(now_ns):
             self.report({"warning": _drop_text(drop)})
-
-
-def _count_postponed(machine: Machine) -> int:
-    # Tools import this file too, and need no machine.
-    from ...actors.machine.jobs.timer_jobs import count_postponed
-
-    return count_postponed(machine.state.timers)
 
 
 def _drop_text(drop: Fields) -> str:

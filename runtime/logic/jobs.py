@@ -4,7 +4,7 @@ A leader's logic offers again after each batch. Every replica's does when a job 
 or ceases to wait. The report goes to `replica.json` and to the metrics, at most twice a second.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from heapq import nsmallest
 from typing import Any
 
@@ -128,38 +128,3 @@ class JobDriver:
         if summary != self._reported:
             self._reported = summary
             self.report({"jobs": summary})
-
-
-def counts_text(job: Fields) -> str:
-    """The fields of a `Job`, as in "80 of 100 done, 2 failed"."""
-    others = (f"{job[name]:,} {name}" for name in ("rejected", "failed", "deleted") if job[name])
-    return ", ".join([f"{job['done']:,} of {job['total']:,} done", *others])
-
-
-def waiting_line(hold: str) -> str:
-    """Why no job advances."""
-    return f"jobs wait until the exporter {hold!r} has caught up: see `leftfold streams`"
-
-
-def job_lines(report: Fields | None) -> Iterator[str]:
-    """A report as lines for `status` and `top`."""
-    if report is None:
-        return
-    for job in report["oldest"]:
-        yield f"job {job['id']}, {job['command']}: {counts_text(job)}"
-        if reason := job.get("waits"):
-            yield f"job {job['id']} waits {reason}"
-    if more := report["running"] - len(report["oldest"]):
-        yield f"{more:,} more jobs are running: see `leftfold jobs`"
-    if hold := report["awaited_hold"]:
-        yield waiting_line(hold)
-    with_failures = report["with_failures"]
-    if with_failures:
-        yield f"{_jobs_have(with_failures)} failures: see `leftfold jobs`"
-    # Release 0.3.0 reports no debts.
-    if others := report.get("debts", with_failures) - with_failures:
-        yield f"{_jobs_have(others)} missed actors: finish or discard each with `leftfold jobs`"
-
-
-def _jobs_have(count: int) -> str:
-    return "1 job has" if count == 1 else f"{count:,} jobs have"

@@ -12,6 +12,9 @@ from contextlib import contextmanager
 from functools import cache
 from typing import Any
 
+lazy from opentelemetry import trace
+lazy from opentelemetry.trace import INVALID_SPAN_CONTEXT, NonRecordingSpan, SpanContext
+
 BELOW_ALL_HANDLERS = logging.NOTSET - 1
 
 
@@ -31,8 +34,6 @@ def muted(is_muted: Callable[[], bool] = lambda: True) -> Generator[None]:
         if "opentelemetry.trace" not in sys.modules:
             yield
             return
-        from opentelemetry import trace
-
         with trace.use_span(_parent_class()(is_muted)):
             yield
     finally:
@@ -43,8 +44,6 @@ def muted(is_muted: Callable[[], bool] = lambda: True) -> Generator[None]:
 
 @cache
 def _parent_class() -> Any:
-    from opentelemetry.trace import INVALID_SPAN_CONTEXT, NonRecordingSpan, SpanContext
-
     unsampled = SpanContext(trace_id=1, span_id=1, is_remote=False)
 
     class Parent(NonRecordingSpan):

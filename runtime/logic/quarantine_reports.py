@@ -8,16 +8,14 @@ start repeats the report. `replica.json` holds the last report.
 
 from collections.abc import Callable
 from itertools import islice
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import define, field
 
 from ...actors.codec.json_values import STATE, to_plain
 from ...shm import Counter, monotonic_ns
 from ..replica.reporting import reporting
-
-if TYPE_CHECKING:
-    from ...actors.machine.machine import Machine
+lazy from ...actors.machine.machine import Machine
 
 NAMED_MAX = 8
 REPORT_NS = 1_000_000_000

@@ -10,6 +10,7 @@ import re
 import sys
 from functools import cache
 from typing import Any
+lazy import ctypes
 
 from ...shm import memory_file
 from ..replica.reporting import reporting
@@ -50,8 +51,6 @@ def _free_in_malloc() -> int:
 
 @cache
 def _mallinfo() -> Any:
-    import ctypes
-
     library = ctypes.CDLL(None)
     for name, word in (("mallinfo2", ctypes.c_size_t), ("mallinfo", ctypes.c_uint)):
         if (function := getattr(library, name, None)) is not None:

@@ -20,6 +20,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+lazy import fcntl  # Windows lacks it, and `leftfold schema` imports this module there.
 
 import attrs
 from attrs import field, frozen
@@ -295,8 +296,6 @@ def lock_directory(directory: Path, wait_s: float = LOCK_WAIT_S) -> int:
     descriptor, and the lock lasts until every process has closed it or exited. Raises
     DirectoryInUse.
     """
-    import fcntl  # Only here, since `leftfold schema` imports this module on Windows.
-
     path = directory / LOCK_NAME
     try:
         file = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)

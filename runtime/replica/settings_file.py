@@ -17,6 +17,7 @@ import re
 from collections.abc import Iterable
 from pathlib import Path
 from typing import Any
+lazy import tomllib
 
 from attrs import field, frozen
 
@@ -44,8 +45,6 @@ class SettingsFile:
         path = Path(explicit or directory / FILE_NAME)
         if not explicit and not os.path.lexists(path):
             return cls()
-        import tomllib
-
         try:
             text = path.read_text(encoding="utf-8-sig")
             file = cls(path, text, tomllib.loads(text))

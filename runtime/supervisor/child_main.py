@@ -20,7 +20,7 @@ import traceback
 from collections.abc import Callable
 from importlib import import_module
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import asdict, define
 from setproctitle import setproctitle
@@ -41,13 +41,37 @@ from ..replica.running_command import PID, RunningCommand
 from ..replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC
 from ..replica.wiring import Wiring
 from .offered_build import CodeChanged, StartedBuild, import_app, load_build
-
-if TYPE_CHECKING:
-    from ..gateway.peers.links import Peers
-    from ..gateway.python_sockets import PythonSockets
-    from ..gateway.resp.command_table import CommandTable
-    from ..gateway.tls_renewal import Certificates
-    from ..gateway.tokens import Tokens
+lazy from ...actors.checks.notices.app_warnings import Listener
+lazy from ...actors.determinism.python_versions import untested
+lazy from ...actors.machine.self_test import check_interpreter
+lazy from ...raft import Role
+lazy from ..consensus.fast_path.switch import FastPath
+lazy from ..consensus.startup import start_consensus
+lazy from ..gateway import process as gateway
+lazy from ..gateway.listeners import listen, listen_address, require_certificates
+lazy from ..gateway.local_users import is_own_user
+lazy from ..gateway.peers.handshake import RAFT_LINK, Hello
+lazy from ..gateway.peers.links import Peers
+lazy from ..gateway.peers.origin import require_origin_ended
+lazy from ..gateway.python_sockets import PythonSockets
+lazy from ..gateway.resp.command_table import CommandTable
+lazy from ..gateway.tls import require_security
+lazy from ..gateway.tls_renewal import Certificates
+lazy from ..gateway.tokens import Tokens
+lazy from ..journal.segments import Disk
+lazy from ..journal.startup import start_journal
+lazy from ..logic.forked_child import ForkedChild
+lazy from ..logic.handler_logs import HandlerLogs, show_all_levels
+lazy from ..logic.muting import muted
+lazy from ..logic.replay_output import ReplayOutput
+lazy from ..logic.startup import start_logic
+lazy from ..protocol.member_proof import MemberKeys
+lazy from ..replica.environment import INSTRUMENTED
+lazy from ..replica.host_address import address_text, host_of, is_numeric, is_unspecified
+lazy from ..replica.member_key_file import load_member_keys
+lazy from ..replica.token_file import unnamed
+lazy from ..trackers.outlets import muted_outlets
+lazy from ..trackers.sentry_scopes import HandlerScopes
 
 EXIT_OPERATOR = 65
 
@@ -169,26 +193,14 @@ def _stop_on_signal() -> Callable[[], bool]:
     return lambda: bool(received)
 
 
-# Each function imports the code of its own process. Most of it is already loaded: see MODULES.
-
-
 def _run_gateway(context: ProcessContext) -> int:
-    from ..gateway import process as gateway
-    from ..gateway.listeners import listen, require_certificates
-    from ..gateway.local_users import is_own_user
-    from ..gateway.python_sockets import PythonSockets
-
     config, identity = context.config, context.identity
     limits = Limits(**identity.limits)
     files = require_certificates(config, identity.founders.values())
     certificates = None
     if files is not None:
-        from ..gateway.tls_renewal import Certificates
-
         certificates = Certificates(files, lambda message: context.report({"notice": message}))
     if identity.origin_members:
-        from ..gateway.peers.origin import require_origin_ended
-
         require_origin_ended(config, identity, certificates and certificates.peers)
     listener = listen(config.host, context.port)
     resp = _resp(context)
@@ -235,11 +247,6 @@ def _run_gateway(context: ProcessContext) -> int:
 
 
 def _tokens(context: ProcessContext) -> Tokens:
-    from ..gateway.tokens import Tokens
-    from ..protocol.member_proof import MemberKeys
-    from ..replica.member_key_file import load_member_keys
-    from ..replica.token_file import unnamed
-
     config = context.config
     reloads_tokens = config.reloads_tokens or os.path.isfile(config.token_file)
     return Tokens(
@@ -257,10 +264,6 @@ def _resp(context: ProcessContext) -> tuple[socket.socket, CommandTable] | None:
     may send, or None if there is no port for them."""
     if context.resp_port is None:
         return None
-    from ..gateway.listeners import listen
-    from ..gateway.resp.command_table import CommandTable
-    from ..gateway.tls import require_security
-
     config = context.config
     # This port has no TLS.
     require_security([config.resp_host], None, insecure=config.insecure)
@@ -280,11 +283,6 @@ def _peers(
     config, identity = context.config, context.identity
     if not config.peer_address:
         return None
-    from ..gateway.listeners import listen, listen_address
-    from ..gateway.peers.handshake import RAFT_LINK, Hello
-    from ..gateway.peers.links import Peers
-    from ..replica.host_address import address_text, host_of, is_numeric, is_unspecified
-
     # Advertise an address that clients on other machines can use, preferably a name.
     serving, port = str(clients.getsockname()[0]), int(clients.getsockname()[1])
     if is_unspecified(config.host):
@@ -326,9 +324,6 @@ def _peers(
 
 
 def _run_consensus(context: ProcessContext) -> int:
-    from ..consensus.fast_path.switch import FastPath
-    from ..consensus.startup import start_consensus
-
     config = context.config
     attachment, counters = _attach(context, CONSENSUS)
     startup = start_consensus(_wiring(context, attachment, counters), context.running_command())
@@ -342,9 +337,6 @@ def _run_consensus(context: ProcessContext) -> int:
 
 
 def _run_journal(context: ProcessContext) -> int:
-    from ..journal.segments import Disk
-    from ..journal.startup import start_journal
-
     config = context.config
     attachment, counters = _attach(context, JOURNAL)
     packets = socket.socket(fileno=context.snapshot_socket)
@@ -359,19 +351,6 @@ def _run_journal(context: ProcessContext) -> int:
 
 
 def _run_logic(context: ProcessContext) -> int:
-    from ...actors.checks.notices.app_warnings import Listener
-    from ...actors.determinism.python_versions import untested
-    from ...actors.machine.self_test import check_interpreter
-    from ...raft import Role
-    from ..logic.forked_child import ForkedChild
-    from ..logic.handler_logs import HandlerLogs, show_all_levels
-    from ..logic.muting import muted
-    from ..logic.replay_output import ReplayOutput
-    from ..logic.startup import start_logic
-    from ..replica.environment import INSTRUMENTED
-    from ..trackers.outlets import muted_outlets
-    from ..trackers.sentry_scopes import HandlerScopes
-
     config = context.config
     directory = config.directory
     if INSTRUMENTED in os.environ:

@@ -18,6 +18,7 @@ import sys
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any, ClassVar
+lazy import ctypes
 
 from attrs import define, field
 
@@ -34,8 +35,6 @@ def pidfd_open(pid: int) -> int:
     """`os.pidfd_open`, which Pythons built with old kernel headers lack, such as conda-forge's."""
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
-    import ctypes
-
     arguments = map(ctypes.c_long, (SYS_PIDFD_OPEN, pid, 0))
     descriptor = ctypes.CDLL(None, use_errno=True).syscall(*arguments)
     if descriptor < 0:

@@ -67,7 +67,6 @@ from .slow_log import SlowLog
 from .stalls import Stalls
 from .started_code import APP_REPLACED, StartedCode
 from .status_record import StatusRecord
-from .status_record import read_status as read_status  # noqa: PLC0414 - tools import it from here
 from .watchdog import Watchdog
 
 DECISIVE = frozenset(("listening", "ready", "restart", "fatal"))

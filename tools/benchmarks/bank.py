@@ -28,7 +28,7 @@ from typing import Annotated, Any
 from rich.table import Table
 
 from ...runtime.errors import OperatorError
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..metrics.sample import cpu_of
 from ..replicas.child_process import Child, tied_to_parent
 from ..terminal.console import stdout_console

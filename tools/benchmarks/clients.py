@@ -21,7 +21,7 @@ from typing import Annotated, Any
 from rich.table import Table
 
 from ...runtime.errors import OperatorError
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..replicas.child_process import Child
 from ..terminal.console import stdout_console
 from ..terminal.progress_bar import progress

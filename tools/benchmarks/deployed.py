@@ -35,6 +35,8 @@ from .measure.local_deployment import (
 )
 from .measure.report import Directory, Flag, machine, program
 from .rivals.bank_interface import Server
+lazy from .load.jwt_login import ISSUER
+lazy from .load.token_issuer import token_issuer
 
 LEFTFOLD, STARLETTE = "leftfold web", "Starlette"
 LOADS = Path(__file__).parent / "load"
@@ -79,9 +81,6 @@ def _absent() -> dict[str, str]:
 
 def write_project(stack: ExitStack, project: Path, users: int) -> list[str]:
     """Write the app, its login and its settings. Returns a token for each user."""
-    from .load.jwt_login import ISSUER
-    from .load.token_issuer import token_issuer
-
     issuer = stack.enter_context(token_issuer())
     login = (LOADS / "jwt_login.py").read_text()
     (project / "login.py").write_text(login.replace(ISSUER, issuer.url))

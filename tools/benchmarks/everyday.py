@@ -31,6 +31,7 @@ from ...runtime.errors import OperatorError
 from .load.driver import ENTRY_COMMANDS, Driver, Request, compare
 from .load.everyday_app import Customer, Delivery, app
 from .measure.report import Flag, check_baseline, machine, program
+lazy from .load.app_loads import APPS  # A baseline imports this module too, and may lack that one.
 
 CUSTOMERS = 1_000
 PRICE = Decimal("19.95")
@@ -121,8 +122,6 @@ def run_all(
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
 ) -> dict[str, Any]:
     """The median of each load: for this release, for bare objects, and for the baseline."""
-    from .load.app_loads import APPS  # A baseline imports this module too, and may lack that one.
-
     check_baseline(baseline)
     loads = [*LOADS, *APPS]
     sides = {"cpu_ns": (_worker(None), loads), "bare_ns": (_worker(None, "bare"), [*APPS])}

@@ -22,7 +22,7 @@ from ...actors.clock.instants import datetime_of
 from ...actors.fix.values import write_timestamp
 from ...runtime.errors import OperatorError
 from ...runtime.fix.wire import frame
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..replicas.child_process import Child
 from ..replicas.sidecar import Sidecar
 from .measure.report import Directory, Flag, program

@@ -25,7 +25,7 @@ from ...actors import App, cache
 from ...actors.examples import exchange, ledger
 from ...actors.limits import Limits
 from ...actors.testing import Folded
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..replicas.child_process import Child
 from .clients import CACHE_APP
 from .load.connection import connect_socket

@@ -24,7 +24,7 @@ from rich.table import Table
 
 from ...runtime.client import BlockingClient, Client
 from ...runtime.protocol.slots import CONTROL_SNAPSHOT, CONTROL_STATUS
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ...shm import Counters
 from ..metrics.sample import cpu_of
 from ..replicas.admin_client import AdminClient

@@ -25,7 +25,7 @@ from attrs import frozen
 
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..mirror.session import Session
 from ..mirror.target import Target
 from ..mirror.writer import read_position

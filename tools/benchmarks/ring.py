@@ -28,6 +28,7 @@ from multiprocessing.synchronize import Event
 from typing import Any
 
 from rich.table import Table
+lazy from faster_fifo import Queue  # pyright: ignore
 
 from ...shm import (
     DOORBELL_BYTES,
@@ -270,8 +271,6 @@ def measure(
 
 def faster_fifo() -> Any:
     """Make a faster-fifo of the ring's capacity."""
-    from faster_fifo import Queue  # pyright: ignore
-
     return Queue(max_size_bytes=CAPACITY)  # pyright: ignore
 
 

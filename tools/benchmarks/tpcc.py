@@ -31,7 +31,7 @@ from rich.table import Table
 from ...actors.errors import Rejected
 from ...runtime.client import Client
 from ...runtime.errors import OperatorError
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..replicas.child_process import Child
 from ..terminal.console import stdout_console
 from .load.bank_client import closed_loop

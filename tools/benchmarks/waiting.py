@@ -29,7 +29,7 @@ from ...actors.system_messages.effect_requests import CountEffects, EffectCount
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..replicas.admin_client import AdminClient
 from ..replicas.child_process import Child
 from ..replicas.snapshot_request import take_snapshot

@@ -44,6 +44,8 @@ from ..terminal.option_ranges import SEED_MAX, Port, between
 from ..terminal.progress_bar import progress
 from ..terminal.sigterm import run_until_sigterm, sigterm_as_interrupt
 from .parts.demo_cluster import demo_cluster, print_source
+lazy from .parts.demo_fx import demo_fx
+lazy from .parts.demo_web import demo_web
 
 APP = "leftfold.actors.exchange:app"
 GENERATED_ORDERS = 50_000
@@ -104,9 +106,6 @@ def demo(
     if web and fx:
         raise OperatorError("--web and --fx are two demos: choose one.")
     if web or fx:
-        from .parts.demo_fx import demo_fx
-        from .parts.demo_web import demo_web
-
         with (
             sigterm_as_interrupt(),
             temporary_directory("leftfold-demo")

@@ -5,7 +5,7 @@ import contextlib
 import json as json_module
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 from ...actors.errors import DefinitionError
 from ...runtime.client.transport.credentials import Credentials
@@ -24,9 +24,8 @@ from ..terminal.option_ranges import Pid, Port, between
 from ..terminal.servers import fastest_loop, raise_file_limit
 from ..terminal.sigterm import run_until_sigterm
 from ..terminal.spellings import Directory
-
-if TYPE_CHECKING:
-    from ...runtime.fix.process import Acceptor
+lazy from ...runtime.fix.process import Acceptor
+lazy from ..replicas.fix_sessions import print_sessions
 
 LIMITS = FixLimits()
 Limit = Annotated[int, between(1, 1_000_000)]
@@ -116,9 +115,6 @@ def fix(
         JSON lines on stdout.
     """
     target = find_cluster(directory, connect, config)
-    from ...runtime.fix.process import Acceptor
-    from ..replicas.fix_sessions import print_sessions
-
     if sessions:
         return print_sessions(
             sidecar_code().load_app(app, config), target.address_list(), json=json

@@ -25,9 +25,9 @@ from ...actors.system_messages.job_requests import (
 from ...actors.system_messages.system_requests import NO_KEY
 from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
-from ...runtime.logic.jobs import counts_text, waiting_line
 from ..exit_codes import EXIT_OPERATOR
 from ..replicas.find_cluster import find_cluster
+from ..replicas.job_lines import counts_text, waiting_line
 from ..replicas.system_client import system_client
 from ..terminal.log_lines import time_text
 from ..terminal.option_ranges import between

@@ -13,6 +13,8 @@ from contextlib import suppress
 from importlib.resources import files
 from pathlib import Path
 
+lazy from prometheus_client import CollectorRegistry, MetricsHandler
+
 from ...runtime.errors import OperatorError
 from ...runtime.missing_packages import require_package
 from ...runtime.replica.host_address import address_text
@@ -69,8 +71,6 @@ def metrics(
         print_file(ALERTS if alerts else DASHBOARD)
         return
     require_package("prometheus-client")
-    from prometheus_client import CollectorRegistry, MetricsHandler
-
     directory = lasting_path(find_cluster(directory).replica())
     if not directory.is_dir():
         raise OperatorError(

@@ -23,6 +23,7 @@ from ..replicas.temporary_directory import temporary_directory
 from ..terminal.log_lines import INFO, WARNING, LogLines, time_text
 from ..terminal.sigterm import sigterm_as_interrupt
 from ..terminal.spellings import Directory
+lazy from ..mirror.process import Mirror
 
 PSYCOPG = "'psycopg[binary]'"
 RESTART_PAUSE_S = 0.2
@@ -79,8 +80,6 @@ def mirror(
     identity = load_identity(replica)
     restart_in_environment_of(identity)
     cluster.announce(replica)
-    from ..mirror.process import Mirror
-
     lines = LogLines.to(sys.stdout)
 
     def report(level: str, text: str) -> None:

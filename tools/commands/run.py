@@ -9,7 +9,7 @@ import contextlib
 import inspect
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import Annotated, Any
 
 from attrs import evolve
 from cyclopts import Group, Parameter
@@ -58,10 +58,16 @@ from .parts.run_backups import (
 )
 from .parts.run_display import Display
 from .parts.run_membership import bootstrap_cluster, is_member, join_cluster, parse_members
-
-if TYPE_CHECKING:
-    from ...actors import App
-    from ..replicas.sidecar import Sidecar
+lazy from ...actors import App
+lazy from ..backups.sidecar import backup_sidecar
+lazy from ..history.builds import with_repeated_upgrades
+lazy from ..history.comparing.build_difference import report_differences
+lazy from ..replicas.configured_app import configured_app
+lazy from ..replicas.fix_sidecar import replica_fix_sidecar
+lazy from ..replicas.health_server import serve_health
+lazy from ..replicas.metrics_sidecar import metrics_sidecar
+lazy from ..replicas.sidecar import Sidecar
+lazy from ..replicas.web_sidecar import renew_gateway_token, replica_web_sidecar
 
 GIB = 1024 * MIB
 TIB = 1024 * GIB
@@ -340,8 +346,6 @@ def run(
     if old_sources is not None and not accept_build:
         raise OperatorError("--old-sources only applies to --accept-build: pass that too.")
     if lists_differences:
-        from ..history.comparing.build_difference import report_differences
-
         loaded = _checked_app(app, config_file, strict)
         report_differences(directory, app, loaded, old_sources, json=json)
     last_start = StartOptions.read(directory)
@@ -367,8 +371,6 @@ def run(
     members = parse_members(member)
     skips = tuple(parse_command(position) for position in skip)
     if skips:
-        from ..history.builds import with_repeated_upgrades
-
         skips = with_repeated_upgrades(directory, skips, is_alone=not options.peer_address)
     history = parse_keep_history(options.keep_history)
     start = ReplicaConfig(
@@ -453,16 +455,10 @@ def run(
     def sidecars(current: ReplicaConfig, address: tuple[str, int]) -> Iterator[Sidecar]:
         """The child processes that start once the replica serves at this address."""
         if has_web:
-            from ..replicas.web_sidecar import replica_web_sidecar
-
             yield replica_web_sidecar(current, address, web, output.put, config, caller, processes)
         if has_fix:
-            from ..replicas.fix_sidecar import replica_fix_sidecar
-
             yield replica_fix_sidecar(current, address, output.put, config)
         if backups:
-            from ..backups.sidecar import backup_sidecar
-
             yield backup_sidecar(backups, output.put)
 
     started = False
@@ -471,16 +467,12 @@ def run(
         with contextlib.ExitStack() as stack:
             servers = Servers.expecting(directory, web=has_web, fix=has_fix)
             if health is not None:
-                from ..replicas.health import serve_health
-
                 probes = serve_health(directory, start.host, health, servers.missing)
                 health_port = stack.enter_context(probes)
                 url = f"http://{address_text((start.host, health_port))}"
                 message = f"Health at {url}/livez, /readyz and /leader."
                 output.put("notice", {"sentence": message, "health": url})
             if metrics is not None:
-                from ..replicas.metrics_sidecar import metrics_sidecar
-
                 require_usable(directory)  # The endpoint needs it to exist.
                 stack.enter_context(metrics_sidecar(start, metrics, output.put))
 
@@ -491,8 +483,6 @@ def run(
                     return
                 if event == "tokens_reloaded":
                     if has_web or has_fix:
-                        from ..replicas.web_sidecar import renew_gateway_token
-
                         for sidecar in running:
                             renew_gateway_token(sidecar, supervisor.config)
                     return
@@ -523,6 +513,4 @@ def run(
 
 def _checked_app(name: str, file: SettingsFile, strict: bool) -> App:
     """Import the app. Raises OperatorError; its warnings are left to logic."""
-    from ..replicas.configured_app import configured_app
-
     return configured_app(name, file, strict=strict)[0]

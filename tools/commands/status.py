@@ -15,21 +15,20 @@ from typing import Any
 
 from attrs import asdict
 from rich.console import Group
-from rich.live import Live
-from rich.table import Table
 from rich.text import Text
+lazy from rich.live import Live
+lazy from rich.table import Table
 
 from ...actors.system_messages.system_requests import ReadOverview
 from ...runtime.errors import OperatorError
 from ...runtime.logic.failure_reports import failure_lines
-from ...runtime.logic.jobs import job_lines
 from ...runtime.protocol.release import Release
 from ...runtime.protocol.slots import CONTROL_MEMBERS, CONTROL_STATUS
 from ...runtime.replica.certificate_records import certificate_ends
 from ...runtime.replica.config import KIB, MIB, TransportLimits
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.topology import RINGS
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ...shm import HistogramSnapshot
 from ..history.history_status import history_status, past_lines
 from ..metrics.late_timers import LateTimers
@@ -42,6 +41,7 @@ from ..replicas.find_cluster import find_cluster
 from ..replicas.find_leader import damaged_batch
 from ..replicas.fix_record import fix_lines, fix_status
 from ..replicas.health import DISK_STALLED, health_for_clients, lag_line, memory_line, overload_line
+from ..replicas.job_lines import job_lines
 from ..replicas.kept_record import kept_status
 from ..replicas.member_address import advertised
 from ..replicas.member_releases import release_lines

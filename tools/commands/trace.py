@@ -22,7 +22,7 @@ from ...actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ...runtime.errors import OperatorError
 from ...runtime.metrics.entry_times import TRACED_HISTOGRAMS, table_name_of, took_ns
 from ...runtime.protocol.slots import EntryHeader, slots_of
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..exit_codes import EXIT_OPERATOR
 from ..history.checked_replay import CONSEQUENCE
 from ..history.comparing.comparison import Side

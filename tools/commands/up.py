@@ -27,7 +27,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import address_text
 from ...runtime.replica.identity import IDENTITY_NAME
 from ...runtime.replica.settings_file import SettingsFile
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..replicas.configured_app import default_app
 from ..replicas.event_text import breakpoint_text, messages_of
 from ..replicas.fix_sidecar import fix_sidecar

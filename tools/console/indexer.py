@@ -23,7 +23,7 @@ from ...runtime.journal.history_files import history_directory
 from ...runtime.protocol.slots import EntryHeader
 from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.identity import FRESH_NAME
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ...shm import die_with_parent
 from ..history.batches import BATCH_BYTES, BATCH_OTHERS, RUN_KINDS, StepBatch, by_value
 from ..history.builds import Builds, builds_of

@@ -10,8 +10,8 @@ from attrs import asdict
 
 from ...actors.machine.machine import Machine
 from ...actors.machine.requests.jobs import command_name
-from ...runtime.logic.jobs import counts_text
 from ..history.steps import Step
+from ..replicas.job_lines import counts_text
 from .index_writer import Rows
 from .values import Row
 

@@ -9,7 +9,6 @@ import attrs
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
-from ...runtime.logic.jobs import job_lines
 from ...runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS
 from ...runtime.metrics.slow_events import latest_events
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, LOGIC, PROCESSES
@@ -19,6 +18,7 @@ from ..metrics.handler_times import measure_logic
 from ..metrics.late_timers import LateTimers
 from ..metrics.sample import HOPS, Hop, Reading, Window, take_reading
 from ..replicas.backlog_lines import effect_lines
+from ..replicas.job_lines import job_lines
 from .values import Row
 
 ROLES = ("follower", "pre-candidate", "candidate", "leader")

@@ -4,10 +4,12 @@ A batch holds messages undecoded, and they must be decoded by the build that was
 entries. So its owner empties it before each entry that is not of RUN_KINDS.
 """
 
+from __future__ import annotations
+
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from itertools import islice
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from attrs import define, field
 
@@ -15,9 +17,7 @@ from ...actors import App
 from ...actors.protocol.slot_layout import EntryKind
 from ...actors.schema.routes import ActorType, Route, decode_key
 from ...runtime.protocol.slots import EntryHeader
-
-if TYPE_CHECKING:
-    from .steps import Step
+lazy from .steps import Step
 
 T = TypeVar("T")
 RUN_KINDS = frozenset((int(EntryKind.COMMANDS), int(EntryKind.TIME)))

@@ -5,10 +5,12 @@ the same blind spots. An entry's digest is recorded by a later entry, and under 
 entries have one. So if a replay stops at an entry without one, a fork continues to the next.
 """
 
+from __future__ import annotations
+
 import os
 import sys
 from contextlib import nullcontext, suppress
-from typing import TYPE_CHECKING, Any, ClassVar, NoReturn
+from typing import Any, ClassVar, NoReturn
 
 from attrs import define
 
@@ -20,9 +22,7 @@ from ...runtime.logic.replay_digests import ReplayDigests
 from ...runtime.protocol.slots import DISTANCE_MAX, EntryHeader, read_outputs_note
 from ...runtime.trackers.outlets import muted_outlets
 from ...shm import die_with_parent
-
-if TYPE_CHECKING:
-    from .log_reader import History
+lazy from .log_reader import History
 
 CONSEQUENCE = (
     "What is shown comes from this replay. To see what clients received, use the code, libraries "

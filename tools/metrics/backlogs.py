@@ -5,14 +5,13 @@ no samples, because its last report says nothing about the cluster.
 """
 
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import Any
+
+lazy from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
 from ...runtime.replica.certificate_records import certificate_ends
 from ...runtime.replica.topology import GATEWAY
 from .sample import Reading
-
-if TYPE_CHECKING:
-    from prometheus_client.core import Metric
 
 Fields = dict[str, Any]
 Gauge = tuple[str, str, Callable[[Fields], float | None]]
@@ -74,8 +73,6 @@ HOLD_GAUGES: tuple[Gauge, ...] = (
 
 def backlog_metrics(reading: Reading, now_s: float) -> Iterator[Metric]:
     """Every effect class starts at zero, or `increase` would miss its first loss."""
-    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-
     report: Fields = (reading.alive and reading.status.get("backlogs")) or {}
     effects: dict[str, Fields] = {
         name: each | {"is_rate_limited": _is_rate_limited(each, now_s)}
@@ -108,8 +105,6 @@ def _is_rate_limited(effects: Fields, now_s: float) -> bool:
 def _gauges(
     prefix: str, label: str, gauges: tuple[Gauge, ...], items: dict[str, Fields], now_s: float
 ) -> Iterator[Metric]:
-    from prometheus_client.core import GaugeMetricFamily
-
     for suffix, help_text, value_of in gauges:
         family = GaugeMetricFamily(f"{prefix}_{suffix}", help_text, labels=[label])
         for name, item in items.items():
@@ -120,8 +115,6 @@ def _gauges(
 
 
 def _certificates(reading: Reading, now_s: float) -> Metric:
-    from prometheus_client.core import GaugeMetricFamily
-
     left = GaugeMetricFamily(
         "leftfold_certificate_left_seconds",
         "Time until the TLS certificate of the replica, its web server or its FIX acceptor expires.",

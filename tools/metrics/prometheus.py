@@ -11,9 +11,15 @@ import time
 from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import define
+lazy from prometheus_client.core import (
+    CounterMetricFamily,
+    GaugeMetricFamily,
+    HistogramMetricFamily,
+    Metric,
+)
 
 from ...actors.machine.recording.activities import ACTIVITY_NAMES
 from ...runtime.errors import OperatorError
@@ -33,9 +39,6 @@ from ..replicas.status_file import ring_used_bytes
 from .backlogs import backlog_metrics
 from .handler_times import HandlerNames, busy_ns, handler_counts, time_rows
 from .sample import Reading, take_reading
-
-if TYPE_CHECKING:
-    from prometheus_client.core import Metric
 
 NS_BITS = range(10, 35)
 """From a microsecond to seventeen seconds."""
@@ -224,8 +227,6 @@ class Collector:
 
     def collect(self) -> Iterator[Metric]:
         """The current values of all metrics."""
-        from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-
         try:
             # A sum over the replicas must count each request once.
             reading = take_reading(self.directory, shares_servers=False)
@@ -270,8 +271,6 @@ class Collector:
 
 def _state(reading: Reading) -> Iterator[Metric]:
     """The metrics that alerts check first. A dead replica is neither ready nor the leader."""
-    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-
     ready = reading.alive and reading.state == "ready"
     is_leader = ready and reading.counter(CONSENSUS, "role") == LEADER
     knows_leader = ready and reading.counter(CONSENSUS, "leader") > 0
@@ -292,8 +291,6 @@ def _state(reading: Reading) -> Iterator[Metric]:
 
 def _members(reading: Reading) -> Iterator[Metric]:
     """A member that has been removed has no samples, and neither has a time that is unknown."""
-    from prometheus_client.core import GaugeMetricFamily
-
     labels = ["member"]
     linked = GaugeMetricFamily(
         "leftfold_member_linked", "Whether this replica can reach a member.", labels=labels
@@ -316,8 +313,6 @@ def _members(reading: Reading) -> Iterator[Metric]:
 
 def _backups(directory: Path) -> Iterator[Metric]:
     """Nothing unless backups are scheduled."""
-    from prometheus_client.core import GaugeMetricFamily
-
     if (record := BackupRecord.load(directory)) is not None:
         yield GaugeMetricFamily(
             "leftfold_backup_age_seconds",
@@ -339,8 +334,6 @@ def _backups(directory: Path) -> Iterator[Metric]:
 
 def _servers(reading: Reading) -> Metric:
     """No samples unless the replica is ready, since only then does it start its servers."""
-    from prometheus_client.core import GaugeMetricFamily
-
     up = GaugeMetricFamily(
         "leftfold_server_up",
         "Whether the replica's web server or FIX acceptor listens.",
@@ -354,8 +347,6 @@ def _servers(reading: Reading) -> Metric:
 
 def _server_processes(reading: Reading) -> Iterator[Metric]:
     """No samples unless the replica has a web server or a FIX acceptor."""
-    from prometheus_client.core import CounterMetricFamily, HistogramMetricFamily
-
     restarts = CounterMetricFamily(
         "leftfold_server_restarts",
         "How often a web process or the FIX acceptor was replaced since the replica started.",
@@ -382,8 +373,6 @@ def _server_processes(reading: Reading) -> Iterator[Metric]:
 
 def _fix(directory: Path) -> Iterator[Metric]:
     """Nothing unless the replica has a FIX acceptor."""
-    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-
     if (status := fix_status(directory, time.time())) is None:
         return
     yield GaugeMetricFamily("leftfold_fix_up", "Whether the FIX acceptor runs.", int(status["up"]))
@@ -396,8 +385,6 @@ def _fix(directory: Path) -> Iterator[Metric]:
 
 def _mirrors(directory: Path) -> Iterator[Metric]:
     """No samples unless a mirror runs beside the replica."""
-    from prometheus_client.core import GaugeMetricFamily
-
     lag = GaugeMetricFamily(
         "leftfold_mirror_lag_seconds",
         "How far a mirror's tables are behind the cluster. It keeps growing if the mirror dies.",
@@ -416,8 +403,6 @@ def _mirrors(directory: Path) -> Iterator[Metric]:
 
 def _oldest_copies(reading: Reading) -> Iterator[Metric]:
     """No samples without --forget-after or --max-age."""
-    from prometheus_client.core import GaugeMetricFamily
-
     age = GaugeMetricFamily(
         "leftfold_oldest_copy_age_seconds",
         "Age of the oldest copy of deleted data, by where it is stored.",
@@ -445,8 +430,6 @@ def _oldest_copies(reading: Reading) -> Iterator[Metric]:
 
 
 def _counters(reading: Reading) -> Iterator[Metric]:
-    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-
     for process in PROCESSES:
         if process not in reading.roles:
             continue
@@ -459,8 +442,6 @@ def _counters(reading: Reading) -> Iterator[Metric]:
 
 
 def _rings(reading: Reading) -> Iterator[Metric]:
-    from prometheus_client.core import GaugeMetricFamily
-
     limits = TransportLimits()
     used = GaugeMetricFamily("leftfold_ring_used_bytes", RING_HELP["used_bytes"], labels=["ring"])
     size = GaugeMetricFamily("leftfold_ring_size_bytes", "Size of the ring.", labels=["ring"])
@@ -473,8 +454,6 @@ def _rings(reading: Reading) -> Iterator[Metric]:
 
 def _doorbells(reading: Reading) -> Iterator[Metric]:
     """Each count under its own name, and all in `leftfold_doorbell_total` (not summable)."""
-    from prometheus_client.core import CounterMetricFamily
-
     help_text = "All doorbell counters in one metric, by the label `what`. Do not sum over it."
     combined = CounterMetricFamily("leftfold_doorbell", help_text, labels=["process", "what"])
     for at, counter in enumerate(DOORBELL):
@@ -491,8 +470,6 @@ def _doorbells(reading: Reading) -> Iterator[Metric]:
 
 
 def _handlers(reading: Reading) -> Iterator[Metric]:
-    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-
     labels = ["actor", "handler", "message"]
     calls = CounterMetricFamily("leftfold_handler_calls", "Handler calls.", labels=labels)
     seconds = CounterMetricFamily(
@@ -524,8 +501,6 @@ def _handlers(reading: Reading) -> Iterator[Metric]:
 
 
 def _logic_time(reading: Reading) -> Iterator[Metric]:
-    from prometheus_client.core import CounterMetricFamily
-
     yield CounterMetricFamily(
         "leftfold_logic_busy_seconds",
         "Time that the handlers' thread was not idle.",
@@ -544,8 +519,6 @@ def _logic_time(reading: Reading) -> Iterator[Metric]:
 
 def _failures(reading: Reading, names: HandlerNames) -> Iterator[Metric]:
     """Every handler starts at zero, or `increase` would miss its first failure."""
-    from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
-
     report: dict[str, Any] = reading.status.get("failures") or {"counts": {}, "parked": 0}
     failures = CounterMetricFamily(
         "leftfold_handler_failures",
@@ -584,8 +557,6 @@ def _failures(reading: Reading, names: HandlerNames) -> Iterator[Metric]:
 
 
 def _histograms(reading: Reading) -> Iterator[Metric]:
-    from prometheus_client.core import HistogramMetricFamily
-
     for process in PROCESSES:
         if process not in reading.roles:
             continue

@@ -17,7 +17,7 @@ from ...runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS, ServerReadin
 from ...runtime.replica.config import TransportLimits
 from ...runtime.replica.cpu_time import core_wait_ns
 from ...runtime.replica.topology import CONSENSUS, GATEWAY, JOURNAL, LOGIC, PROCESSES, RINGS
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ...shm import HistogramSnapshot, Snapshot
 from ..replicas.local_cluster import CLUSTER_NAME, Layout
 from ..replicas.status_file import FINAL_STATES, is_leftfold, read_counters, ring_used_bytes

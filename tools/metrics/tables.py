@@ -11,7 +11,6 @@ from rich.text import Text
 
 from ...actors.protocol.plain_text import one_line
 from ...runtime.logic.failure_reports import failure_lines
-from ...runtime.logic.jobs import job_lines
 from ...runtime.metrics.server_metrics import OUTCOMES, REQUEST_NS
 from ...runtime.metrics.slow_events import latest_events
 from ...runtime.replica.config import KIB, TransportLimits
@@ -20,6 +19,7 @@ from ...shm import HistogramSnapshot
 from ..replicas.backlog_lines import effect_lines
 from ..replicas.event_text import quarantine_lines
 from ..replicas.health import lag_line, memory_line, overload_line
+from ..replicas.job_lines import job_lines
 from ..replicas.status_file import ring_used_bytes
 from .diagnosis import UNSEEN, diagnosis, longest_seen_ns
 from .durations import format_ns, highlighted, style_of

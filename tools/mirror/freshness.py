@@ -12,7 +12,7 @@ from attrs import define, field
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import NS_PER_S
 from ...runtime.replica.topology import CONSENSUS
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from ..replicas.health import health_while_running
 from ..replicas.status_file import read_process
 

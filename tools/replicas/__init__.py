@@ -11,7 +11,9 @@ oldest_copies.py      the date of the oldest copy of deleted data, for status
 replica_tokens.py     where the tokens of a replica come from
 own_credentials.py    a command beside a replica uses its CA and its tokens
 token_refusals.py     when a command gives up because its token is refused
-health.py             whether a replica is ready and is the leader, also over HTTP
+health.py             whether a replica is ready and is the leader
+health_server.py      the same over HTTP, for probes
+job_lines.py          the progress of jobs, as lines of text
 threaded_server.py    the server behind the health checks and the metrics
 admin_client.py       one connection for an operator's requests
 system_client.py      queries about effects, holds and sources

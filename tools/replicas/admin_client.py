@@ -30,7 +30,7 @@ from ...runtime.protocol.slots import CONTROL
 from ...runtime.replica.host_address import address_text, host_and_port, is_unspecified
 from ...runtime.replica.server_socket import local_host
 from ...runtime.replica.start_options import StartOptions
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from .member_address import MemberAddress
 from .status_file import FINAL_STATES, is_leftfold
 from .token_refusals import BadToken, OtherUser, refusal_text

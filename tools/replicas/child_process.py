@@ -17,7 +17,7 @@ from typing import Any, BinaryIO
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from .replica_tokens import environment_without_token
 from .status_file import is_leftfold
 

@@ -32,7 +32,7 @@ from ...runtime.gateway.listeners import require_address
 from ...runtime.replica.durable_files import contents_of
 from ...runtime.replica.host_address import host_and_port
 from ...runtime.replica.identity import IDENTITY_NAME, member_identity, open_identity
-from ...runtime.supervisor.supervisor import read_status
+from ...runtime.supervisor.status_record import read_status
 from .event_text import messages_of
 from .replica_tokens import environment_without_token
 from .status_file import FINAL_STATES, is_leftfold, read_counters

@@ -22,6 +22,7 @@ from ...runtime.protocol.client_frames import TOKEN_VARIABLE
 from ...runtime.replica.settings_file import SettingsFile, nearest
 from ...runtime.replica.start_options import NEVER
 from ..terminal.option_ranges import Port
+lazy from .sidecar_code import sidecar_code
 
 PREFIX = "LEFTFOLD_"
 PATHS = (
@@ -81,8 +82,6 @@ def fill_in(arguments: ArgumentCollection) -> None:
 def fill_in_server(table: str, arguments: ArgumentCollection) -> None:
     """Fill in the options of `leftfold web`, `fix` or `mirror`. It reads no variables:
     LEFTFOLD_PORT is the replica's."""
-    from .sidecar_code import sidecar_code
-
     flags = {argument.name: argument.tokens[-1].value for argument in arguments if argument.tokens}
     options = options_of(arguments)
     file = sidecar_code().settings_file(Path(flags["--config"]) if "--config" in flags else None)

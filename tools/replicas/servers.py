@@ -6,18 +6,18 @@ For `status` and the metrics, each has an empty file in the replica's directory,
 `web.down`. It is renamed, because that needs no free space.
 """
 
+from __future__ import annotations
+
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from attrs import define, field
 
 from ...runtime.metrics.server_metrics import forget_ended_servers
-
-if TYPE_CHECKING:
-    from .sidecar import Sidecar
+lazy from .sidecar import Sidecar
 
 NAMES = {"web": "the web server", "fix": "the FIX acceptor"}
 START_S_MAX = 60.0

@@ -13,8 +13,10 @@ import os
 import sys
 import time
 from contextlib import suppress
+lazy import tomllib
 
 from ...runtime.replica.environment import clean_environment, is_instrumented
+lazy from ...runtime.supervisor.template import fork_early
 
 NAME = "_LEFTFOLD_NAME"
 """Marks the second interpreter, and holds the name that `ps` showed for the first."""
@@ -60,8 +62,6 @@ def _guess_seed() -> int | None:
     file = _option("config") or "leftfold.toml"
     table: dict[str, str] = {}
     if os.path.isfile(file):  # A pipe can be read only once.
-        import tomllib
-
         with open(file, encoding="utf-8-sig") as text:
             table = {**tomllib.loads(text.read()).get("run", {})}
     configured = os.path.join(os.path.dirname(file), os.path.expanduser(table.get("dir", "")))
@@ -101,8 +101,6 @@ def _start_again(hash_seed: int) -> None:
 
 
 def _fork_template() -> None:
-    from ...runtime.supervisor.template import fork_early
-
     with suppress(OSError), open("/proc/self/comm", "w", encoding="utf-8") as name:
         name.write(os.environ[NAME])
     del os.environ[NAME], os.environ["PYTHONSAFEPATH"]

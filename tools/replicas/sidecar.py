@@ -7,6 +7,8 @@ line (an error message, something the app printed) is the event "output" with th
 A child that runs its event loop under `with_heartbeat` is killed if that loop hangs.
 """
 
+from __future__ import annotations
+
 import contextlib
 import json
 import os
@@ -16,16 +18,15 @@ import threading
 import time
 from collections import deque
 from collections.abc import Awaitable, Callable, Sequence
-from typing import IO, TYPE_CHECKING, Any, Self, TypeVar
+from typing import IO, Any, Self, TypeVar
+lazy import asyncio
 
 from attrs import define, field
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.out_of_memory import ending_of, make_expendable
 from ...shm import memory_file
-
-if TYPE_CHECKING:
-    from .fork_server import Fork, ForkServer
+lazy from .fork_server import Fork, ForkServer
 
 T = TypeVar("T")
 OnEvent = Callable[[str, dict[str, Any]], Any]
@@ -278,7 +279,6 @@ class Sidecar:
 
 async def with_heartbeat(work: Awaitable[T]) -> T:
     """Await the work. If this process is a sidecar, keep telling its parent that the loop runs."""
-    import asyncio
 
     def beat() -> None:
         with contextlib.suppress(OSError):

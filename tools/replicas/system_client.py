@@ -22,8 +22,8 @@ from ...runtime.client.reconnecting.failover import Departure, TokenRefused
 from ...runtime.client.transport.credentials import Credentials
 from ...runtime.errors import OperatorError
 from ...runtime.replica.config import MIB
-from ...runtime.streams.records import position_text
 from .token_refusals import TokenRefusals
+lazy from ...runtime.streams.records import position_text
 
 
 @define(eq=False)

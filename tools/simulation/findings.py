@@ -2,7 +2,6 @@
 
 import sys
 import time
-from typing import TYPE_CHECKING
 
 from attrs import define
 
@@ -13,9 +12,8 @@ from ...actors.simulation.steps import History, Setup
 from ..terminal.plurals import counted
 from ..terminal.progress_bar import ProgressBar
 from .replayers import Nondeterminism, Replayers
-
-if TYPE_CHECKING:
-    from ...actors.simulation.generation import Generator
+lazy from ...actors.simulation.generation import Generator
+lazy from ...actors.simulation.shrinking import shrink
 
 SHRINKING_S = 15.0
 """After a longer search, shrinking may take as long as the search did."""
@@ -46,8 +44,6 @@ class Finding:
 
     def shrink(self, generator: Generator, replayers: Replayers | None) -> bool:
         """Make it smaller, and show the progress. Returns False if the time has run out."""
-        from ...actors.simulation.shrinking import shrink
-
         deadline_s = time.monotonic() + max(SHRINKING_S, self.search_s)
         progress, tries = ProgressBar("shrinking", 0, "tries"), 0
 

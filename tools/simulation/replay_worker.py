@@ -18,6 +18,8 @@ from ...actors.machine.machine import Machine
 from ...actors.protocol.build_record import BuildRecord, dropping_values, may_drop_values
 from ...actors.protocol.slot_layout import EntryKind
 from ...runtime.trackers.outlets import muted_outlets
+lazy from ...runtime.builds.build_loader import BuildLoader
+lazy from .data_directory import write_directory
 
 MARKER = "LEFTFOLD_SIMULATION_WORKER"
 """Set in a worker, where importing a script must not start its simulation again."""
@@ -72,9 +74,6 @@ def digests(log: Log) -> list[int]:
 
 def save(log: Log, directory: Path) -> None:
     """Write the log as a data directory, with the sources of its builds as a replica keeps them."""
-    from ...runtime.builds.build_loader import BuildLoader
-    from .data_directory import write_directory
-
     # Further entries would move the commands, whose results may depend on their positions.
     records = [
         BuildLoader.of(name.load(), str(name), Path.cwd(), parts_max=1).offered for name in log.apps

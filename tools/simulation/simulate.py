@@ -11,7 +11,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from contextlib import ExitStack, nullcontext
 from itertools import chain
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import field, frozen
 
@@ -31,9 +31,7 @@ from ..terminal.progress_bar import progress
 from .findings import Finding, announce
 from .replay_worker import MARKER
 from .replayers import Nondeterminism, Replayers, name_of
-
-if TYPE_CHECKING:
-    from ...actors.simulation.generation import Generator
+lazy from ...actors.simulation.generation import Generator
 
 HISTORIES_MAX = 500
 """By default."""

@@ -7,14 +7,12 @@ import json
 import re
 from collections.abc import Iterator
 from copy import deepcopy
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from attrs import evolve, frozen
+lazy import duckdb
 
 from ...runtime.errors import OperatorError
-
-if TYPE_CHECKING:
-    import duckdb
 
 READS = ("SELECT", "EXPLAIN", "MULTI")
 """DuckDB's statement types. DESCRIBE, SHOW and SUMMARIZE are SELECTs; PIVOT is a MULTI."""

@@ -5,19 +5,20 @@ progress so far. An unknown total is 0, and then no remaining time is shown. Wor
 at all shows how long it has run.
 """
 
+from __future__ import annotations
+
 import contextlib
 import json
 import sys
 import threading
 import time
 from collections.abc import Callable, Generator
-from typing import TYPE_CHECKING
 
 from attrs import define, field
+lazy from rich.console import Console
+lazy from rich.progress import BarColumn, Progress, TextColumn
 
-if TYPE_CHECKING:
-    from rich.console import Console
-    from rich.progress import Progress
+lazy from .console import PlainConsole
 
 DELAY_S = 1.0
 PLAIN_INTERVAL_S = 5.0
@@ -73,10 +74,6 @@ class Bar:
     def show(self, message: str, done: int, total: int) -> None:
         """Draw or update it. A total of 0 means unknown."""
         if self._progress is None:
-            from rich.progress import BarColumn, Progress, TextColumn
-
-            from .console import PlainConsole
-
             columns = TextColumn("{task.description}", markup=False), BarColumn()
             console = self.console or PlainConsole(stderr=True)
             self._progress = Progress(*columns, console=console, transient=True)

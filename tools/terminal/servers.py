@@ -2,10 +2,7 @@
 
 import resource
 from collections.abc import Callable
-from typing import TYPE_CHECKING
-
-if TYPE_CHECKING:  # A replica starts sooner without it.
-    import asyncio
+lazy import asyncio
 
 
 def raise_file_limit() -> None:

@@ -9,9 +9,10 @@ A migration can succeed and still go wrong in three ways, which show only once i
 The last two may be intended. They are accepted where the code shows that its author has chosen.
 """
 
+from __future__ import annotations
+
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from typing import TYPE_CHECKING
 
 from attrs import frozen
 
@@ -35,9 +36,7 @@ from .migration_code import (
     types_used_by,
 )
 from .obstacles import Obstacle, holding, some_keys
-
-if TYPE_CHECKING:
-    from .version_9 import Handover
+lazy from .version_9 import Handover
 
 NUMBERS = frozenset(("int", "float", "Decimal"))
 TIMER_CALLS = frozenset(("set_timer", "schedule"))

@@ -3,14 +3,12 @@ ended. asyncio_client.py decides what is sent and where to connect next."""
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 from ...protocol import client_frames as frames
 from ..cluster_client import Link
 from ..reconnecting.failover import Departure, on_exception
-
-if TYPE_CHECKING:
-    from ..asyncio_client import Client
+lazy from ..asyncio_client import Client
 
 
 class Connection(asyncio.BufferedProtocol):

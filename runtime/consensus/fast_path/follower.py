@@ -5,6 +5,8 @@ few in-flight entries and messages. `leave` copies it back, leaving each compone
 methods would have.
 """
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING
 
 from attrs import define, evolve, field
@@ -23,10 +25,10 @@ from .handover import (
     numbers_of,
     writes_in,
 )
+lazy from ..process import Consensus
 
 if TYPE_CHECKING:
     from ..._native import CData
-    from ..process import Consensus
 
 RUN_BYTES_MAX = NEW_ENTRIES_BYTES_MAX // 4
 """The maximum number of bytes that one iteration reads from a ring."""

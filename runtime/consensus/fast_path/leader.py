@@ -5,6 +5,8 @@ few in-flight entries and messages. `leave` copies it back, leaving each compone
 methods would have.
 """
 
+from __future__ import annotations
+
 from struct import Struct
 from typing import TYPE_CHECKING
 
@@ -22,10 +24,10 @@ from ...replica.shm_functions import SHM_TABLE
 from ..admission.ingress_split import COMMAND_BYTES_MIN
 from ..job_batches import UNMEASURED_NS
 from .handover import copy_writes, entry_buffer, new_entries, numbers_of, writes_in
+lazy from ..process import Consensus
 
 if TYPE_CHECKING:
     from ..._native import CData
-    from ..process import Consensus
 
 QUERIES_BYTES_MAX = 64 * 1024
 """Room for the queries that wait. Python takes over for more."""

@@ -7,16 +7,13 @@ large comes out with a `problem`, and nothing after it is read, so no part of it
 
 from http import HTTPStatus
 from time import monotonic_ns
-from typing import TYPE_CHECKING
 from urllib.parse import urlsplit
 
 from httptools import HttpParserCallbackError, HttpParserError, HttpParserUpgrade, HttpRequestParser
 from multidict import CIMultiDict
 
 from ..wire.http_messages import Problem, Request, bad_request, body_too_large, header_lines
-
-if TYPE_CHECKING:
-    from .http_connection import HttpConnection
+lazy from .http_connection import HttpConnection
 
 HEAD_BYTES_MAX = 64 * 1024
 HEADERS_MAX = 128

@@ -15,13 +15,14 @@ With cheap handlers, the web server reaches its capacity before the leader does.
 connections that it has not accepted, and it is *swamped*. That is a sustained overload too.
 """
 
+from __future__ import annotations
+
 import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Hashable, Mapping
 from functools import cached_property
 from math import inf
 from statistics import fmean
-from typing import TYPE_CHECKING
 
 from attrs import define, field
 
@@ -29,9 +30,7 @@ from ...protocol import client_frames as frames
 from ..cluster.cluster_calls import ANSWER_S_MAX, ClusterCalls, TurnedAway
 from ..live.live_queries import LiveQueries
 from .waiting_room import WaitingRoom
-
-if TYPE_CHECKING:
-    from ..pages.browser_connection import BrowserConnection
+lazy from ..pages.browser_connection import BrowserConnection
 
 TICK_S = 0.1
 QUEUED_S = 0.1

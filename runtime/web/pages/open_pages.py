@@ -4,8 +4,10 @@ Guarantees: a session has one connection at a time. A page is welcomed only once
 and the gate is open, and again whenever its unanswered requests may have been lost.
 """
 
+from __future__ import annotations
+
 import asyncio
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 import msgspec
 from attrs import define, field
@@ -23,9 +25,7 @@ from ..messages.replies import UNAVAILABLE, Replies, lacks_verdict
 from ..wire.browser_protocol import LIVE, Build, Lost, Welcome, rejection_frame, reply_frame
 from .presence import Presence
 from .websocket import SilenceWatch
-
-if TYPE_CHECKING:
-    from .browser_connection import BrowserConnection
+lazy from .browser_connection import BrowserConnection
 
 K = TypeVar("K")
 UNREADABLE = b"the web server cannot decode the reply: restart it with the active build of the app"

@@ -9,7 +9,7 @@ import asyncio
 import traceback
 from functools import partial
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Any, cast
+from typing import Any, cast
 
 from attrs import define, evolve
 
@@ -51,9 +51,7 @@ from ..wire.browser_protocol import (
 )
 from .page_arguments import TOO_LARGE, Checked, checked_frame, checked_frames, needs_check
 from .presence import Presence
-
-if TYPE_CHECKING:
-    from .browser_connection import BrowserConnection
+lazy from .browser_connection import BrowserConnection
 
 PURPOSES: dict[int, Purpose] = {
     **dict.fromkeys((SlotType.QUERY, LIVE, PATCHED), Purpose.QUERY),

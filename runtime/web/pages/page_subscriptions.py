@@ -3,8 +3,9 @@
 They share one range of numbers and one limit. Guarantee: each begins with a verdict of the gate.
 """
 
+from __future__ import annotations
+
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from attrs import define, field, frozen
 
@@ -35,9 +36,7 @@ from ..wire.browser_protocol import (
 )
 from .page_arguments import TOO_LARGE
 from .page_events import PageEvents
-
-if TYPE_CHECKING:
-    from .browser_connection import BrowserConnection
+lazy from .browser_connection import BrowserConnection
 
 ERROR_NAMES: dict[int, str] = {
     Status.FORBIDDEN: "Forbidden",

@@ -1,20 +1,19 @@
 """HTTP requests as the routes see them, and responses as they go on the wire. No I/O."""
 
+from __future__ import annotations
+
 import re
 import time
 from collections.abc import Mapping
 from email.utils import formatdate
 from functools import lru_cache
 from http import HTTPStatus
-from typing import TYPE_CHECKING
 
 import msgspec
 from multidict import CIMultiDict
 
 from ....actors.checks.notices.limit_warnings import REQUEST_REMEDY
-
-if TYPE_CHECKING:
-    from ..http.http_connection import HttpConnection
+lazy from ..http.http_connection import HttpConnection
 
 JSON = "application/json"
 TEXT = "text/plain; charset=utf-8"

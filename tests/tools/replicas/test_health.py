@@ -15,7 +15,8 @@ from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.metrics.definitions import schema
 from leftfold.shm import Counters
 from leftfold.tools.replicas import health
-from leftfold.tools.replicas.health import LEADER, Health, health_of, overload_line, serve_health
+from leftfold.tools.replicas.health import LEADER, Health, health_of, overload_line
+from leftfold.tools.replicas.health_server import serve_health
 
 Publish = Callable[..., None]
 

@@ -13,7 +13,7 @@ import pytest
 
 from leftfold.runtime.replica.identity import open_identity
 from leftfold.runtime.replica.settings_file import FILE_NAME
-from leftfold.runtime.supervisor.supervisor import read_status
+from leftfold.runtime.supervisor.status_record import read_status
 from leftfold.tools.replicas import shared_interpreter
 from leftfold.tools.replicas.status_file import DEFAULT_DIRECTORY
 

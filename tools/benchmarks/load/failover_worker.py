@@ -23,7 +23,7 @@ from typing import Any
 import leftfold.runtime.web
 from leftfold import BlockingClient
 from leftfold.runtime.replica.shared_memory import remove_leftovers
-from leftfold.runtime.supervisor.supervisor import read_status
+from leftfold.runtime.supervisor.status_record import read_status
 from leftfold.tools.benchmarks.cluster import Cluster
 from leftfold.tools.benchmarks.fix import VENUE, Load
 from leftfold.tools.replicas.local_cluster import Layout, Members

@@ -21,7 +21,7 @@ from typing import Any
 from ....runtime.client import BlockingClient
 from ....runtime.errors import OperatorError
 from ....runtime.replica.cpu_time import cpu_time_ns
-from ....runtime.supervisor.supervisor import read_status
+from ....runtime.supervisor.status_record import read_status
 from ...replicas.child_process import Child
 from ..measure.report import program
 from . import statement_app, statement_script

@@ -14,7 +14,7 @@ from attrs import define, field
 from ....runtime.client.blocking_client import BlockingClient
 from ....runtime.errors import OperatorError
 from ....runtime.replica.topology import CONSENSUS
-from ....runtime.supervisor.supervisor import read_status
+from ....runtime.supervisor.status_record import read_status
 from ...metrics.sample import take_reading
 from ...replicas.child_process import tied_to_parent
 from ...replicas.find_leader import find_leader

@@ -19,7 +19,7 @@ from attrs import define
 
 from ....runtime.errors import OperatorError
 from ....runtime.replica.cpu_time import cpu_time_ns
-from ....runtime.supervisor.supervisor import read_status
+from ....runtime.supervisor.status_record import read_status
 from ...replicas.child_process import Child, tied_to_parent
 from ..measure.cpu_time import tree_cpu_ns
 from ..rivals import postgresql_bank

@@ -16,6 +16,7 @@ from starlette.exceptions import HTTPException
 from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
+lazy from redis.asyncio import Redis
 
 from ....runtime.client.asyncio_client import Client
 
@@ -76,8 +77,6 @@ def fastapi() -> FastAPI:
 
 def starlette_with_redis() -> Starlette:
     """Starlette with redis-py's asyncio client."""
-    from redis.asyncio import Redis
-
     host, _, port = os.environ["STORE"].partition(":")
     redis = Redis(host=host, port=int(port), decode_responses=True, max_connections=10_000)
 

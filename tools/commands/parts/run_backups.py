@@ -8,7 +8,6 @@ import contextlib
 import threading
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from attrs import evolve
 
@@ -20,9 +19,12 @@ from ...backups.remembered_keys import KEYS_NAME, remembered_keys
 from ...replicas.backup_record import RECORD_NAME
 from ...replicas.lasting_path import lasting_path
 from ...terminal.plurals import counted
-
-if TYPE_CHECKING:
-    from ....runtime.supervisor.supervisor import Supervisor
+lazy from ....runtime.supervisor.supervisor import Supervisor
+lazy from ...backups.encryption import parse_recipients
+lazy from ...backups.series import backups_among, local_text
+lazy from ...backups.sidecar import backup_arguments
+lazy from ...backups.stores import open_store
+lazy from ...history.log_reader import open_history
 
 DEFAULTS = {"backup_every": "1h", "backup_keep": "24h,7d,4w", "keep_before_release": "7d"}
 UNLISTED = "This replica has no data, and cannot tell whether it has backups."
@@ -45,8 +47,6 @@ def plan_backups(
     if (location := options.backup_location) is None:
         _without_backups(directory, options, keys, warnings)
         return []
-    from ...backups.sidecar import backup_arguments
-
     if not keys and (keys := remembered_keys(directory)):
         warnings.append(
             "backup-encrypt-to is not set, so backups are encrypted to the keys that were "
@@ -61,8 +61,6 @@ def _without_backups(
     directory: Path, options: StartOptions, keys: tuple[str, ...], warnings: list[str]
 ) -> None:
     if keys:
-        from ...backups.encryption import parse_recipients
-
         parse_recipients(keys)
     if options.backup is None and (directory / RECORD_NAME).exists():
         warnings.append(
@@ -117,17 +115,12 @@ def keep_looking(supervisor: Supervisor, location: str) -> None:
 
 def _has_entries(directory: Path) -> bool:
     """A term proves nothing: a replica that waits for the log learns it from any peer."""
-    from ...history.log_reader import open_history
-
     return not (directory / FRESH_NAME).exists() and open_history(directory).last > 0
 
 
 def _objection(location: str, cluster: str) -> str:
     """Why no cluster with this id should be founded beside these backups; empty if one may. A
     standalone replica gets a random id, so any backup there may be its own. Raises OperatorError."""
-    from ...backups.series import backups_among, local_text
-    from ...backups.stores import open_store
-
     backups = backups_among(open_store(location).sizes(), cluster.lower())
     if not backups:
         return ""

@@ -4,12 +4,14 @@ or a JSON object for a program.
 The "Ready on" line goes to stdout, and everything else to stderr. Each line has a timestamp.
 """
 
+from __future__ import annotations
+
 import contextlib
 import json as json_module
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from attrs import Factory, define, field, frozen
 
@@ -17,13 +19,11 @@ from ....runtime.errors import OperatorError
 from ....runtime.protocol.log_line import json_object
 from ....runtime.replica.config import MIB
 from ....runtime.replica.host_address import address_text
-from ....runtime.supervisor.supervisor import read_status
+from ....runtime.supervisor.status_record import read_status
 from ...replicas.event_text import messages_of
 from ...terminal.log_lines import ERROR, INFO, LogLines, time_text
 from ...terminal.progress_bar import Bar
-
-if TYPE_CHECKING:
-    from ...terminal.console import PlainConsole
+lazy from ...terminal.console import PlainConsole
 
 PLAIN_PROGRESS_S = 1.0
 
@@ -60,8 +60,6 @@ def _terminal() -> PlainConsole | None:
     """A console if stderr is a terminal. A service starts sooner without importing rich."""
     if not sys.stderr.isatty():
         return None
-    from ...terminal.console import PlainConsole
-
     return PlainConsole(stderr=True, soft_wrap=True)
 
 

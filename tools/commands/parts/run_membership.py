@@ -29,6 +29,12 @@ from ....runtime.replica.identity import (
     require_usable,
 )
 from ....runtime.replica.start_options import chosen_election_ms
+lazy from ....runtime.client.transport.credentials import Credentials
+lazy from ....runtime.replica.host_address import parse_address
+lazy from ...history.log_reader import open_history
+lazy from ...replicas.find_leader import change_members, find_leader
+lazy from ...replicas.member_address import advertised
+lazy from ..members import wait_settled
 
 REMOVAL_TIMEOUT_S = 60.0
 
@@ -109,8 +115,6 @@ def _require_initial_member(peer_address: str, initial_members: dict[int, str]) 
 
 def _is_empty(directory: Path) -> bool:
     """Whether a replica has no entry and no vote, so its initial members may still change."""
-    from ...history.log_reader import open_history
-
     if (directory / FRESH_NAME).exists():
         return True
     log = open_history(directory).log_index
@@ -137,13 +141,6 @@ def join_cluster(
     `seeds` holds the client addresses of existing members. Returns the leader's election timeout,
     or 0 if it derives its own. With `rejoin`, a member at this replica's address is replaced.
     """
-    # Imported here, because other starts need no client.
-    from ....runtime.client.transport.credentials import Credentials
-    from ....runtime.replica.host_address import parse_address
-    from ...replicas.find_leader import change_members, find_leader
-    from ...replicas.member_address import advertised
-    from ..members import wait_settled
-
     directory, peer_address = config.directory, config.peer_address
     if not peer_address:
         raise OperatorError("--join needs --peer-address, where the others will find this replica.")
