@@ -282,7 +282,7 @@ class Machine:
         if not body.is_rollback:
             self._note_writer(body.text)
         if self.active_rules.differences_settled:
-            self.unsettled = quarantines.unsettled(self.app, self.state)
+            self.unsettled = quarantines.unsettled(self.app, self.state, self.active_rules)
 
     def batch_in(self, body: Any) -> Batch:
         """The steps of jobs that a TIME entry with this body stands for, if any."""
@@ -321,8 +321,7 @@ class Machine:
         name, actor = (record.actor_type, record.key), self.app.actor_types.get(record.actor_type)
         indexes = self.indexes if rules.quarantined_unindexed and self.indexes else {}
         index_one(indexes, state, name, adds=False)
-        unsettled = quarantines.apply(self.app, state, body)
-        self.unsettled = [] if unsettled is None else [unsettled]
+        self.unsettled = quarantines.apply(self.app, state, body, rules)
         if rules.admissions_end_with_actor and record.quarantine and not record.rewrites_state:
             lifetimes.end_admissions(self.app, state, name)  # Some replicas may have deleted it.
         if rules.transactions and actor and record.key in state.actors[actor.id]:

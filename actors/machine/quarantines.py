@@ -6,8 +6,9 @@ consensus process detects the difference (runtime/consensus/divergence/) and put
 into the log:
 
 1. The first names the actor. From then on it accepts no messages on any replica.
-2. The machine then has a record with the actor's state and timers, which no longer change. The
-   leader appends its own record to the log, and all replicas adopt it.
+2. The machine then has records with the actor's dropped items, and one with its state and timers, which
+   no longer change. The leader appends its own records to the log, and all replicas adopt them. Each
+   record stands alone, so the next leader can start over, and no item is missing meanwhile.
 
 A handler may also leave a value that no snapshot can hold, such as a tuple in a list, where the checks
 after each command do not look (nested_values.py). That would prevent all further snapshots. So
@@ -23,6 +24,7 @@ their current state. The exceptions are those whose state was lost: no snapshot 
 the replicas have not agreed on one. An operator releases those (requests/quarantined_actors.py).
 """
 
+from collections.abc import Iterator
 from typing import Any
 from zlib import crc32
 
@@ -31,8 +33,9 @@ from attrs import evolve, frozen
 
 from ..app import App
 from ..machine_state.state import UNKNOWN_FINGERPRINT, Quarantine, State
-from ..machine_state.timers import Schedule, Timer
+from ..machine_state.timers import Dropped, Parked, Schedule, Timer
 from ..protocol.failure import Code
+from ..protocol.rules import Rules
 from ..protocol.slot_layout import FRAME_BYTES_MAX
 from ..schema.routes import ActorType, encode_body
 from ..snapshot.actor_codec import ActorCodec
@@ -43,13 +46,33 @@ from ..table import Table
 STATE_BYTES_MAX = FRAME_BYTES_MAX
 """The largest state that is put into the log: one entry, which holds the largest message. For a larger
 actor, each replica keeps its own."""
+PAGE_BYTES_MAX = STATE_BYTES_MAX - 4_096
+"""For the key and the items in a record. The rest is for its other fields."""
 STAYS = frozenset({Code.LOST_STATE, Code.DIFFERENT_STATES, Code.BEFORE_RULES})
 """The codes of quarantines that a new build does not lift."""
 
 
 @frozen
+class DroppedPage:
+    """All of an actor's dropped items and given-up effects in a range of timer ids."""
+
+    first_id: int
+    end_id: int | None
+    """The id after the range; None on the last page."""
+    items: tuple[Dropped, ...]
+    too_large: tuple[int, ...]
+    """The ids of the items that fit into no entry. Each replica keeps its own."""
+
+    def replaces(self, item: Dropped) -> bool:
+        """Whether a replica's own item gives way to this page."""
+        id = item.timer.id
+        is_in_range = self.first_id <= id and (self.end_id is None or id < self.end_id)
+        return is_in_range and id not in self.too_large
+
+
+@frozen
 class QuarantineRecord:
-    """The body of a QUARANTINE entry. Without a quarantine it names no actor."""
+    """The body of a QUARANTINE entry. Without a quarantine or a page, it names no actor."""
 
     actor_type: int = 0
     key: bytes = b""
@@ -60,11 +83,14 @@ class QuarantineRecord:
     """The actor's state, as in a snapshot; empty in the first entry."""
     timers: tuple[Timer, ...] = ()
     schedules: tuple[Schedule, ...] = ()
+    parked: tuple[Parked, ...] | msgspec.UnsetType = msgspec.UNSET
+    dropped: DroppedPage | msgspec.UnsetType = msgspec.UNSET
+    """A record with a page holds nothing else. Both fields exist from cluster version 17 on."""
 
     @property
     def is_first(self) -> bool:
         """Whether the digests of all replicas are equal again from this entry on."""
-        return not self.state and not self.rewrites_state
+        return not self.state and not self.dropped and not self.rewrites_state
 
     @property
     def rewrites_state(self) -> bool:
@@ -84,10 +110,12 @@ class QuarantineRecord:
 _decode = msgspec.msgpack.Decoder(QuarantineRecord).decode
 
 
-def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
-    """Apply a QUARANTINE entry. Returns the record with the actor's state, if the leader has
-    to put that into the log."""
+def apply(app: App, state: State, body: bytes, rules: Rules) -> list[QuarantineRecord]:
+    """Apply a QUARANTINE entry. Returns the records that the leader has to put into the log."""
     record = QuarantineRecord.read(body)
+    if record.dropped:
+        _adopt_page(state, (record.actor_type, record.key), record.dropped)
+        return []
     for id in state.fingerprints:
         if id == record.actor_type or record.quarantine is None:
             state.fingerprints[id] = UNKNOWN_FINGERPRINT
@@ -95,15 +123,15 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
         state.digest = crc32(body)
     actor = app.actor_types.get(record.actor_type)
     if actor is None or record.quarantine is None:
-        return None
+        return []
     if record.rewrites_state:
         _rewrite(actor, state, record.key, record.quarantine)
-        return None
+        return []
     instances, name = state.actors.setdefault(actor.id, Table()), (actor.id, record.key)
     quarantine = record.quarantine
-    # Replicas may disagree about which of its timers and results were dropped.
-    state.timers.forget_dropped_of(name)
-    state.first_events.remove(name)  # They may also disagree about whether it was ever deleted.
+    if not rules.debts_outlast_cleanups:
+        state.timers.forget_dropped_of(name)
+    state.first_events.remove(name)  # Replicas may disagree about whether it was ever deleted.
     # It moves to the end, since it may not have been there on each replica.
     instance = instances.pop(record.key, None)
     if instance is None:
@@ -120,7 +148,7 @@ def apply(app: App, state: State, body: bytes) -> QuarantineRecord | None:
     instances[record.key] = instance
     state.quarantined.pop(name, None)
     state.quarantined[name] = quarantine
-    return with_state(actor, state, record.key) if record.is_first else None
+    return _own_records(actor, state, record.key, rules) if record.is_first else []
 
 
 def _rewrite(actor: ActorType, state: State, key: bytes, quarantine: Quarantine) -> None:
@@ -144,7 +172,52 @@ def read_back(actor: ActorType, instances: Table[bytes, Any], key: bytes) -> boo
     return True
 
 
-def with_state(actor: ActorType, state: State, key: bytes) -> QuarantineRecord | None:
+def _own_records(
+    actor: ActorType, state: State, key: bytes, rules: Rules
+) -> list[QuarantineRecord]:
+    """This replica's version of a quarantined actor. The state comes last, since it marks the actor
+    as settled."""
+    records: list[QuarantineRecord] = []
+    if rules.debts_outlast_cleanups:
+        pages = _pages_of(state.timers.dropped_of((actor.id, key)), PAGE_BYTES_MAX - len(key))
+        records += (QuarantineRecord(actor.id, key, dropped=page) for page in pages)
+    if record := _with_state(actor, state, key, rules):
+        records.append(record)
+    return records
+
+
+def _pages_of(items: list[Dropped], bytes_max: int) -> Iterator[DroppedPage]:
+    """Pages that cover all ids, even if there is no item: another replica may have one."""
+    first_id, used_bytes = 0, 0
+    listed: list[Dropped] = []
+    too_large: list[int] = []
+    for item in items:
+        size_bytes = len(encode_body(item))
+        fits = size_bytes <= bytes_max
+        if not fits:
+            size_bytes = len(encode_body(item.timer.id))
+        if used_bytes + size_bytes > bytes_max:
+            yield DroppedPage(first_id, item.timer.id, (*listed,), (*too_large,))
+            first_id, used_bytes, listed, too_large = item.timer.id, 0, [], []
+        used_bytes += size_bytes
+        if fits:
+            listed.append(item)
+        else:
+            too_large.append(item.timer.id)
+    yield DroppedPage(first_id, None, (*listed,), (*too_large,))
+
+
+def _adopt_page(state: State, name: tuple[int, bytes], page: DroppedPage) -> None:
+    """An actor that is back in service may have newer items, so a late page changes nothing."""
+    if name in state.quarantined:
+        state.timers.forget_dropped_if(name, page.replaces)
+        for item in page.items:
+            state.timers.shelve(item)
+
+
+def _with_state(
+    actor: ActorType, state: State, key: bytes, rules: Rules
+) -> QuarantineRecord | None:
     """The record with the state of an actor that is quarantined for divergence; None if this
     state cannot be put into the log."""
     quarantine, instance = state.quarantined[actor.id, key], state.actors[actor.id][key]
@@ -160,17 +233,20 @@ def with_state(actor: ActorType, state: State, key: bytes) -> QuarantineRecord |
     timers = tuple(state.timers.of_actor(actor.id, key))
     schedules = tuple(filter(None, (state.timers.schedules.get(timer.id) for timer in timers)))
     record = QuarantineRecord(actor.id, key, quarantine, actor.version, encoded, timers, schedules)
+    if rules.debts_outlast_cleanups:
+        parked = filter(None, (state.timers.parked.get(timer.id) for timer in timers))
+        record = evolve(record, parked=tuple(parked))
     return record if len(record.encode()) <= STATE_BYTES_MAX else None
 
 
-def unsettled(app: App, state: State) -> list[QuarantineRecord]:
+def unsettled(app: App, state: State, rules: Rules) -> list[QuarantineRecord]:
     """The records that an earlier leader has not put into the log."""
-    records = [
-        with_state(app.actor_types[id], state, key)
+    return [
+        record
         for (id, key), quarantine in state.quarantined.items()
         if quarantine.code == Code.DIFFERENT_STATES
+        for record in _own_records(app.actor_types[id], state, key, rules)
     ]
-    return [record for record in records if record is not None]
 
 
 def _replace_timers(state: State, record: QuarantineRecord) -> None:
@@ -181,6 +257,7 @@ def _replace_timers(state: State, record: QuarantineRecord) -> None:
         if timer.id not in state.timers.by_id:
             state.timers.restore(timer)
     state.timers.schedules |= {schedule.timer_id: schedule for schedule in record.schedules}
+    state.timers.parked |= {parked.timer_id: parked for parked in record.parked or ()}
 
 
 def marked(quarantine: Quarantine, actor: ActorType, instance: Any) -> Quarantine:

@@ -1,17 +1,18 @@
 """Applies a sweep (machine_state/forgetting.py): removes the state's copies of past data.
 
-Events, stored replies, dropped results, ended jobs and the reasons of dead letters go once they are
-older than a quarter of the period. The rest is for the snapshots and the log that hold them too
-(runtime/consensus/compaction/forgetting_schedule.py).
+Events, stored replies, the dropped items of deleted actors, ended jobs and the reasons of dead letters
+go once they are older than a quarter of the period. The rest is for the snapshots and the log that hold
+them too (runtime/consensus/compaction/forgetting_schedule.py).
 
 A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
-that an exporter still needs stay, and so do parked timers and jobs that are debts: the state then says
-which is the oldest.
+that an exporter still needs stay. So does all that is owed: parked timers, jobs that are debts, and the
+dropped items and given-up effects of living actors. The state then says which is the oldest.
 """
 
 import sys
 
 from attrs import evolve
+from msgspec import UNSET
 
 from ..machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Mark
 from ..machine_state.pending_effects import CANCELLED_NS
@@ -40,7 +41,10 @@ def apply(state: State, sweep: Sweep, rules: Rules) -> None:
     state.events.expire(cutoff_ns)
     state.jobs.expire(cutoff_ns)
     dropped_ns = _expire_dropped(state, cutoff_ns, rules)
-    oldest_ns = min(dropped_ns, _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns))
+    others_ns = _oldest_copy(state, _expire_replies(state, cutoff_ns), cutoff_ns)
+    if rules.debts_outlast_cleanups:
+        _note_owed_item(state, min(others_ns, cutoff_ns))
+    oldest_ns = min(dropped_ns, others_ns)
     mark = forgetting.swept = _mark(state, state.index, oldest_ns)
     progress_ns = max(now_ns - marks[-1].time_ns, oldest_ns - marks[-1].oldest_ns)
     if progress_ns >= sweep.period_ns // MARKS_PER_PERIOD:
@@ -57,21 +61,26 @@ def is_unfinished(state: State) -> bool:
         return False
     cutoff_ns = _last_cutoff_ns(state.forgetting)
     # This is asked after every entry, so the cheap test comes first.
-    has_left_some = state.forgetting.swept.oldest_ns <= cutoff_ns
-    if not has_left_some or state.timers.oldest_owed_ns() > cutoff_ns:
+    if state.forgetting.swept.oldest_ns > cutoff_ns:
         return False
-    return rules_of(state.build).owed_work_kept
+    rules = rules_of(state.build)
+    if rules.debts_outlast_cleanups:
+        return state.timers.oldest_orphan_ns() <= cutoff_ns
+    return rules.owed_work_kept and state.timers.oldest_owed_ns() <= cutoff_ns
 
 
 def proceed(state: State) -> None:
     """Forget the next of those."""
     if is_unfinished(state):
-        state.timers.expire_owed(_last_cutoff_ns(state.forgetting), OWED_PER_ENTRY)
+        _expire_dropped(state, _last_cutoff_ns(state.forgetting), rules_of(state.build))
 
 
 def _expire_dropped(state: State, cutoff_ns: int, rules: Rules) -> int:
     """Returns the date of the oldest dropped item or given-up effect that is left."""
     timers = state.timers
+    if rules.debts_outlast_cleanups:
+        timers.expire_orphans(cutoff_ns, OWED_PER_ENTRY)
+        return min(timers.oldest_owed_ns(), timers.oldest_orphan_ns())
     if rules.owed_work_kept:
         timers.expire_owed(cutoff_ns, OWED_PER_ENTRY)
         return timers.oldest_owed_ns()
@@ -79,6 +88,20 @@ def _expire_dropped(state: State, cutoff_ns: int, rules: Rules) -> int:
     timers.expire_owed(cutoff_ns, sys.maxsize)
     deadlines_ns = (item.timer.deadline_ns for item in timers.dropped_timers.values())
     return min([timers.oldest_owed_ns(), *deadlines_ns])
+
+
+def _note_owed_item(state: State, until_ns: int) -> None:
+    """Name the oldest dropped item as what keeps the oldest copy, if it is from this time or earlier."""
+    forgetting = state.forgetting
+    forgetting.dropped_item = forgetting.given_up_effect = UNSET
+    item = state.timers.oldest_owed()
+    if item is None or item.timer.deadline_ns > until_ns:
+        return
+    forgetting.exporter, forgetting.parked_timer = "", 0
+    if item.is_given_up:
+        forgetting.given_up_effect = item.timer.id
+    else:
+        forgetting.dropped_item = item.timer.id
 
 
 def _last_cutoff_ns(forgetting: Forgetting) -> int:

@@ -6,6 +6,7 @@ the state keeps *marks*, which relate the two. Marks also say what a snapshot ma
 """
 
 from attrs import Factory, define, frozen
+from msgspec import UNSET, UnsetType
 
 MARKS_PER_PERIOD = 32
 
@@ -41,6 +42,10 @@ class Forgetting:
     """The parked timer or the job that did; no id belongs to both."""
     absent: dict[int, int] = Factory(dict[int, int])
     """The date of the oldest copy on each absent member."""
+    dropped_item: int | UnsetType = UNSET
+    """The id of the dropped timer or result that kept the oldest copy, if one did."""
+    given_up_effect: int | UnsetType = UNSET
+    """Likewise, the timer id of a given-up effect. Its key may be personal data."""
 
     def oldest_ns_in(self, index: int) -> int:
         """The date of the oldest copy in a snapshot of this entry."""

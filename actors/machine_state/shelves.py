@@ -4,10 +4,12 @@ Guarantees: the items stay in the order in which they were added, and no operati
 actor takes longer because others have many items. Items are stored encoded, which is compact.
 
 Deleting an actor changes none of its items. Each has a serial number, and is read as orphaned if its
-actor has no entry from that number or an earlier one. The numbers are not replicated.
+actor has no entry from that number or an earlier one. The numbers are not replicated. Orphans are
+sorted by age only when a sweep asks for the oldest.
 """
 
 from collections.abc import Callable, Iterator, MutableMapping
+from heapq import heappop, heappush
 from itertools import islice
 from typing import TypeVar
 
@@ -37,6 +39,10 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         """For each living actor that has items: the number of its first."""
         self._names_by_owner = Table[bytes, Name | Table[Name, None]]()
         """Orphans included. Most actors have a single item, which needs no table."""
+        self._unsorted_owners = Table[bytes, None]()
+        """Those that may have orphans which are not in the heap."""
+        self._orphans: list[tuple[int, Name]] = []
+        """A heap of deadlines and names. It may also name items that are gone."""
 
     def __len__(self) -> int:
         return len(self._encoded)
@@ -58,7 +64,9 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         self._encoded[name] = msgspec.msgpack.encode((self._serial, item))
         key = _key_of(item.timer.owner)
         self._list(name, key)
-        if not item.is_orphaned:
+        if item.is_orphaned:
+            self._unsorted_owners[key] = None
+        else:
             self._first_serials.setdefault(key, self._serial)
 
     def __delitem__(self, name: Name) -> None:
@@ -87,18 +95,31 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         else:
             del self._names_by_owner[key]
             self._first_serials.pop(key, None)
+            self._unsorted_owners.pop(key, None)
+
+    def _names_of(self, key: bytes) -> list[Name]:
+        names = self._names_by_owner.get(key)
+        if names is None:
+            return []
+        return [*names] if isinstance(names, Table) else [names]
+
+    def items_of(self, owner: Owner) -> dict[Name, Dropped]:
+        """The items of all actors that have had this key."""
+        return {name: self[name] for name in self._names_of(_key_of(owner))}
 
     def orphan(self, owner: Owner) -> None:
         """Mark the items of an actor that was deleted."""
-        self._first_serials.pop(_key_of(owner), None)
+        key = _key_of(owner)
+        if self._first_serials.pop(key, None) is not None:
+            self._unsorted_owners[key] = None
 
     def forget_all_of(self, owner: Owner) -> None:
         """Remove the items of all actors that have had this key."""
-        self.orphan(owner)
-        names = self._names_by_owner.pop(_key_of(owner), None)
-        if names is not None:
-            for name in names if isinstance(names, Table) else [names]:
-                del self._encoded[name]
+        key = _key_of(owner)
+        for name in self._names_of(key):
+            del self._encoded[name]
+        for by_owner in self._names_by_owner, self._first_serials, self._unsorted_owners:
+            by_owner.pop(key, None)
 
     def names(self, skip: int, count: int) -> list[Name]:
         """Some names, oldest first. It decodes no item, and counts from the nearer end."""
@@ -115,3 +136,23 @@ class Shelf(MutableMapping[Name, "Dropped"]):
     def forget_oldest(self) -> None:
         """Remove that item."""
         del self[next(iter(self))]
+
+    def oldest_orphan(self) -> tuple[int, Name] | None:
+        """The earliest deadline among the items of deleted actors, and the name of that item."""
+        if self._unsorted_owners:
+            self._sort_orphans()
+        while self._orphans:
+            deadline_ns, name = self._orphans[0]
+            item = self.get(name)
+            if item is not None and item.is_orphaned and item.timer.deadline_ns == deadline_ns:
+                return deadline_ns, name
+            heappop(self._orphans)
+        return None
+
+    def _sort_orphans(self) -> None:
+        for key in self._unsorted_owners:
+            for name in self._names_of(key):
+                item = self[name]
+                if item.is_orphaned:
+                    heappush(self._orphans, (item.timer.deadline_ns, name))
+        self._unsorted_owners.clear()

@@ -327,17 +327,53 @@ class Timers:
             shelf.forget_all_of(owner)
         self._forget_empty_classes()
 
+    def dropped_of(self, owner: tuple[int, bytes]) -> list[Dropped]:
+        """The dropped items of all actors that have had this key, by timer id."""
+        items = (item for shelf in self._shelves() for item in shelf.items_of(owner).values())
+        return sorted(items, key=lambda item: item.timer.id)
+
+    def forget_dropped_if(
+        self, owner: tuple[int, bytes], is_chosen: Callable[[Dropped], bool]
+    ) -> None:
+        """Remove some of those."""
+        for shelf in self._shelves():
+            for name, item in shelf.items_of(owner).items():
+                if is_chosen(item):
+                    del shelf[name]
+        self._forget_empty_classes()
+
     def _forget_empty_classes(self) -> None:
         self.given_up = {id: kept for id, kept in self.given_up.items() if kept}
 
-    def oldest_owed_ns(self) -> int:
-        """The deadline of the next dropped item to expire; NEVER_NS if there is none."""
+    def oldest_owed(self) -> Dropped | None:
+        """The oldest of the items that are first on their shelves."""
         items = filter(None, (shelf.oldest() for shelf in self._shelves()))
-        return min((item.timer.deadline_ns for item in items), default=NEVER_NS)
+        return min(items, key=lambda item: item.timer.deadline_ns, default=None)
+
+    def oldest_owed_ns(self) -> int:
+        """Its deadline; NEVER_NS if there is none."""
+        item = self.oldest_owed()
+        return NEVER_NS if item is None else item.timer.deadline_ns
+
+    def oldest_orphan_ns(self) -> int:
+        """The earliest deadline of a deleted actor's dropped item; NEVER_NS if there is none."""
+        orphans = filter(None, (shelf.oldest_orphan() for shelf in self._shelves()))
+        return min((deadline_ns for deadline_ns, _ in orphans), default=NEVER_NS)
+
+    def expire_orphans(self, cutoff_ns: int, count_max: int) -> None:
+        """Forget up to this many of those that were added by this time."""
+        for shelf in self._shelves():
+            while count_max and (orphan := shelf.oldest_orphan()):
+                deadline_ns, name = orphan
+                if deadline_ns > cutoff_ns:
+                    break
+                del shelf[name]
+                count_max -= 1
+        self._forget_empty_classes()
 
     def expire_owed(self, cutoff_ns: int, count_max: int) -> None:
-        """Forget up to this many of those that were added by this time. Deadlines ascend on a shelf,
-        except that of a timer which failed again. That one expires after the items before it."""
+        """The same for living actors' items too, as before cluster version 17. Deadlines ascend on a
+        shelf, except that of a timer which failed again. That one expires after the items before it."""
         for shelf in self._shelves():
             while count_max and (item := shelf.oldest()) and item.timer.deadline_ns <= cutoff_ns:
                 shelf.forget_oldest()

@@ -526,6 +526,10 @@ class Rules:
     """Given-up effects, dropped results and timers, and holds of posts have no limit, and a hold of
     events needs none. A release must not harm a dropped item, and a TIME entry may be a `MemoryWait`.
     Before, the cluster bounded its memory by forgetting the oldest items, and by dropping holds."""
+    debts_outlast_cleanups = Rule(17)
+    """A quarantine keeps its actor's dropped items, given-up effects and parked timers, as the leader
+    has them, and a sweep forgets only those of deleted actors. Before, both discarded a living actor's
+    items, and a quarantine left its parked timers unlisted, never to fire."""
     limits_named = Rule(16)
     """A reason or a note that is cut ends with its limit, and a refusal for deep nesting or for an
     integer's digits gives the number (codec/parser_limits.py). Before, none of them did."""

@@ -14,6 +14,8 @@ class Keeper(IntEnum):
     ABSENT_MEMBER = 5
     STALLED_LOG = 6
     KEPT_STATE = 7
+    DROPPED_ITEM = 8
+    GIVEN_UP_EFFECT = 9
 
     @property
     def label(self) -> str:

@@ -17,6 +17,8 @@ REMEDIES = {
     Keeper.LOG: "two more snapshots replace it",
     Keeper.EXPORTER: "run it, or release its hold with `leftfold streams`",
     Keeper.PARKED_TIMER: "retry or discard it with `leftfold parked`, or a job with `leftfold jobs`",
+    Keeper.DROPPED_ITEM: "retry or discard it with `leftfold parked --dropped` or `--dropped-timers`",
+    Keeper.GIVEN_UP_EFFECT: "retry or discard the oldest with `leftfold effects --given-up`",
     Keeper.ABSENT_MEMBER: "start it, or remove it and delete its directory",
     Keeper.KEPT_STATE: "delete it with `leftfold kept --discard`",
     Keeper.STALLED_LOG: "forgetting needs a leader, room on its disk and cluster version 7",

@@ -179,6 +179,10 @@ class ForgettingSchedule:
             keeper, detail = Keeper.EXPORTER, state.exporter
         elif state.parked_timer:
             keeper, detail = Keeper.PARKED_TIMER, f"id {state.parked_timer}"
+        elif state.dropped_item:
+            keeper, detail = Keeper.DROPPED_ITEM, f"id {state.dropped_item}"
+        elif state.given_up_effect:
+            keeper = Keeper.GIVEN_UP_EFFECT
         copies = [Copy(state.swept.oldest_ns, keeper, detail), *self._files()]
         if kept_ms := self.journal_counters["kept_begin_ms"].value:
             copies.append(Copy(kept_ms * (NS_PER_S // 1_000), Keeper.KEPT_STATE))

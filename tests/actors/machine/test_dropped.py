@@ -8,12 +8,9 @@ from samples.accounts import try_again
 
 from leftfold import Actor, App, Folded, GaveUp, Rejected, command
 from leftfold.actors.machine.machine import Machine
-from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state import timers
-from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.actors.protocol.time_bodies import Sweep
 from leftfold.actors.system_messages import system_requests
 from leftfold.actors.system_messages.system_requests import DiscardDropped, RetryDropped
 from leftfold.runtime.logic.failure_reports import FailureReports, failure_lines
@@ -159,21 +156,3 @@ def test_a_post_that_returns_to_a_deleted_actor_is_reported_but_not_raised():
     FailureReports(reports.append).poll(shop.machine)
     assert reports[0]["failures"]["counts"] == {"Order.not_refunded": 1}
     assert reports[1]["handler_failed"]["code"] == "A112"
-
-
-@quietly
-def test_a_cluster_that_forgets_old_data_forgets_dropped_results():
-    fold = paid(Folded(app))
-    for left in (1, 0):
-        fold.apply(EntryKind.TIME, Sweep(40 * 10**9).encode())
-        assert len(fold.dropped) == left
-        fold.advance(seconds=10)
-
-
-@quietly
-def test_a_quarantine_removes_those_that_replicas_may_disagree_about():
-    fold = paid(paid(Folded(app)), "other")
-    quarantine = Quarantine(4, 0, "A107", "Order.charged", "it differs")
-    record = QuarantineRecord(fold.app.actor_type(Order).id, b"o", quarantine)
-    fold.apply(EntryKind.QUARANTINE, record.encode())
-    assert [row.actor for row in fold.dropped] == ["Order 'other'"]

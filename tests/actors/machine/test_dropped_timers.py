@@ -115,6 +115,7 @@ def test_they_expire_over_several_entries(monkeypatch):
     for count in (7, 1):
         fold.at(Subscription, 1).start(count=count)
         fold.advance(DAY)
+    fold.at(Subscription, 1).end()
 
     fold.apply(EntryKind.TIME, Sweep(3_600 * 10**9).encode())
     assert dropped(fold).total == 4

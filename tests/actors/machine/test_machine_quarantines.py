@@ -158,9 +158,9 @@ def record(key: str = "odd") -> QuarantineRecord:
 def settle(pair: tuple[Folded, ...], leader: Folded) -> None:
     for fold in pair:
         fold.apply(EntryKind.QUARANTINE, record().encode())
-    [with_state] = leader.machine.unsettled
-    for fold in pair:
-        fold.apply(EntryKind.QUARANTINE, with_state.encode())
+    for own in leader.machine.unsettled:
+        for fold in pair:
+            fold.apply(EntryKind.QUARANTINE, own.encode())
 
 
 @pytest.mark.parametrize("leader_index", [0, 1])
@@ -190,10 +190,11 @@ def test_the_next_leader_puts_the_state_into_the_log_if_the_first_did_not() -> N
     fold = folded()
     fold.ask("odd", Add(1))
     fold.apply(EntryKind.QUARANTINE, record().encode())
-    [with_state] = fold.machine.unsettled
+    page, with_state = fold.machine.unsettled
+    fold.apply(EntryKind.QUARANTINE, page.encode())
     fold.apply(EntryKind.TERM_START, b"")
 
-    assert fold.machine.unsettled == [with_state]
+    assert fold.machine.unsettled == [page, with_state]
 
 
 def test_each_replica_keeps_its_own_state_if_it_is_too_large_for_the_log(
@@ -203,7 +204,7 @@ def test_each_replica_keeps_its_own_state_if_it_is_too_large_for_the_log(
     pair = replicas()
     for fold in pair:
         fold.apply(EntryKind.QUARANTINE, record().encode())
-        assert not fold.machine.unsettled
+        assert not any(own.state for own in fold.machine.unsettled)
 
     assert comparable(pair[0]) == comparable(pair[1])
     for fold in pair:

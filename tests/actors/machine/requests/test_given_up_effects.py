@@ -213,6 +213,8 @@ def test_pages_from_either_end_have_the_same_order():
 def test_entries_after_a_sweep_forget_what_it_had_no_time_for(monkeypatch):
     monkeypatch.setattr(sweeps, "OWED_PER_ENTRY", 2)
     fold, _ = given_up(*"abcdefg")
+    for user in "abcdefg":
+        fold.at(User, user).leave()
     fold.advance(seconds=600)
     recent = fold.at(User, "ann").mail()
     fold.advance(seconds=60)

@@ -8,6 +8,7 @@ from datetime import timedelta
 import pytest
 
 from leftfold import Actor, App, Effect, Folded, Rejected, Retry, command, effect, timer
+from leftfold.actors.machine import sweeps
 from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state.pending_effects import EFFECT
 from leftfold.actors.machine_state.state import Quarantine
@@ -85,7 +86,7 @@ class Steps:
         assert self.timers.owed_count == USERS * ITEMS_PER_USER
 
     def disturb(self):
-        """Delete an actor, quarantine two, release a build, and let everything expire."""
+        """Delete an actor, quarantine two, release a build, and let what deleted actors have left expire."""
         fold = self.fold
         self.timed("deletion", fold.ask, "1", self.user.leave())
         (actor_type,) = fold.app.actor_types
@@ -97,9 +98,11 @@ class Steps:
         self.timed("release", fold.upgrade, build()[0])
         assert self.timers.owed_count > (USERS - 20) * ITEMS_PER_USER
 
+        for number in range(3, 30):
+            self.timed("deletion", fold.ask, str(number), self.user.leave())
         fold.time_ns += 600 * SECOND_NS
         self.timed("sweep", fold.apply, EntryKind.TIME, Sweep(600 * SECOND_NS).encode())
-        while self.timers.owed_count > RETRIED:
+        while sweeps.is_unfinished(fold.machine.state):
             self.timed("expiry", fold.apply, EntryKind.TIME, b"")
 
 

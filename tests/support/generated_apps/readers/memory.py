@@ -55,13 +55,19 @@ def _failed_jobs(model):
     return [job for job in model.jobs if job[-1]]
 
 
+def _without_orphans(model, calls):
+    return [call for call in calls if not any(call is orphan for orphan in model.orphans)]
+
+
 def past_values(world):
     """By their bytes, the values that commands have carried, and that the manual does not count as
-    live: those are in the state, a timer, an effect, a failed job, a dead letter or the source."""
+    live: those are in the state, a timer, an effect, a dropped item of a living actor, a failed job, a
+    dead letter or the source."""
     model, case = world.model, world.case
     dead_letters = (call for call in case.calls if call.source.startswith("import"))
     jobs = (call for call, *_ in _failed_jobs(model))
-    kept = [call.value for call in (*model.parked, *model.pending, *dead_letters, *jobs)]
+    owed = _without_orphans(model, [*model.dropped, *model.dropped_timers, *model.given_up])
+    kept = [call.value for call in (*model.parked, *model.pending, *owed, *dead_letters, *jobs)]
     live = source([model.state, kept, [call.key for call in case.calls]])
     live += "".join(app_source(case, version) for version in range(len(case.versions)))
     return {
@@ -90,9 +96,8 @@ def _sweep(world):
         scenario.advance(seconds=PERIOD_S)
     snapshot = b"".join(scenario.machine.snapshot())
     expect("values that are left", _left_in([snapshot], past_values(world)), [])
-    world.model.dropped.clear()
-    world.model.dropped_timers.clear()
-    world.model.given_up.clear()
+    for calls in world.model.dropped, world.model.dropped_timers, world.model.given_up:
+        calls[:] = _without_orphans(world.model, calls)
     world.model.jobs = _failed_jobs(world.model)
     scenario.restart()
     world.check_state()
