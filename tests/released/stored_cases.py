@@ -7,7 +7,7 @@ Of the other ways to end, it opens a sample.
 import pytest
 from stores import ENDS, releases_with
 
-LATEST = "529cadd"
+LATEST = "b93aa00"
 
 
 def is_sampled(release: str, end: str) -> bool:

@@ -31,7 +31,6 @@ if __name__ == "__main__":
     sys.path.append(str(HERE.with_name("support")))
 
 import app as pieces
-import choir_store
 import depot_store
 import fix_stores
 import orchard_store
@@ -200,7 +199,6 @@ def store(release: Path) -> None:
     for end in ("killed", "stopped"):
         answers[f"depot-{end}"] = depot_store.store(release, end)
         answers[f"orchard-{end}"] = orchard_store.store(release, end)
-    answers["choir-killed"] = choir_store.store(release)
     _store_code(release / "leftfold.tar.xz")
     (release / "expected.json").write_text(json.dumps(answers, ensure_ascii=False))
     (release / "surface.json").write_text(as_json(surface()))

@@ -34,12 +34,7 @@ STORES = [
 ]
 
 
-WITHDRAWN = [
-    "leftfold join --token is gone",
-    "leftfold run --accept-clock-step is gone",
-    "leftfold run --token is gone",
-    "leftfold web --token is gone",
-]
+WITHDRAWN = []
 """What has changed on purpose since the latest release. The changelog has a step for each."""
 
 

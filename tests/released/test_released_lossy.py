@@ -8,10 +8,9 @@ from urllib.request import urlopen
 import pytest
 from lossy_store import LAST, NAME, project, run, serving
 from processes.command import leftfold
-from processes.replica import DEADLINE_S, wait_until
+from processes.replica import DEADLINE_S
 from processes.web_server import web_server
-from stores import HERE, unpack, unpack_code
-from test_mixed import CliReplica
+from stores import HERE, unpack
 
 from leftfold.actors.protocol.rules import NEWEST
 
@@ -57,25 +56,4 @@ def test_it_replays_without_a_snapshot_rolls_back_and_is_strict_from_then_on(tmp
 
     with serving(data, GUARDED.replace("125", "130")) as running:
         assert "Invoice.total would change when it is loaded" in running.output()
-        check(running, "last")
-
-
-@pytest.mark.campaign
-def test_it_can_release_its_correction_first_and_roll_that_back_after_the_upgrade(tmp_path):
-    data, former = tmp_path / "replica", unpack_code("529cadd", tmp_path / "release")
-    unpack(HERE / "529cadd", "lossy", "killed", data)
-    old = CliReplica(former, data, "--port", "0", app=NAME, folder=project(data, GUARDED))
-    try:
-        old.wait_for("ready")
-        wait_until(lambda: "guarded" in run(old, "call", *ANN, "edition"), "it is released")
-    finally:
-        old.end()
-    checked = leftfold("upgrade", "--check", NAME, "--dir", data, cwd=project(data, GUARDED))
-    assert checked.returncode == 0, checked.stdout
-    for snapshot in data.rglob("*.lfs"):
-        snapshot.unlink()
-
-    with serving(data, GUARDED) as running:
-        check(running, "guarded")
-        run(running, "upgrade", "--back")
         check(running, "last")
