@@ -42,7 +42,7 @@ The shell (leftfold.runtime's consensus process) owns the clock, the rings and t
                 raft.start_term(max(raft.log.last_time_ns, wall_clock_ns()))
 """
 
-from .bulk_steps import FastPathState, Hearing, PeerActivity, PeerState, PeerStretch, Stretch
+from .bulk_steps import FastPathState, PeerActivity, PeerState
 from .config import Config
 from .core import OWN_DISK_TIMEOUTS, Raft, Received
 from .errors import (
@@ -71,7 +71,7 @@ from .messages import (
     TimeoutNow,
     is_bulk,
 )
-from .observer import EventKind, Happening, Observation, Observer
+from .observer import EventKind, Observation, Observer
 from .progress import Progress, ProgressState
 from .quorum import majority
 from .ready import NOTHING, Fetch, FetchChunk, Persist, Read, Ready, Restart, SnapshotChunk
@@ -96,9 +96,7 @@ __all__ = [
     "FastPathState",
     "Fetch",
     "FetchChunk",
-    "Happening",
     "HardState",
-    "Hearing",
     "Heartbeat",
     "HeartbeatReply",
     "InstallSnapshot",
@@ -111,7 +109,6 @@ __all__ = [
     "Packed",
     "PeerActivity",
     "PeerState",
-    "PeerStretch",
     "Persist",
     "Progress",
     "ProgressState",
@@ -129,7 +126,6 @@ __all__ = [
     "SnapshotChunk",
     "StateLost",
     "Stored",
-    "Stretch",
     "TimeoutNow",
     "is_bulk",
     "majority",

@@ -94,9 +94,3 @@ class FastPathState:
     """Leader only: the activity of every peer."""
     reads: Sequence[tuple[int, int, int]] = ()
     """Leader only: (context, index, round) of the reads that are not answered, oldest first."""
-
-
-# The names under which these were released.
-Stretch = FastPathState
-PeerStretch = PeerState
-Hearing = PeerActivity

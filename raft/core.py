@@ -852,10 +852,6 @@ class Raft:
         if self.log.recent_bytes > self.config.recent_bytes_max:
             self.log.drop_bodies_over(self.config.recent_bytes_max, self._durable_last + 1)
 
-    # The names under which these two were released.
-    standing = export_state
-    stretch = import_state
-
     # The output.
 
     def ready(self) -> Ready:

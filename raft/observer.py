@@ -59,7 +59,3 @@ class Observer(Protocol):
     def observed(self, observation: Observation) -> None:
         """One step has happened."""
         ...
-
-
-# The name under which it was released.
-Happening = EventKind

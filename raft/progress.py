@@ -154,10 +154,6 @@ class Progress:
         self.in_flight = deque(state.in_flight)
         self.in_flight_bytes = sum(size for _, size in state.in_flight)
 
-    # The names under which these two were released.
-    standing = export_state
-    stretch = import_state
-
     def was_heard(self, activity: PeerActivity) -> None:
         """Adopt the peer's activity from a fast-path run."""
         self.active, self.spoken, self.silent_ticks = (

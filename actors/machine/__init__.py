@@ -77,9 +77,6 @@ timer_calls.c      sets, cancels and fires timers
 lifetime_calls.c   deletes an actor, and creates every one
                    repeats `delete` in transaction_context.py, `refusal_for` in answers.py
                    test_context_shortcuts.py
-first_uuid.c       the first UUID of a command, without a generator; and an effect's key as text
-                   repeats `uuid` in actors/context.py
-                   test_context_shortcuts.py
 effect_calls.c     starts, leases and finishes an effect that goes well
                    repeats `start` in actors/context.py, `lease` and `finish` in requests/effects.py
                    test_untuned_paths.py
@@ -109,6 +106,8 @@ lost_writes.c      finds the writes that lost_writes.py has to judge
                    test_lost_writes.py
 outputs.c          the buffer for an entry's replies and events
                    test_command_loop.py
+uuid_text.c        the text of an effect's key
+                   test_context_shortcuts.py
 prefetch.c         loads what the next commands will read into the CPU cache, and changes no result
                    test_message_reuse.py
 recording/handler_times.c

@@ -547,7 +547,6 @@ int add_context_calls(PyObject *module)
     static PyMethodDef functions[] = {
         {"add_context_methods", add_context_methods, METH_O, "(class): give it the methods that are written in C."},
         {"create_actor", create_from_python, METH_VARARGS, "(class, key as bytes): add a new actor to the state."},
-        {"first_uuid", FAST(first_uuid), METH_FASTCALL, "(seed, index, ordinal): as an integer; None if they are too large."},
         {"uuid4_text", uuid4_text, METH_O, "(bytes): `str(UUID(bytes=bytes, version=4))`."},
         {"set_private_event_class", set_private_event_class, METH_O, "(class): the output that `emit` makes for `to=`."},
         {"queue_send", queue_send, METH_VARARGS, "(key as bytes, message): deliver it when the first handler has returned."},

@@ -361,9 +361,8 @@ int mark_touched(struct transaction *self);
 PyObject *mark_changes(PyObject *self, PyObject *marks);
 int add_build_change(PyObject *module);
 
-/* first_uuid.c */
+/* uuid_text.c */
 PyObject *uuid4_text(PyObject *module, PyObject *bytes);
-PyObject *first_uuid(PyObject *module, PyObject *const *arguments, Py_ssize_t count);
 
 /* context_calls.c */
 

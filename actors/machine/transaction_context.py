@@ -150,7 +150,7 @@ class TransactionContext(Context):
             number = secret_uuid(key, index, ordinal, count)
         elif self._given_uuids:
             number = self._given_uuids.pop().int
-        elif count or has_rng or (number := _native.first_uuid(self._seed, index, ordinal)) is None:
+        else:
             return Context.uuid(self)
         # Whatever its source, a UUID uses up 128 bits of `_rng`: now, or when that is created.
         if has_rng:

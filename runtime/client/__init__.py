@@ -29,7 +29,6 @@ codec.py                messages to requests, replies to messages
 default_marks.py        the arguments that a build may ignore if it lacks them
 callers.py              calls for a caller other than the session's
 log_ids.py              an App with the ids that a cluster has assigned
-window_queue.py         `WindowQueue`, kept only for compatibility
 pickling.py             how a client is passed to another process
 history.py              a record of all calls, for consistency checkers
 tracing.py              OpenTelemetry spans that carry a position in the log
@@ -88,9 +87,8 @@ from .subscriptions import Subscription
 
 if TYPE_CHECKING:
     from .asyncio_client import Client
-    from .window_queue import WindowQueue
 
-_WITH_ASYNCIO = {"Client": "asyncio_client", "WindowQueue": "window_queue"}
+_WITH_ASYNCIO = {"Client": "asyncio_client"}
 """These are imported on first use: asyncio is slow to import, and most commands don't need it."""
 
 __all__ = [
@@ -137,7 +135,6 @@ __all__ = [
     "UnknownMessage",
     "Unreadable",
     "WindowExceeded",
-    "WindowQueue",
     "WrongCluster",
     "call",
     "outcomes_of",

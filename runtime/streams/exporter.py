@@ -23,6 +23,7 @@ from attrs import define, field
 from ...actors.limits import HOLD_BYTES, NO_LIMIT, SECOND_NS
 from ...actors.machine_state.streams import Hold, SinkEnd
 from ...actors.post import is_hold_of_posts
+from ...actors.protocol.slot_layout import RawEvent, events_of
 from ...actors.system_messages.system_requests import (
     Events,
     KeepHold,
@@ -34,7 +35,7 @@ from ..client.service_client import NotUnderstood, Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .read_ahead import ReadAhead
-from .records import EventRecords, RawEvent, Record, events_of, position_text
+from .records import EventRecords, Record, position_text
 from .stream import (
     EndUnknown,
     HasLocks,

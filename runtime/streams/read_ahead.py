@@ -9,9 +9,8 @@ from collections import deque
 from attrs import define, field
 
 from ...actors.limits import OUTSIDE_BYTES_MAX
-from ...actors.protocol.slot_layout import EVENT
+from ...actors.protocol.slot_layout import EVENT, RawEvent, events_of
 from ..protocol.client_frames import Position
-from .records import RawEvent, events_of
 from .stream import BATCH_MAX
 
 

@@ -40,7 +40,6 @@ from ...actors.message import message_names, message_versions
 from ...actors.post import KEY_TYPES, POST, EncodedCommand, Post, by_name, decode_post
 from ...actors.protocol.failure import describe_error, shortened
 from ...actors.protocol.slot_layout import RawEvent
-from ...actors.protocol.slot_layout import events_of as events_of  # noqa: PLC0414 (released here)
 from ...actors.schema.declared_values import as_declared
 from ...actors.schema.routes import Route, decode_key, encode_body, encode_key
 from ...actors.system_messages.system_requests import NO_KEY, FormerClasses

@@ -14,11 +14,11 @@ from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
-from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind, events_of
 from leftfold.actors.system_messages.system_requests import ReadEvents
 from leftfold.actors.testing import CommandFailed, slots_of
 from leftfold.runtime.protocol import client_frames as frames
-from leftfold.runtime.streams.records import EventRecords, events_of
+from leftfold.runtime.streams.records import EventRecords
 
 
 def folded() -> Folded:

@@ -187,15 +187,7 @@ def test_buffered_timers_and_events_take_effect_in_their_order(seed, monkeypatch
     assert clock_history(seed) == fast
 
 
-@pytest.mark.parametrize("seed", [0, 1, 2**32 - 1, 2**32, 2**64 - 1])
-def test_the_first_uuid_is_that_of_the_standard_generator(seed):
-    for entry in (0, 1, 2**32 - 1, 2**32, 2**64 - 1):
-        for ordinal in (*range(9), 2**32 - 1):
-            bits = Random(seed << 96 | entry << 32 | ordinal).getrandbits(128)
-
-            assert _native.first_uuid(seed, entry, ordinal) == UUID(int=bits, version=4).int
-
-
-@pytest.mark.parametrize("numbers", [(-1, 1, 0), (2**64, 1, 0), (1, 2**64, 0), (1, 1, 2**32)])
-def test_other_seeds_are_left_to_the_standard_generator(numbers):
-    assert _native.first_uuid(*numbers) is None
+def test_the_text_of_a_key_is_that_of_its_uuid():
+    rng = Random(1)
+    for data in bytes(16), b"\xff" * 16, *(rng.randbytes(16) for _ in range(20)):
+        assert _native.uuid4_text(data) == str(UUID(bytes=data, version=4))

@@ -2,9 +2,9 @@
 
 from leftfold import Actor, App, Folded, command, event
 from leftfold.actors.limits import OUTSIDE_BYTES_MAX
+from leftfold.actors.protocol.slot_layout import events_of
 from leftfold.actors.system_messages.system_requests import ReadEvents
 from leftfold.runtime.streams.read_ahead import ReadAhead
-from leftfold.runtime.streams.records import events_of
 
 
 @event

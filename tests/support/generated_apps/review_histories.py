@@ -7,8 +7,7 @@ Each has a small app of its own. Its oracle says what the author meant, in plain
 from attrs import Factory, define, frozen
 
 from leftfold.actors.protocol.build_record import dropping_values
-from leftfold.actors.protocol.slot_layout import EntryKind
-from leftfold.runtime.streams.records import events_of
+from leftfold.actors.protocol.slot_layout import EntryKind, events_of
 from leftfold.testing import Scenario, UpgradeRefused
 
 from .findings import Wrong, expect

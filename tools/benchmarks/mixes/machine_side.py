@@ -67,6 +67,7 @@ class MachineSide(Side):
         self._seen_index = self._uncollected_bytes = 0
         self._apply(EntryKind.TERM_START, BuildRecord("", NEWEST).encode())
         self._apply(EntryKind.TIME, b"seed")
+        self._machine.state.uuid_key = bytes(32)  # Replicas have one, and make their UUIDs from it.
 
     def ask(self, step: str, calls: list[Call], *, are_rejected: bool = False) -> None:
         if not calls:

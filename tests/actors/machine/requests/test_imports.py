@@ -15,10 +15,10 @@ from leftfold.actors.machine_state.streams import Origin, next_digest
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.error_texts import explained_dead_letter
 from leftfold.actors.protocol.rules import NEWEST
-from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.slot_layout import EntryKind, events_of
 from leftfold.actors.system_messages import system_requests as requests
 from leftfold.actors.testing import CommandFailed, carry
-from leftfold.runtime.streams.records import MessageReader, events_of
+from leftfold.runtime.streams.records import MessageReader
 
 FEW = Limits(events_kept_max=5, events_kept_bytes_max=2_048, message_bytes_max=512)
 
