@@ -10,6 +10,7 @@ import shutil
 import socket
 
 from attrs import evolve
+from processes.deployed_start import check_deployed_restart
 
 from leftfold.runtime.errors import CorruptJournal, JournalFailed, OperatorError
 from leftfold.runtime.journal import dropped_batch
@@ -73,6 +74,8 @@ class Replica:
         self.state, self.failure = "down", ""
         self.has_served = False
         """Whether it has been ready since its disk was new, or last damaged."""
+        self.is_established = False
+        """Whether it has been ready since its disk was new."""
         self.is_damaged_on_purpose = False
         self.when_journal_is_refused = None
         """If set, it is called in place of a report that the journal is beyond repair."""
@@ -145,6 +148,8 @@ class Replica:
             self.directory.mkdir()
             (self.directory / FRESH_NAME).touch()
             (self.directory / IDENTITY_NAME).write_bytes(self.identity.to_json())
+        elif self.is_established and self.config.peer_address:
+            check_deployed_restart(self.config)
         self.cluster.network.dark.discard(self.id)
         self.cluster.network.release()
         self.state, self.failure = "starting", ""
@@ -181,7 +186,7 @@ class Replica:
         """Kill it, and delete its directory."""
         self.end("is killed")
         self.note("loses its disk")
-        self.has_served = False
+        self.has_served = self.is_established = False
         self.disk.close()
         shutil.rmtree(self.directory, ignore_errors=True)
         self.cluster.checks.emptied(self)
@@ -375,6 +380,7 @@ class Generation:
         replica.cluster.reported(replica, fields)
         if "ready" in fields:
             replica.state, replica.has_served = "ready", True
+            replica.is_established = True
             replica.when_journal_is_refused = None
         elif "settled" in fields:
             self._is_settled = True

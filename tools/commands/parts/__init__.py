@@ -2,6 +2,7 @@
 
 run_membership.py      bootstraps or joins a cluster
 run_backups.py         plans a replica's backups, and founds no cluster beside them
+run_past.py            whether a replica has had an entry or a vote, however damaged its log is
 run_display.py         shows a replica's events
 dev_files.py           the files that `leftfold dev` watches
 dev_processes.py       the processes that it runs

@@ -13,18 +13,18 @@ from attrs import evolve
 
 from ....runtime.errors import OperatorError
 from ....runtime.replica.config import ReplicaConfig
-from ....runtime.replica.identity import FRESH_NAME, IDENTITY_NAME, load_identity
+from ....runtime.replica.identity import IDENTITY_NAME, load_identity
 from ....runtime.replica.start_options import NEVER, StartOptions
 from ...backups.remembered_keys import KEYS_NAME, remembered_keys
 from ...replicas.backup_record import RECORD_NAME
 from ...replicas.lasting_path import lasting_path
 from ...terminal.plurals import counted
+from .run_past import past_of
 lazy from ....runtime.supervisor.supervisor import Supervisor
 lazy from ...backups.encryption import parse_recipients
 lazy from ...backups.series import backups_among, local_text
 lazy from ...backups.sidecar import backup_arguments
 lazy from ...backups.stores import open_store
-lazy from ...history.log_reader import open_history
 
 DEFAULTS = {"backup_every": "1h", "backup_keep": "24h,7d,4w", "keep_before_release": "7d"}
 UNLISTED = "This replica has no data, and cannot tell whether it has backups."
@@ -79,7 +79,8 @@ def guard_founding(config: ReplicaConfig, location: str, cluster: str) -> Replic
     directory, members = config.directory, config.members
     if (directory / IDENTITY_NAME).exists():
         identity = load_identity(directory)
-        if not identity.founders or _has_entries(directory):
+        # A term proves nothing: a replica that waits for the log learns it from any peer.
+        if not identity.founders or past_of(directory).has_entries:
             return config
         cluster, members = identity.cluster_id.hex(), members or identity.founders
     try:
@@ -103,19 +104,14 @@ def keep_looking(supervisor: Supervisor, location: str) -> None:
             with contextlib.suppress(OperatorError):
                 objection = _objection(location, load_identity(directory).cluster_id.hex())
                 break
-            if _has_entries(directory):
+            if past_of(directory).has_entries:
                 return
-        if not _has_entries(directory):
+        if not past_of(directory).has_entries:
             supervisor.config = evolve(supervisor.config, objection_to_founding=objection)
             supervisor.restart = True
 
     if supervisor.config.objection_to_founding.startswith(UNLISTED):
         threading.Thread(target=look, name="look for backups", daemon=True).start()
-
-
-def _has_entries(directory: Path) -> bool:
-    """A term proves nothing: a replica that waits for the log learns it from any peer."""
-    return not (directory / FRESH_NAME).exists() and open_history(directory).last > 0
 
 
 def _objection(location: str, cluster: str) -> str:

@@ -29,9 +29,9 @@ from ....runtime.replica.identity import (
     require_usable,
 )
 from ....runtime.replica.start_options import chosen_election_ms
+from .run_past import past_of
 lazy from ....runtime.client.transport.credentials import Credentials
 lazy from ....runtime.replica.host_address import parse_address
-lazy from ...history.log_reader import open_history
 lazy from ...replicas.find_leader import change_members, find_leader
 lazy from ...replicas.member_address import advertised
 lazy from ..members import wait_settled
@@ -113,19 +113,11 @@ def _require_initial_member(peer_address: str, initial_members: dict[int, str]) 
         )
 
 
-def _is_empty(directory: Path) -> bool:
-    """Whether a replica has no entry and no vote, so its initial members may still change."""
-    if (directory / FRESH_NAME).exists():
-        return True
-    log = open_history(directory).log_index
-    return not log.last and not log.term
-
-
 def is_member(directory: Path) -> bool:
     """Whether a cluster may rely on this directory: it has joined, or has an entry or a vote."""
     if not (directory / IDENTITY_NAME).exists():
         return False
-    return load_identity(directory).joining or not _is_empty(directory)
+    return load_identity(directory).joining or past_of(directory).has_term
 
 
 def join_cluster(
