@@ -71,6 +71,15 @@ class Lot(Actor[int]):
         self.context.set_timer(Lot.link(after_us), after=timedelta(microseconds=after_us))
 
     @command
+    def start_many(self, count: int, every_us: int, cost_ns: int) -> None:
+        for _ in range(count):
+            self.start(every_us, cost_ns, catch_up=False)
+
+    @command
+    def clear_out(self) -> None:
+        self.context.for_each(Lot.leave())
+
+    @command
     def stop(self) -> None:
         self.context.cancel_timer(self.ticking)
 
@@ -291,6 +300,61 @@ def test_a_slower_schedule_holds_requests_even_if_it_skips():
         assert cluster.ask(0, PLAIN.Lot.count()) == 100
 
 
+def overload_with_schedules(cluster):
+    """Schedules of 2 s that need twice the time that there is."""
+    cluster.ask(0, PLAIN.Lot.start_many(200, 2_000_000, 20 * MS))
+    cluster.run(4)
+
+
+def leave_when_absent(cluster, client, app, key):
+    """Register a will that is due after a second without a renewal."""
+    running, leave = cluster.leader().machine.app, app.Lot.leave()
+    encoded_key = running.actor_type(app.Lot).encode_key(key)
+    will = EncodedCommand("int", encoded_key, running.id_of(type(leave)), 0, encode_body(leave))
+    cluster.complete(client.ask(NO_KEY, SetWill(bytes(OWNER_BYTES), SECOND, will)))
+
+
+@pytest.mark.parametrize("fast_path", [True, False])
+def test_schedules_beyond_capacity_hold_a_request_only_for_the_runs_before_it(fast_path):
+    with Cluster(PLAIN, size=1, fast_path=fast_path) as cluster:
+        overload_with_schedules(cluster)
+
+        for key in range(1, 4):
+            cluster.ask(key, PLAIN.Lot.open(MS))
+            cluster.run(0.1)
+            has_closed, took_s = timed(cluster, cluster.query, key, PLAIN.Lot.has_closed())
+            assert has_closed and took_s < 5
+        assert timed(cluster, cluster.ask, 0, PLAIN.Lot.stop())[1] < 5
+
+
+@either_app
+def test_a_request_does_not_wait_for_a_burst_that_falls_due_after_it_came(app):
+    with Cluster(app) as cluster:
+        cluster.ask(2, app.Lot.open(600 * MS, 600, 5 * MS))
+        begin_backlog(cluster, app, seconds=1)
+
+        overtakes, took_s = timed(cluster, cluster.ask, 1, app.Lot.overtakes())
+
+        assert not overtakes and took_s < 1.3
+
+
+def test_a_backlog_that_never_ends_stops_neither_jobs_nor_wills():
+    with Cluster(PLAIN, size=1) as cluster:
+        for key in (1, 2):
+            cluster.ask(key, PLAIN.Lot.count())
+        overload_with_schedules(cluster)
+        leader = cluster.leader()
+
+        def has_left(key):
+            return leader.machine.instance(PLAIN.Lot, key).has_left
+
+        leave_when_absent(cluster, cluster.open_client(), PLAIN, 1)
+        cluster.run_until(lambda: has_left(1), within_s=15)
+        cluster.ask(0, PLAIN.Lot.clear_out())
+        cluster.run_until(lambda: has_left(2), within_s=1)
+        assert leader.counter("waiting_for_timers") == 1
+
+
 def test_a_long_wait_is_reported_and_keeps_its_clients_connected():
     with Cluster(PLAIN) as cluster:
         hasty, patient = cluster.open_client(deadline_s=20), cluster.open_client(deadline_s=60)
@@ -399,13 +463,9 @@ def test_a_full_queue_keeps_no_operator_out_and_loses_no_command():
 
 def test_a_wait_ends_no_presence_whose_renewal_is_behind_a_waiting_command():
     with Cluster(WAITING) as cluster:
-        client, owner = cluster.open_client(), bytes(OWNER_BYTES)
+        client = cluster.open_client()
         cluster.ask(2, WAITING.Lot.count())
-        app = cluster.leader().machine.app
-        leave = WAITING.Lot.leave()
-        key = app.actor_type(WAITING.Lot).encode_key(2)
-        will = EncodedCommand("int", key, app.id_of(type(leave)), 0, encode_body(leave))
-        cluster.complete(client.ask(NO_KEY, SetWill(owner, SECOND, will)))
+        leave_when_absent(cluster, client, WAITING, 2)
         begin_backlog(cluster, WAITING, seconds=3)
 
         cluster.spawn(client.ask(1, WAITING.Lot.count()))
@@ -424,13 +484,13 @@ def test_requests_go_ahead_once_the_wait_has_run_out_and_the_cluster_recovers():
     with Cluster(WAITING) as cluster:
         leader = cluster.leader()
         cluster.ask(0, WAITING.Lot.start(1_000, 2 * MS))
-        cluster.run(1)
+        cluster.run(3)
 
         _, first_s = timed(cluster, cluster.ask, 0, WAITING.Lot.count())
         _, second_s = timed(cluster, cluster.ask, 0, WAITING.Lot.count())
         cluster.run(0.3)
 
-        assert 2 < first_s < 4
+        assert 0.5 < first_s < 2
         assert second_s < 0.2
         assert leader.counter("timer_wait_expired") == 1
         assert sum("still late after 4 s" in line for line in cluster.timeline) == 1

@@ -45,6 +45,7 @@ QUEUE_RINGS = 4
 COMMIT_SAMPLES = 5
 SERVICE_SAMPLES = 40
 UNLIMITED_NS = 1 << 62
+HOLD_ALL, HOLD_NONE = -(1 << 63), (1 << 63) - 1
 MILLISECONDS_MAX = (1 << 32) - 1
 
 
@@ -61,8 +62,9 @@ class Admission:
     ahead: CData = field(init=False, repr=False)
     """The `struct work_ahead`, which the fast path shares."""
     is_queueing: bool = field(default=False, init=False)
-    waits_for_timers: bool = field(default=False, init=False)
-    """Whether the app's requests wait for a backlog of timers (../proposing/timers_first.py)."""
+    held_from_ns: int = field(default=HOLD_NONE, init=False)
+    """The app's requests that came at this time or later wait for a backlog of timers
+    (../proposing/timers_first.py)."""
     wake_ns: int = field(default=0, init=False)
     """When the queue is served next; 0 while it is empty."""
     _queue: CData = field(init=False, repr=False)
@@ -97,6 +99,11 @@ class Admission:
         self._queue = ffi.gc(queue, lib.fair_queue_free)
         self._work = ffi.new("struct work *")
         self._output = ffi.new("uint8_t[]", self.send.slot_bytes_max)
+
+    @property
+    def waits_for_timers(self) -> bool:
+        """Whether a request of the app that comes now would."""
+        return self.held_from_ns != HOLD_NONE
 
     @property
     def is_full(self) -> bool:
@@ -148,7 +155,7 @@ class Admission:
 
     def _serve_queue(self, split: CData, now_ns: int, *, refuses_all: bool) -> None:
         queue = self._queue
-        lib.fair_queue_wait_for_timers(queue, self.waits_for_timers and not refuses_all)
+        lib.fair_queue_hold_from(queue, HOLD_NONE if refuses_all else self.held_from_ns)
         malformed = lib.fair_queue_take(queue, split, now_ns)
         assert not malformed, "gateway put a malformed run into ingress"
         if queue.met_drain:

@@ -76,7 +76,7 @@ static int is_live_query(const struct queued_request *request)
 static struct session_list *turns_of(struct fair_queue *queue, const struct session_queue *session)
 {
     const struct queued_request *next = session->requests.first;
-    if (queue->waits_for_timers && request_follows_timers(&queue->costs->timers, next->slot))
+    if (next->since_ns >= queue->held_from_ns && request_follows_timers(&queue->costs->timers, next->slot))
         return &queue->held;
     return next->kind < OWN_REQUEST_KINDS || is_live_query(next) ? &queue->own : &queue->clients;
 }
@@ -141,7 +141,8 @@ struct fair_queue *fair_queue_new(const struct request_costs *costs, uint64_t by
         free(buckets);
         return NULL;
     }
-    *queue = (struct fair_queue){.costs = costs, .bytes_max = bytes_max, .seed = seed, .buckets = buckets};
+    *queue = (struct fair_queue){
+        .costs = costs, .bytes_max = bytes_max, .seed = seed, .buckets = buckets, .held_from_ns = INT64_MAX};
     return queue;
 }
 
@@ -151,16 +152,27 @@ static void free_requests(struct fair_queue *queue, struct request_list *list)
         free_request(queue, remove_request(list, NULL));
 }
 
-void fair_queue_wait_for_timers(struct fair_queue *queue, int waits)
+/* A session may have no request left after a recall, or a next one that need not wait any more. */
+static void review_held(struct fair_queue *queue)
 {
-    queue->waits_for_timers = (uint64_t)waits;
-    while (!waits && queue->held.first)
-        end_turn(queue, &queue->held);
+    struct session_list reviewed = queue->held;
+    queue->held = (struct session_list){0};
+    queue->has_recalled_held = 0;
+    while (reviewed.first)
+        end_turn(queue, &reviewed);
+}
+
+void fair_queue_hold_from(struct fair_queue *queue, int64_t from_ns)
+{
+    int holds_fewer = from_ns > queue->held_from_ns;
+    queue->held_from_ns = from_ns;
+    if (holds_fewer)
+        review_held(queue);
 }
 
 void fair_queue_free(struct fair_queue *queue)
 {
-    fair_queue_wait_for_timers(queue, 0);
+    fair_queue_hold_from(queue, INT64_MAX);
     while (queue->own.first || queue->clients.first) {
         struct session_list *turns = queue->own.first ? &queue->own : &queue->clients;
         free_requests(queue, &turns->first->requests);
@@ -278,7 +290,7 @@ static void recall(struct fair_queue *queue, const uint8_t *slot)
     uint16_t type = wire_u16(slot + WIRE_TAG_AT);
     if (!session || (type != WIRE_COMMAND && type != WIRE_QUERY))
         return;
-    queue->has_recalled_held |= queue->waits_for_timers;
+    queue->has_recalled_held |= queue->held.first != NULL;
     uint64_t first = wire_u64(slot + WIRE_REQUEST_OFFSET), last = wire_u64(slot + WIRE_RECALL_LAST_AT);
     struct queued_request *previous = NULL;
     for (struct queued_request *request = session->requests.first, *next; request; request = next) {
@@ -328,16 +340,6 @@ static void count_share(struct fair_queue *queue, const struct session_list *tur
         queue->own_lead_ns = (queue->own_lead_ns > 0 ? queue->own_lead_ns : 0) - time_ns;
     else if (queue->clients.first)
         queue->own_lead_ns += time_ns;
-}
-
-/* After a recall, a session may have no request left, or a next one that need not wait. */
-static void review_held(struct fair_queue *queue)
-{
-    struct session_list reviewed = queue->held;
-    queue->held = (struct session_list){0};
-    queue->has_recalled_held = 0;
-    while (reviewed.first)
-        end_turn(queue, &reviewed);
 }
 
 int fair_queue_give(struct fair_queue *queue, struct wire_split *split, struct work *work, int64_t room_ns,

@@ -10,8 +10,8 @@
  * - leftfold's own requests, such as those of workers and operators, get up to half of that time.
  * - Live queries count among those, since one session has them for all pages of a web server. They leave
  *   together, because a page is shown only answers that agree on one index (runtime/web/live/live_queries.py).
- * - While requests wait for timers, only those leave that do not follow timers (request_costs.h). If the queue is full
- *   then, some that wait are refused, so that operators and renewals still get in.
+ * - While requests wait for timers, only those leave that came before `held_from_ns`, or that do not follow timers
+ *   (request_costs.h). If the queue is full then, some that wait are refused, so that operators and renewals get in.
  * - Each request leaves once: it is either given out or refused. So a refused one is in no log.
  * - The queue takes nothing more once it holds `bytes_max` (I10).
  */
@@ -37,7 +37,8 @@ struct fair_queue {
     struct session_queue **buckets;
     struct session_list clients, own; /* by each session's next request, in the order of their turns */
     struct session_list held;         /* the sessions whose next request waits for timers */
-    uint64_t waits_for_timers, has_recalled_held;
+    int64_t held_from_ns;             /* INT64_MAX unless requests wait for timers */
+    uint64_t has_recalled_held;
     int64_t own_lead_ns;              /* how much more time `own` has had than `clients` */
     int64_t express_ns;               /* the time that is saved up for express turns */
     struct request_list refused;
@@ -53,7 +54,8 @@ struct queue_notice { uint32_t service_ms, overloaded_ms, flags, expensive_ms; }
 struct fair_queue *fair_queue_new(const struct request_costs *costs, uint64_t bytes_max, uint64_t seed);
 void fair_queue_free(struct fair_queue *queue);
 
-void fair_queue_wait_for_timers(struct fair_queue *queue, int waits);
+/* Let the requests wait for timers that came at this time or later. */
+void fair_queue_hold_from(struct fair_queue *queue, int64_t from_ns);
 
 /* Like wire_split_ingress, but queue the clients' requests and act on each RECALL. It stops before a DRAIN. */
 int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t now_ns);

@@ -6,6 +6,10 @@ deadline until logic has applied the previous one. Logic also says how many time
 fire (runtime/logic/timer_pacing.py). Sweeps, entropy and the entry for a full disk fire timers too,
 but are rare, and wait for no other entry.
 
+While requests wait for a backlog of timers, the entries fire only timers, and stop the session clock.
+A lasting backlog (timers_first.py) would then keep every session, lease and will for good. So there the
+clock runs unless a request has waited for long, and some entries are ordinary ones.
+
 While timers wait for memory (../admission/memory_room.py), the entries other than those rare ones are
 a `MemoryWait`. The deadline then stays due, so they are written at intervals.
 """
@@ -37,6 +41,9 @@ from .proposer import Proposer
 
 NEVER_NS = 1 << 63
 MEMORY_WAIT_NS = 250_000_000
+LONG_WAIT_NS = 10_000_000_000
+"""A lease, or a session, might not outlast a longer wait."""
+ORDINARY_EVERY_NS = 1_000_000_000
 
 
 class Reason(Enum):
@@ -83,6 +90,9 @@ class TimeEntries:
     """How many entries Python has proposed for each reason."""
     _is_clock_stopped: bool = field(default=False, init=False)
     """Whether requests were already waiting for timers when the last entry was proposed."""
+    _is_backlog_lasting: bool = field(default=False, init=False)
+    _next_ordinary_ns: int = field(default=0, init=False)
+    """In a lasting backlog, the earliest time for an entry that also ends sessions and presences."""
     _next_memory_wait_ns: int = field(default=0, init=False)
     """The earliest time for the next `MemoryWait` that only the deadline calls for."""
 
@@ -139,17 +149,27 @@ class TimeEntries:
             self.proposer.measure_memory(now_ns)
         if self.waits_for_memory:
             self._next_memory_wait_ns = now_ns + MEMORY_WAIT_NS
-        body = self._usual_body(now_ns).encode()
-        if not self.proposer.has_room_for(len(body)):
+        stops_clock = self._must_stop_clock(now_ns)
+        self._is_clock_stopped &= stops_clock
+        body = self._usual_body(now_ns, stops_clock=stops_clock)
+        encoded = body.encode()
+        if not self.proposer.has_room_for(len(encoded)):
             return 0
-        self.newest = self._append(reason, body, now_ns)
-        self._is_clock_stopped = self.admission.waits_for_timers
+        self.newest = self._append(reason, encoded, now_ns)
+        self._is_clock_stopped = stops_clock
+        if isinstance(body, Paced):
+            self._next_ordinary_ns = now_ns + ORDINARY_EVERY_NS
         return 1
 
-    def _usual_body(self, now_ns: int) -> TimeBody:
+    def _must_stop_clock(self, now_ns: int) -> bool:
+        if self._is_backlog_lasting:
+            return self.admission.longest_wait_ns(now_ns) >= LONG_WAIT_NS
+        return self.admission.waits_for_timers
+
+    def _usual_body(self, now_ns: int, *, stops_clock: bool) -> TimeBody:
         if self.waits_for_memory:
             return MemoryWait(None if self.proposer.memory.waits_for_export else self.paces.usual)
-        if self.admission.waits_for_timers:
+        if stops_clock or (self._is_backlog_lasting and now_ns < self._next_ordinary_ns):
             return TimersOnly.during_wait(self.paces.usual, is_first=not self._is_clock_stopped)
         return Paced(self.paces.usual, self.admission.longest_wait_ns(now_ns))
 
@@ -179,8 +199,9 @@ class TimeEntries:
         self._append(Reason.REQUESTS, TimersOnly.clock_stop().encode(), now_ns)
         return True
 
-    def follow_wait(self) -> None:
-        """Call this when requests may have stopped waiting for timers."""
+    def follow_wait(self, *, is_lasting: bool) -> None:
+        """Call this when the wait of requests for timers may have changed."""
+        self._is_backlog_lasting = is_lasting
         self._is_clock_stopped &= self.admission.waits_for_timers
 
     # Rare entries
@@ -203,9 +224,10 @@ class TimeEntries:
 
     def due_job_batch(self, now_ns: int) -> bytes:
         """The batch to propose now, or nothing. Jobs wait while the disk is full, and most of them
-        while memory is. They also wait for timers, whenever requests do."""
+        while memory is. They also wait for a backlog that holds requests, unless it is lasting."""
         proposer = self.proposer
-        if not self._is_open(now_ns) or self.admission.waits_for_timers:
+        waits_for_timers = self.admission.waits_for_timers and not self._is_backlog_lasting
+        if not self._is_open(now_ns) or waits_for_timers:
             self.jobs.pause()
             return b""
         term, round_trip_ns = proposer.raft.term, self.network.quorum_round_trip_ns

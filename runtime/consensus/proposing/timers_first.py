@@ -2,7 +2,7 @@
 
 If a timer is due, an entry that fires timers goes just ahead of the requests. Both commit together, so a
 command pays no further round trip. One entry may not be enough, and then there is a *backlog*. Requests
-wait in admission's queue for as long as it holds a timer that they must follow:
+wait in admission's queue for as long as it holds a timer that was due when they came:
 
     wait_for_timers_s   the timers that hold requests      for how long
     not set             all but ticks                      until the requests' own deadlines
@@ -10,7 +10,10 @@ wait in admission's queue for as long as it holds a timer that they must follow:
     0                   none
 
 Otherwise requests take turns with the backlog. Unless the option is 0, a new leader lets them wait for
-START_NS for all but skipping ticks. Cluster version 15 marks no ticks, so by default it has only that wait.
+START_NS for all but skipping ticks.
+
+Schedules beyond the cluster's capacity make a backlog that never ends. It is *lasting* once the timers
+of its first LASTING_NS have fired. Jobs and the session clock then go on (time_entries.py).
 
 Guarantees: log time never stops, so no request is backdated. While requests wait, the session clock
 does stop, so the wait ends no session and no presence. A leader that cannot write holds nothing.
@@ -25,11 +28,10 @@ from typing import TYPE_CHECKING, Any
 
 from attrs import define, field
 
-from ....actors.protocol.rules import Rules
 from ....shm import Counters
 from ..._native import lib
-from ...replica.config import NS_PER_MS
-from ..admission.admission import Admission
+from ...replica.config import NS_PER_MS, NS_PER_S
+from ..admission.admission import HOLD_ALL, HOLD_NONE, Admission
 from ..admission.ingress_split import IngressSplit
 from .late_timer_reports import LateTimerReports
 from .proposer import Proposer
@@ -41,6 +43,9 @@ if TYPE_CHECKING:
 
 START_NS = 250 * NS_PER_MS
 """How long a new leader lets requests wait for the ticks that were missed."""
+LASTING_NS = 5 * NS_PER_S
+ROUNDING_NS = 1_000
+"""Log time is rounded up to whole microseconds."""
 LATE_NS_MIN, LATE_NS_MAX = 10 * NS_PER_MS, 250 * NS_PER_MS
 """A late timer may stand for many missed runs, which no forecast counts. So it is taken for a backlog
 once an entry's worth of timers would have fallen due at their recent rate, within these bounds."""
@@ -93,9 +98,20 @@ class TimersFirst:
         """Decide whether requests wait. Call it before taking any, and often while they do."""
         if (term := self.proposer.raft.term) != self._term:
             self._term, self.phase = term, Phase.IDLE
-        self.phase = phase = self._next_phase(now_ns)
-        self.admission.waits_for_timers = phase is Phase.WAITING or phase is Phase.LEARNING
-        self.time_entries.follow_wait()
+        self.phase = self._next_phase(now_ns)
+        self.admission.held_from_ns = held_from_ns = self._held_from_ns(now_ns)
+        is_lasting = self._backlog_began_ns + LASTING_NS <= held_from_ns < HOLD_NONE
+        self.time_entries.follow_wait(is_lasting=is_lasting)
+
+    def _held_from_ns(self, now_ns: int) -> int:
+        """When the first timer that holds requests fell due, by the monotonic clock."""
+        if self.phase is not Phase.WAITING:
+            return HOLD_ALL if self.phase is Phase.LEARNING else HOLD_NONE
+        log_time = self.time_entries.log_clock.time
+        due_ns = self._first_holding_ns(now_ns) - ROUNDING_NS
+        if log_time is None or due_ns < log_time.base_log_ns:  # It had another pace before.
+            return HOLD_ALL
+        return min(log_time.reached_at(due_ns), now_ns)
 
     def _next_phase(self, now_ns: int) -> Phase:
         phase = self.phase
@@ -161,8 +177,7 @@ class TimersFirst:
             return NEVER_NS
         if wait_ns != lib.WAIT_NOT_SET or self._is_starting(now_ns):
             return deadlines.ordered_ns
-        is_default = Rules(self.proposer.upgrades.active.rules).timers_awaited
-        return deadlines.holding_ns if is_default else NEVER_NS
+        return deadlines.holding_ns
 
     def _has_wait_run_out(self, now_ns: int) -> bool:
         wait_ns = self.outlook.wait_ns

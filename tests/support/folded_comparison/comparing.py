@@ -27,7 +27,7 @@ def compare(seed):
     with draw_cluster(build, rng, seed) as cluster:
         workload = Workload(cluster, source.commands, rng)
         leader = workload.run()
-        steps = LogReader(leader, source.waits, workload.applied_ns).read()
+        steps = LogReader(leader, source.waits, workload.applied_ns, workload.sent_ns).read()
         batches = [step for step in steps if isinstance(step, Batch)]
         overtaking = [batch for batch in batches if batch.lines_before is not None]
 

@@ -46,8 +46,9 @@ class Outage:
 class LogReader:
     """Reads the log of a replica, up to the entry that it has applied."""
 
-    def __init__(self, replica, waits, applied_ns):
+    def __init__(self, replica, waits, applied_ns, sent_ns):
         self._replica, self._waits, self._applied_ns = replica, waits, applied_ns
+        self._sent_ns = sent_ns
         self._build = build = replica.build
         limits, seed = replica.machine.limits, replica.machine.seed
         self._machine = Machine(build.app, limits, seed, load=lambda _: build.app)
@@ -108,10 +109,19 @@ class LogReader:
         overdue = self._overdue(time_ns)
         holding = [timer for timer in overdue if timer.message_id != EFFECT]
         is_held = not all(map(self._was_due_before_it_was_applied, holding))
-        may_overtake = not is_held or (self._has_backlog and not self._waits)
+        sent_ns = max(map(self._time_of_sending, requests))
+        came_first = all(
+            timer.deadline_ns > sent_ns or self._was_due_before_it_was_applied(timer)
+            for timer in holding
+        )
+        may_overtake = not is_held or (self._has_backlog and (came_first or not self._waits))
         if overdue and may_overtake:
             return Batch(time_ns, requests, len(journal_of(self._machine, self._build)))
         return Batch(time_ns, requests)
+
+    def _time_of_sending(self, request):
+        name = request.label if isinstance(request, Result) else request.message.serial
+        return self._sent_ns[name]
 
     def _was_due_before_it_was_applied(self, timer):
         index = self._set_by[timer.id, timer.deadline_ns]

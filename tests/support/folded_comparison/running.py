@@ -38,6 +38,8 @@ class Workload:
     rng: object
     applied_ns: dict[int, int] = field(factory=dict)
     """By index, the wall time at which a leader first applied the entry."""
+    sent_ns: dict = field(factory=dict)
+    """The wall time at which a request was first sent, by a command's serial or a result's label."""
     _serials: count = field(factory=count)
     _is_ending: bool = False
 
@@ -88,15 +90,20 @@ class Workload:
         async with self.cluster.patient_client() as client:
             while not self._is_ending:
                 command = getattr(cell, rng.choice(self.commands))(next(self._serials))
+                self._note_sent(command.serial)
                 with suppress(Rejected):
                     await client.ask(rng.choice(KEYS), command)
                 await asyncio.sleep(rng.choice(PAUSES_S))
+
+    def _note_sent(self, name):
+        self.sent_ns.setdefault(name, min(replica.wall_ns() for replica in self.cluster))
 
     def _worker(self):
         build = self.cluster.build
 
         async def run(errand, key):
             await asyncio.sleep(self.rng.choice(PAUSES_S))
+            self._note_sent(errand.label)
             return errand.label
 
         functions = {build.app.id_of(build.Errand): run}

@@ -4,7 +4,8 @@
     Timers fire in the order of their due times, and an entry fires all that it has room for.
     Only skipping ticks give way, and only in an entry for requests.
     The jobs of a schedule run in the order of its runs.
-    No command or query overtakes a timer, except within the stated limits: by default, only a tick.
+    No command or query overtakes a timer, except within the stated limits: by default, only a tick,
+    or in a backlog a timer that fell due after the request came.
     While timers wait for memory, only those that free it fire, and requests overtake the others.
 
 They are judged by the table of timers, and by when each leader has applied what. The leader's outlook,
@@ -55,6 +56,7 @@ class Request(NamedTuple):
     name: str
     earliest_ns: int
     latest_ns: int
+    arrived_ns: int
 
 
 class Firing(NamedTuple):
@@ -92,6 +94,8 @@ class TimeRules:
         self._job_runs = {}
         """By job: the run of a schedule that has started it."""
         self._arrivals = {}
+        self._command_arrivals = {}
+        """By session and number: the log time at which a command first reached a leader."""
         self._full_until_ns = defaultdict(int)
         """By replica: the last log time at which it led with a full disk, or while timers waited."""
         self._in_memory_wait = set()
@@ -119,6 +123,8 @@ class TimeRules:
         if (time_ns := _log_time_ns(replica, replica.loop.now_ns)) is not None:
             for slot in _of_the_app(run, SlotType.QUERY):
                 self._arrivals.setdefault(_query_key(replica, slot), time_ns)
+            for slot in _of_the_app(run, SlotType.COMMAND):
+                self._command_arrivals.setdefault(_request_key(slot), time_ns)
 
     def queries_ran(self, process, run):
         replica, machine = process.replica, process.logic.machine
@@ -126,7 +132,7 @@ class TimeRules:
         for slot in _of_the_app(run, SlotType.QUERY):
             arrived_ns = self._arrivals.pop(_query_key(replica, slot), None)
             if None not in (arrived_ns, now_ns) and self._could_write(replica, arrived_ns):
-                self._judge_request(machine, Request("a query", arrived_ns, now_ns))
+                self._judge_request(machine, Request("a query", arrived_ns, now_ns, arrived_ns))
 
     def _could_write(self, replica, since_ns):
         """A leader that drains writes no more, and neither does one with a full disk."""
@@ -152,10 +158,17 @@ class TimeRules:
         elif index in self._in_memory_wait:
             pass
         elif kind == EntryKind.COMMANDS and any(_of_the_app(body, SlotType.COMMAND)):
-            self._judge_request(machine, Request(f"a command in entry {index}", time_ns, time_ns))
+            name, arrived_ns = f"a command in entry {index}", self._last_arrival_ns(body)
+            self._judge_request(machine, Request(name, time_ns, time_ns, arrived_ns))
         timers = machine.state.timers
         self._failed.update(timers.parked, timers.dropped_timers)
         self._schedules.update(timers.schedules)
+
+    def _last_arrival_ns(self, body):
+        """A command that came before the present leader served counts from the start of its term."""
+        keys = map(_request_key, _of_the_app(body, SlotType.COMMAND))
+        arrivals = (self._command_arrivals.get(key, 0) for key in keys)
+        return max(self._term_starts[-1][1], *arrivals)
 
     def _note_leader_or_build(self, machine, kind):
         state = machine.state
@@ -252,7 +265,8 @@ class TimeRules:
         finding = partial(_finding, request, overtaken)
         require(self._has_backlog(machine, request), finding("without a backlog"))
         self.cluster.reached["backlog overtaken"] += 1
-        ordered = [timer for timer in overtaken if timer.tick != Tick.SKIPS]
+        earlier = [timer for timer in overtaken if timer.deadline_ns <= request.arrived_ns]
+        ordered = [timer for timer in earlier if timer.tick != Tick.SKIPS]
         if ordered and machine.app.wait_for_timers_s != 0:
             self._judge_wait(machine, request, ordered)
 
@@ -382,8 +396,12 @@ def _of_the_app(run, wanted_kind):
             yield slot
 
 
+def _request_key(slot):
+    return COMMAND.unpack_from(slot)[3:5]
+
+
 def _query_key(replica, slot):
-    return replica.generation, *COMMAND.unpack_from(slot)[3:5]
+    return replica.generation, *_request_key(slot)
 
 
 def _log_time_ns(replica, now_ns):
