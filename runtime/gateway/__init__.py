@@ -19,8 +19,10 @@ session_routes.c      finds the connection that a session's answers go to
 event_subscribers.c   finds the connections that have subscribed to an event
 listeners.py          opens the listening sockets
 python_sockets.py     the sockets that Python reads itself
+stream.h              recv and send, with or without TLS, for clients and links alike
 tls.py                TLS in memory, without a socket
-tls_clients.py        clients that speak TLS
+stream_tls.c          connects that to a socket
+tls_stream.py         lets Python read and write such a socket
 tls_renewal.py        reloads a renewed certificate, and warns before one expires
 peers/                the links to the other replicas
 """

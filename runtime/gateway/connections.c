@@ -63,13 +63,33 @@ static int queue_create(struct queue *queue, uint32_t capacity)
     return queue->numbers ? 0 : -1;
 }
 
+void gateway_count_ready(struct gateway *gateway)
+{
+    gateway->report.ready = gateway->ready.count + gateway->handshakes.count;
+}
+
+/* A handshake that has begun goes first, or its client might give up after the work was done. */
+static void queue_handshake(struct gateway *gateway, struct connection *connection)
+{
+    if (connection->in_handshakes)
+        return;
+    connection->in_handshakes = 1;
+    uint32_t number = (uint32_t)(connection - gateway->connections);
+    if (connection->tls->state == TLS_NEW)
+        queue_push(&gateway->handshakes, number);
+    else
+        queue_push_front(&gateway->handshakes, number);
+}
+
 void connection_make_ready(struct gateway *gateway, struct connection *connection)
 {
-    if (!connection->in_ready) {
+    if (stream_is_shaking(connection->tls)) {
+        queue_handshake(gateway, connection);
+    } else if (!connection->in_ready) {
         connection->in_ready = 1;
         queue_push(&gateway->ready, (uint32_t)(connection - gateway->connections));
-        gateway->report.ready = gateway->ready.count;
     }
+    gateway_count_ready(gateway);
 }
 
 void connection_make_dirty(struct gateway *gateway, struct connection *connection)
@@ -100,6 +120,7 @@ struct gateway *gateway_new(const struct gateway_limits *limits)
         queue_create(&gateway->freed, gateway->capacity) ||
         queue_create(&gateway->ready, gateway->capacity) ||
         queue_create(&gateway->dirty, gateway->capacity) ||
+        queue_create(&gateway->handshakes, gateway->capacity) ||
         routes_create(&gateway->routes, gateway->capacity, limits->sessions_max, limits->seed) ||
         subscriptions_create(&gateway->subscriptions, gateway->capacity, limits->subscriptions_max,
                              limits->seed[1])) {
@@ -157,6 +178,7 @@ int64_t gateway_open(struct gateway *gateway, int fd, int protocol, uint64_t now
     struct connection fresh = {
         .in_ready = connection->in_ready,
         .in_dirty = connection->in_dirty,
+        .in_handshakes = connection->in_handshakes,
         /* 31 bits: see SPECIAL in sockets.c */
         .generation = (connection->generation + 1) & 0x7fffffff,
     };

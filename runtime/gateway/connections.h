@@ -29,6 +29,7 @@
 #include "client_protocol.h"
 #include "session_routes.h"
 #include "event_subscribers.h"
+#include "stream.h"
 #include "wire.h"
 #endif
 
@@ -102,7 +103,7 @@ struct gateway_report {
     uint64_t doorbell;           /* the doorbell's descriptor is readable */
     uint64_t python_sockets;     /* the epoll of python_sockets.py is readable */
     uint64_t links;              /* bit i: WATCH_LINK + i is readable */
-    uint64_t ready;              /* connections with something to receive */
+    uint64_t ready;              /* connections with something to receive, or a handshake to advance */
     uint64_t sessions_to_close;  /* sessions of disconnected clients, still to be closed */
     uint64_t dirty;              /* connections with bytes to send, or to be closed */
     uint64_t blocked;            /* gateway_receive stopped because the ring was full */
@@ -118,6 +119,7 @@ struct gateway_report {
     uint64_t errors;    /* connections closed with an error, slow_readers among them */
     uint64_t slow_readers;
     uint64_t turned_away;
+    uint64_t tls_failed;
     uint64_t frames_in;
     uint64_t bytes_in;
     uint64_t frames_out;
@@ -195,12 +197,15 @@ int gateway_unwatch(struct gateway *gateway, int fd);
 int gateway_wait(struct gateway *gateway, int timeout_ms);
 /* Accept some of the waiting clients. Returns how many it has listed in gateway_report, or -errno if the system refuses the first. */
 int gateway_accept(struct gateway *gateway, int listener, int protocol, uint64_t now_ns);
+/* Give this new connection TLS, which then belongs to it. NULL closes the connection. */
+void gateway_secure(struct gateway *gateway, uint32_t connection, struct tls *tls);
 /* Answer whatever this new connection sends with WIRE_OTHER_USER. */
 void gateway_distrust(struct gateway *gateway, uint32_t connection);
 /* Add a connection that speaks leftfold's own protocol, for a connected non-blocking socket of any
  * kind, and watch it. Returns its number, or -1: then the caller keeps the socket. */
 int64_t gateway_adopt(struct gateway *gateway, int fd, uint64_t now_ns);
-/* Read once from every ready connection. Returns the bytes of slots written. */
+/* Advance a few TLS handshakes, and read once from every ready connection. Returns the bytes of
+ * slots written. */
 int64_t gateway_receive(struct gateway *gateway, uint8_t *destination, uint64_t room,
                         uint64_t now_ns);
 /* Send the queued output, and release the connections that are DONE. */
@@ -223,10 +228,11 @@ struct event_position { uint64_t index; uint32_t ordinal, number; };
 
 struct connection {
     int fd;
+    struct tls *tls;                   /* NULL: it has no TLS */
     uint32_t generation;               /* tells apart the connections that use one number in turn */
     uint8_t state;
     uint8_t readable, writable, hangup;  /* what the last epoll events reported */
-    uint8_t in_ready, in_dirty;          /* whether it is in the queue `ready` or `dirty` */
+    uint8_t in_ready, in_dirty, in_handshakes;  /* whether it is in the gateway's queue of that name */
     uint8_t stalled;                     /* the first slot of its leftover had no room */
     uint8_t forget, shut;
     uint8_t token;                       /* 1 + the index of the token that it presented, or 0 */
@@ -272,6 +278,7 @@ struct gateway {
     uint32_t capacity;        /* connections_max + SPARE_CONNECTIONS */
     uint32_t used;            /* the numbers from 0 that were ever used */
     struct queue freed, ready, dirty;
+    struct queue handshakes;  /* in place of `ready`, until a connection's TLS handshake is complete */
     struct routes routes;
     struct subscriptions subscriptions;
     const struct client_protocol *protocols[PROTOCOLS_MAX];
@@ -333,6 +340,7 @@ void queue_push(struct queue *queue, uint32_t number);
 void queue_push_front(struct queue *queue, uint32_t number);
 uint32_t queue_pop(struct queue *queue);
 void gateway_write_closes(struct gateway *gateway, struct destination *to);
+void gateway_count_ready(struct gateway *gateway);
 void connection_make_dirty(struct gateway *gateway, struct connection *connection);
 void connection_done(struct gateway *gateway, struct connection *connection);
 int connection_may_read(struct connection *connection);

@@ -2,9 +2,9 @@
  *
  * Each iteration waits until a socket or a ring is ready, delivers the contents of `egress` and
  * `send`, receives from clients into `ingress`, and sends. It returns to Python only for links to
- * other replicas that have no forwarder (runtime/gateway/peers/forwarding.h), TLS clients, new
- * connections and periodic housekeeping. A batch of commands therefore runs no Python in the
- * gateway.
+ * other replicas that have no forwarder (runtime/gateway/peers/forwarding.h), new connections and
+ * periodic housekeeping. A batch of commands therefore runs no Python in the gateway, with or
+ * without TLS.
  *
  * Guarantees: it never waits on a ring (I12). It always drains `egress` and `send`, and does not
  * read clients while `ingress` is full. Each iteration does bounded work. loop_run returns soon

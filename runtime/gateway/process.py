@@ -3,8 +3,7 @@
 It has one thread, which runs an event loop in C (event_loop.h): wait, deliver what `egress` and
 `send` hold to the connections, receive from the clients into `ingress`, send. The loop returns to
 Python only when there is something for Python to do: the links to other replicas
-(runtime/gateway/peers/links.py), clients that speak TLS, new connections to accept, and
-housekeeping every SLEEP_MS.
+(runtime/gateway/peers/links.py), new connections to accept, and housekeeping every SLEEP_MS.
 
 Guarantees: the gateway never waits on a ring (I12). It always drains `egress`, `send` and
 `bulk_send`. While `ingress` is full it stops reading clients but keeps reading the other
@@ -39,6 +38,7 @@ from ..replica.shm_functions import SHM_TABLE
 from ..replica.token_file import unnamed
 from .python_sockets import PythonSockets
 from .tokens import Tokens, write_tokens
+lazy from .tls import TlsEngine
 
 if TYPE_CHECKING:
     import ssl
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     from .._native import CData
     from .peers.handshake import Hello
     from .peers.links import Peers
-    from .tls_clients import TlsClients
     from .tls_renewal import Certificates
 
 REMEDIES = {
@@ -57,7 +56,6 @@ REMEDIES = {
 SLEEP_MS = 100
 """The longest sleep, so that signals and timeouts are noticed. No wakeup depends on it."""
 
-TLS_ACCEPTS_PER_POLL = 64
 CLAIM_BYTES_MAX = 1024 * 1024
 DELIVER_BYTES_MAX = 1024 * 1024
 TICK_NS = SLEEP_MS * 1_000_000
@@ -132,7 +130,6 @@ class Gateway:
     _protocols_by_number: dict[int, ClientProtocol] = field(
         init=False, factory=dict[int, ClientProtocol]
     )
-    _tls_clients: TlsClients | None = field(init=False, default=None)
     _native: CData = field(init=False, repr=False)
     _report: CData = field(init=False, repr=False)
     _loop: CData = field(init=False, repr=False)
@@ -161,10 +158,6 @@ class Gateway:
             self.peers.greeted = self._register_peer
             self._offer_keys()
         self.doorbell.watch(ends)
-        if self.tls is not None:
-            from .tls_clients import TlsClients
-
-            self._tls_clients = TlsClients(self.tls, self.descriptors, self._native, self.trusts)
         self._listeners = {lib.FRAME_PROTOCOL: self.listener}
         for listener, protocol in self.protocols:
             number = protocol.add_to(self._native, self.limits)
@@ -284,8 +277,6 @@ class Gateway:
         self._close_listeners()
         if self.peers is not None:
             self.peers.close()
-        if self._tls_clients is not None:
-            self._tls_clients.close()
         ffi.release(self._native)
         self.descriptors.close()
 
@@ -326,7 +317,7 @@ class Gateway:
         return slots.padded(len(slot))
 
     def _serve_python_sockets(self, now_ns: int) -> None:
-        """Serve the sockets that Python reads itself: links to other replicas, and TLS clients."""
+        """Serve the sockets that Python reads itself: links to other replicas."""
         moved = 0
         if self.peers is not None:
             self.peers.set_time(now_ns)
@@ -349,25 +340,17 @@ class Gateway:
 
     def _accept_from(self, number: int, listener: socket.socket, now_ns: int) -> bool:
         """Accept clients of one protocol; False: the system has no descriptors or memory left."""
-        if number != lib.FRAME_PROTOCOL or self._tls_clients is None:
-            count = lib.gateway_accept(self._native, listener.fileno(), number, now_ns)
-            self._check_users(count)
-            return count >= 0
-        try:
-            more = self._tls_clients.accept(listener, TLS_ACCEPTS_PER_POLL, now_ns)
-        except OSError:
-            return False
-        if not more:
-            self._report.listening &= ~(1 << number)
-        return True
-
-    def _check_users(self, count: int) -> None:
-        if self.trusts is None:
-            return
+        count = lib.gateway_accept(self._native, listener.fileno(), number, now_ns)
+        context = self.tls if number == lib.FRAME_PROTOCOL else None
         for index in range(count):
             client = self._report.clients[index]
-            if not self.trusts(client.fd):
+            if self.trusts is not None and not self.trusts(client.fd):
                 lib.gateway_distrust(self._native, client.connection)
+            if context is not None:
+                engine = TlsEngine(context, accepted=True)
+                tls = lib.tls_new(client.fd, id(engine))
+                lib.gateway_secure(self._native, client.connection, tls)
+        return count >= 0
 
     # Housekeeping
 
@@ -393,8 +376,7 @@ class Gateway:
                 )
 
     def _use_certificates(self, certificates: Certificates) -> None:
-        assert self._tls_clients is not None
-        self._tls_clients.context = certificates.clients
+        self.tls = certificates.clients
         if self.peers is not None:
             self.peers.contexts = certificates.peers
 
@@ -404,8 +386,6 @@ class Gateway:
         if self.peers is not None:
             for name, count in self.peers.counts().items():
                 counters.counters[name].set(count)
-        if self._tls_clients is not None:
-            counters.counters["tls_failed"].set(self._tls_clients.failed)
         if self.certificates is not None:
             valid, now_s = self.certificates.valid, self.certificates.clock.wall_ns() / 1e9
             counters.counters["certificate_end_s"].set(valid.end_s)

@@ -1,4 +1,4 @@
-"""The sockets that Python reads and writes itself: links to other replicas, and TLS clients.
+"""The sockets that Python reads and writes itself: links to other replicas.
 
 They are registered in an epoll of their own. The gateway's epoll watches that one as a single
 descriptor, so the gateway sleeps in one place for all sockets and rings.

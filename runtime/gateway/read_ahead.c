@@ -6,7 +6,6 @@
  */
 #include "connections.h"
 #include <stdlib.h>
-#include <sys/socket.h>
 
 /* For all connections together. Beyond it, clients wait until they have read, or until the idle timeout. */
 enum { READ_AHEAD_BYTES_MAX = 256 << 20 };
@@ -29,7 +28,8 @@ void connection_read_ahead(struct gateway *gateway, struct connection *connectio
         return; /* A client that has not authenticated must not use up the others' memory. */
     if (!connection->readable || gateway->read_ahead_bytes >= READ_AHEAD_BYTES_MAX)
         return;
-    ssize_t got = recv(connection->fd, gateway->scratch, RECEIVE_BYTES_MAX, MSG_DONTWAIT);
+    int is_drained;
+    int64_t got = stream_receive(connection->fd, connection->tls, gateway->scratch, RECEIVE_BYTES_MAX, &is_drained);
     if (got <= 0)
         return;
     struct queued_input *last = malloc(sizeof *last + (size_t)got);

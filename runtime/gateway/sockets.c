@@ -4,6 +4,10 @@
  * `writable`, which stay set until the kernel returns EAGAIN or moves fewer bytes than asked. So
  * when a ring is full and clients are not read, that takes no system call, and epoll_wait still
  * sleeps.
+ *
+ * A TLS handshake costs as much as hundreds of requests. Handshakes therefore wait in a queue of
+ * their own, of which each turn takes a few. However many clients connect at once, heartbeats and
+ * the other clients' requests pass in between.
  */
 #define _GNU_SOURCE /* accept4 */
 #include "connections.h"
@@ -15,7 +19,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-enum { EVENTS = 256, DISCARDS = 16 };
+enum { EVENTS = 256, DISCARDS = 16, HANDSHAKE_STEPS_PER_TURN = 4 };
 
 /* In epoll's data: the descriptor is not a client's connection, but a watched_descriptor. */
 static const uint64_t SPECIAL = UINT64_C(1) << 63;
@@ -44,6 +48,11 @@ int gateway_unwatch(struct gateway *gateway, int fd)
 
 static void close_socket(struct connection *connection)
 {
+    if (connection->tls) {
+        connection->tls->end(connection->tls);
+        connection->tls->free(connection->tls);
+        connection->tls = NULL;
+    }
     if (connection->fd >= 0)
         close(connection->fd);
     connection->fd = -1;
@@ -76,6 +85,7 @@ void gateway_free(struct gateway *gateway)
     free(gateway->freed.numbers);
     free(gateway->ready.numbers);
     free(gateway->dirty.numbers);
+    free(gateway->handshakes.numbers);
     free(gateway);
 }
 
@@ -94,6 +104,8 @@ static void note_edges(struct gateway *gateway, uint64_t name, uint32_t edges)
         connection->writable = 1;
         if (connection->output_end != connection->output_start)
             connection_make_dirty(gateway, connection);
+        if (connection->tls && connection->tls->state == TLS_SHAKING)
+            connection_make_ready(gateway, connection); /* to send the rest of the handshake */
     }
 }
 
@@ -180,9 +192,59 @@ int gateway_accept(struct gateway *gateway, int listener, int protocol, uint64_t
     return listed;
 }
 
+void gateway_secure(struct gateway *gateway, uint32_t number, struct tls *tls)
+{
+    struct connection *connection = &gateway->connections[number];
+    connection->tls = tls;
+    if (!tls)
+        connection_done(gateway, connection);
+}
+
 void gateway_distrust(struct gateway *gateway, uint32_t connection)
 {
     gateway->connections[connection].is_distrusted = 1;
+}
+
+/* Closing the socket at once could destroy the alert that tells the client why. */
+static void close_after_failed_tls(struct gateway *gateway, struct connection *connection)
+{
+    gateway->report.tls_failed++;
+    connection_hang_up(gateway, connection);
+}
+
+static void step_handshake(struct gateway *gateway, struct connection *connection)
+{
+    int64_t result = connection->tls->shake_hands(connection->tls);
+    if (result > 0) {
+        connection->readable = connection->writable = 1;
+        connection_make_ready(gateway, connection);
+        connection_make_dirty(gateway, connection); /* An error may have waited for the handshake. */
+    } else if (result < 0 && errno == EINTR) {
+        connection_make_ready(gateway, connection);
+    } else if (result < 0 && errno == EAGAIN) {
+        connection->readable = 0;
+    } else if (result < 0 && errno == EPROTO) {
+        close_after_failed_tls(gateway, connection);
+    } else {
+        connection_done(gateway, connection);
+    }
+}
+
+static void advance_handshakes(struct gateway *gateway)
+{
+    int steps = 0;
+    while (gateway->handshakes.count && steps < HANDSHAKE_STEPS_PER_TURN) {
+        struct connection *connection = &gateway->connections[queue_pop(&gateway->handshakes)];
+        connection->in_handshakes = 0;
+        if (!stream_is_shaking(connection->tls) || connection->state == CONNECTION_DONE)
+            continue;
+        if (connection->hangup && connection->tls->state == TLS_NEW) {
+            connection_done(gateway, connection); /* The client has tired of waiting. */
+            continue;
+        }
+        step_handshake(gateway, connection);
+        steps++;
+    }
 }
 
 /* Read once into scratch, after the room for the leftover. Returns the bytes read. */
@@ -201,11 +263,13 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
     uint8_t *to = gateway->scratch + connection->leftover_bytes;
     if (connection->first_input)
         return connection_take_ahead(gateway, connection, to, room);
-    ssize_t got = recv(connection->fd, to, room, MSG_DONTWAIT);
+    int is_discarded = connection->state == CONNECTION_CLOSING && !stream_is_shaking(connection->tls);
+    int is_drained;
+    int64_t got = stream_receive(connection->fd, is_discarded ? NULL : connection->tls, to, room,
+                                 &is_drained);
     if (got > 0) {
-        /* Fewer bytes than asked mean that the socket is empty, unless the client has
-         * disconnected: then the end of the stream is still to be read. */
-        if ((uint64_t)got < room && !connection->hangup)
+        /* If the client has disconnected, the end of the stream is still to be read. */
+        if (is_drained && !connection->hangup)
             connection->readable = 0;
         return (uint64_t)got;
     }
@@ -213,6 +277,8 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
         return 0;
     if (got < 0 && errno == EAGAIN) {
         connection->readable = 0;
+    } else if (got < 0 && errno == EPROTO) {
+        close_after_failed_tls(gateway, connection);
     } else if (got == 0 && connection->protocol->may_read && connection->state == CONNECTION_OPEN) {
         /* The client has half-closed, and may still read. All its requests have been answered,
          * since it is not read until they are, so send what is queued. */
@@ -248,10 +314,10 @@ static void receive_one(struct gateway *gateway, struct connection *connection,
         if (!connection->readable)
             return;
         bytes += receive_some(gateway, connection);
-        if (connection->state == CONNECTION_DONE)
+        if (connection->state == CONNECTION_DONE || connection->state == CONNECTION_CLOSING)
             return;
     }
-    if (connection->is_distrusted) { /* Only now can a client with TLS read an error. */
+    if (connection->is_distrusted) {
         if (bytes)
             connection_fail(gateway, connection, WIRE_OTHER_USER);
         return;
@@ -269,6 +335,7 @@ int64_t gateway_receive(struct gateway *gateway, uint8_t *destination, uint64_t 
     gateway->now_ns = now_ns;
     gateway->report.blocked = 0;
     gateway_write_closes(gateway, &to);
+    advance_handshakes(gateway);
     for (uint32_t turns = gateway->ready.count; turns > 0 && !gateway->report.blocked; turns--) {
         uint32_t number = queue_pop(&gateway->ready);
         struct connection *connection = &gateway->connections[number];
@@ -293,7 +360,7 @@ int64_t gateway_receive(struct gateway *gateway, uint8_t *destination, uint64_t 
             connection_make_ready(gateway, connection);
         }
     }
-    gateway->report.ready = gateway->ready.count;
+    gateway_count_ready(gateway);
     return (int64_t)to.bytes;
 }
 
@@ -312,8 +379,8 @@ void connection_flush(struct gateway *gateway, struct connection *connection)
     while (connection->fd >= 0 && connection->writable &&
            connection->output_start != connection->output_end) {
         size_t waiting = connection->output_end - connection->output_start;
-        ssize_t sent = send(connection->fd, connection->output + connection->output_start, waiting,
-                            MSG_DONTWAIT | MSG_NOSIGNAL);
+        int64_t sent = stream_send(connection->fd, connection->tls,
+                                   connection->output + connection->output_start, waiting);
         if (sent >= 0) {
             connection_consume_output(gateway, connection, (uint64_t)sent);
             if ((size_t)sent < waiting)
@@ -349,6 +416,8 @@ static void flush_one(struct gateway *gateway, struct connection *connection)
     if (connection->state == CONNECTION_CLOSING && !connection->shut && connection->fd >= 0 &&
         connection->output_start == connection->output_end) {
         connection->shut = 1;
+        if (connection->tls)
+            connection->tls->end(connection->tls);
         shutdown(connection->fd, SHUT_WR);
     }
 }

@@ -1,8 +1,7 @@
 """TLS for links between replicas and for clients, and the rule that says when it is required.
 
-`TlsStream` encrypts and decrypts in memory, with the standard library's `ssl`; it has no socket.
-`PlainStream` has the same interface and passes the bytes through, so the code that owns the socket
-need not know which of the two it uses.
+`TlsEngine` encrypts and decrypts in memory, with the standard library's `ssl`. stream_tls.c connects
+it to a socket.
 
 Replicas authenticate each other with certificates from the same private CA (mutual TLS). To clients
 a replica presents its certificate, and they send a token instead (process.py). This
@@ -16,9 +15,10 @@ INSECURE_FLAG.
 import ipaddress
 import os
 import ssl
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
+from contextlib import suppress
 from pathlib import Path
-from typing import Protocol
+from typing import Any
 
 from attrs import define, field, frozen
 
@@ -26,9 +26,6 @@ from ..errors import LeftfoldError, OperatorError
 from ..replica.host_address import is_loopback
 
 INSECURE_FLAG = "--insecure-i-know"
-READ_BYTES = 64 * 1024
-TLS_RECORD, TLS_ALERT = 0x16, 0x15
-"""The first byte from the other side of a TLS connection; an alert may come first too."""
 
 
 class StreamBroken(LeftfoldError):
@@ -116,110 +113,46 @@ def require_security(addresses: Iterable[str], files: TlsFiles | None, *, insecu
         )
 
 
-class Stream(Protocol):
-    """Converts between the bytes on a socket and the bytes that the two sides exchange."""
-
-    @property
-    def ready(self) -> bool:
-        """Whether data can be sent: the TLS handshake is complete, or there is none."""
-        ...
-
-    def receive(self, data: bytes) -> bytes:
-        """Take bytes read from the socket, and return the decrypted data. Raises StreamBroken."""
-        ...
-
-    def send(self, data: bytes) -> None:
-        """Take data to send. Before `ready` it is kept and sent after the handshake."""
-        ...
-
-    def outgoing(self) -> bytes:
-        """Return the bytes to write to the socket, and remove them from the stream."""
-        ...
-
-    def names(self) -> frozenset[str] | None:
-        """The hosts that the other side's certificate names; None: it presented none."""
-        ...
-
-
 @define(eq=False)
-class PlainStream:
-    """A connection without TLS."""
-
-    ready: bool = field(default=True, init=False)
-    _out: bytearray = field(factory=bytearray, init=False)
-
-    def receive(self, data: bytes) -> bytes:
-        """Return the data unchanged."""
-        return data
-
-    def send(self, data: bytes) -> None:
-        """Queue the data unchanged."""
-        self._out += data
-
-    def outgoing(self) -> bytes:
-        """Return all queued data, and empty the queue."""
-        data = bytes(self._out)
-        self._out.clear()
-        return data
-
-    def names(self) -> frozenset[str] | None:
-        """None, since there are no certificates."""
-        return None
-
-
-@define(eq=False)
-class TlsStream:
-    """A TLS connection in memory. The handshake advances with each `receive`."""
+class TlsEngine:
+    """One side of a TLS connection, in memory."""
 
     context: ssl.SSLContext
     accepted: bool
     host: str | None = None
     """The dialed host; the server's certificate must name it."""
-    ready: bool = field(default=False, init=False)
-    ended: bool = field(default=False, init=False)
-    """The other side has closed TLS, or TLS has failed. After a failure, sent data is discarded."""
-    _incoming: ssl.MemoryBIO = field(factory=ssl.MemoryBIO, init=False)
-    _outgoing: ssl.MemoryBIO = field(factory=ssl.MemoryBIO, init=False)
+    incoming: ssl.MemoryBIO = field(factory=ssl.MemoryBIO, init=False)
+    failure: BaseException | None = field(default=None, init=False)
+    """The exception that ended TLS, if stream_tls.c has caught one."""
+    # stream_tls.c calls these four for every message. All are methods of C types.
+    decrypt: Callable[..., Any] = field(init=False)
+    encrypt: Callable[..., int] = field(init=False)
+    put_incoming: Callable[[bytes], int] = field(init=False)
+    take_outgoing: Callable[[], bytes] = field(init=False)
     _tls: ssl.SSLObject = field(init=False)
-    _waiting: bytearray = field(factory=bytearray, init=False)
-    _first: bool = field(default=True, init=False)
 
     def __attrs_post_init__(self) -> None:
-        self._tls = self.context.wrap_bio(
-            self._incoming, self._outgoing, self.accepted, self.host if not self.accepted else None
-        )
-        if not self.accepted:
-            self._handshake()
+        outgoing = ssl.MemoryBIO()
+        self._tls = self.context.wrap_bio(self.incoming, outgoing, self.accepted, self.host)
+        unwrapped: Any = vars(self._tls)["_sslobj"]
+        self.decrypt, self.encrypt = unwrapped.read, unwrapped.write
+        self.put_incoming, self.take_outgoing = self.incoming.write, outgoing.read
 
-    def receive(self, data: bytes) -> bytes:
-        """Decrypt what the socket received. Raises StreamBroken."""
-        if self._first and data:
-            self._first = False
-            if data[0] != TLS_RECORD and (self.accepted or data[0] != TLS_ALERT):
-                raise StreamBroken("it does not speak TLS, which this replica requires")
-        self._incoming.write(data)
-        if not self.ready:
-            self._handshake()
-        return self._read() if self.ready else b""
-
-    def send(self, data: bytes) -> None:
-        """Encrypt data, or keep it until the handshake is complete."""
-        if not self.ready:
-            self._waiting += data
-            return
+    def shake_hands(self) -> bool:
+        """Advance the handshake, and return whether it is complete. Raises ssl.SSLError."""
         try:
-            self._tls.write(data)
-        except ssl.SSLError:
-            self.ended = True  # TLS had failed before; `receive` reports the reason.
+            self._tls.do_handshake()
+        except ssl.SSLWantReadError:
+            return False
+        return True
 
-    def outgoing(self) -> bytes:
-        """Return the encrypted bytes to write to the socket."""
-        return self._outgoing.read()
+    def end(self) -> None:
+        """Write TLS's close notification, without waiting for the other side's."""
+        with suppress(ssl.SSLError):
+            self._tls.unwrap()
 
-    def names(self) -> frozenset[str] | None:
+    def names(self) -> frozenset[str]:
         """The hosts that the other side's certificate names; IP addresses in their usual form."""
-        if not self.ready:
-            return None
         names: set[str] = set()
         certificate = self._tls.getpeercert()
         for kind, name in (certificate or {}).get("subjectAltName", ()):  # pyright: ignore[reportUnknownVariableType]
@@ -233,48 +166,33 @@ class TlsStream:
         assert certificate, "a dialed connection has checked the certificate"
         return int(ssl.cert_time_to_seconds(str(certificate["notAfter"])))
 
-    def end(self) -> None:
-        """Send TLS's close notification."""
-        if self.ready:
-            try:
-                self._tls.unwrap()
-            except ssl.SSLError:
-                pass
+    def describe_failure(self) -> str:
+        """Why TLS has failed, as a clause about the other side."""
+        error = self.failure
+        if error is None:
+            return "it does not speak TLS, which this replica requires"
+        if not isinstance(error, ssl.SSLError):
+            return f"TLS with it failed ({error!r})"
+        if isinstance(error, ssl.SSLCertVerificationError):
+            return f"it presented a certificate that is not accepted: {error.verify_message}"
+        reason = (error.reason or "unknown").lower().replace("_", " ")
+        if "alert" in reason:
+            return f"it did not accept this replica's certificate or TLS ({reason})"
+        if "peer did not return a certificate" in reason:
+            return "it presented no certificate"
+        return f"TLS with it failed ({reason})"
 
-    def _handshake(self) -> None:
+
+def connect_in_memory(dialing: TlsEngine, accepting: TlsEngine) -> None:
+    """Make the handshake of two engines, to examine a certificate. Raises StreamBroken."""
+    waiting = {dialing, accepting}
+    engine, other = dialing, accepting
+    while waiting:
         try:
-            self._tls.do_handshake()
-        except ssl.SSLWantReadError:
-            return
+            if engine.shake_hands():
+                waiting.discard(engine)
         except ssl.SSLError as error:
-            raise StreamBroken(_describe_failure(error)) from error
-        self.ready = True
-        if self._waiting:
-            self._tls.write(self._waiting)
-            self._waiting.clear()
-
-    def _read(self) -> bytes:
-        parts: list[bytes] = []
-        try:
-            while part := self._tls.read(READ_BYTES):
-                parts.append(part)
-            self.ended = True
-        except ssl.SSLWantReadError:
-            pass
-        except ssl.SSLZeroReturnError:
-            self.ended = True
-        except ssl.SSLError as error:
-            self.ended = True
-            raise StreamBroken(_describe_failure(error)) from error
-        return b"".join(parts)
-
-
-def _describe_failure(error: ssl.SSLError) -> str:
-    if isinstance(error, ssl.SSLCertVerificationError):
-        return f"it presented a certificate that is not accepted: {error.verify_message}"
-    reason = (error.reason or "unknown").lower().replace("_", " ")
-    if "alert" in reason:
-        return f"it did not accept this replica's certificate or TLS ({reason})"
-    if "peer did not return a certificate" in reason:
-        return "it presented no certificate"
-    return f"TLS with it failed ({reason})"
+            engine.failure = error
+            raise StreamBroken(engine.describe_failure()) from error
+        other.put_incoming(engine.take_outgoing())
+        engine, other = other, engine

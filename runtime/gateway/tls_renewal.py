@@ -18,7 +18,15 @@ from attrs import define, field, frozen
 from ..errors import OperatorError
 from ..replica.clock import Clock
 from ..replica.durable_files import file_stamp
-from .tls import PeerContexts, StreamBroken, TlsFiles, TlsStream, client_context, peer_contexts
+from .tls import (
+    PeerContexts,
+    StreamBroken,
+    TlsEngine,
+    TlsFiles,
+    client_context,
+    connect_in_memory,
+    peer_contexts,
+)
 
 POLL_NS = 1_000_000_000
 SETTLE_NS = 10_000_000_000
@@ -44,12 +52,10 @@ class Validity:
 def _validity(server: ssl.SSLContext, client: ssl.SSLContext) -> Validity:
     """Check the server's certificate as clients and other replicas do."""
     client.check_hostname = False  # Any name will do, for this one connection.
-    server_side, client_side = TlsStream(server, accepted=True), TlsStream(client, accepted=False)
+    server_side, client_side = TlsEngine(server, accepted=True), TlsEngine(client, accepted=False)
     client.check_hostname = True
     try:
-        while not (server_side.ready and client_side.ready):
-            server_side.receive(client_side.outgoing())
-            client_side.receive(server_side.outgoing())
+        connect_in_memory(client_side, server_side)
     except StreamBroken as broken:
         return Validity(0, str(broken).rpartition(": ")[2])
     authorities = [

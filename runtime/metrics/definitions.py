@@ -27,6 +27,7 @@ GATEWAY_COUNTERS = (
     "errors",
     "slow_readers",
     "turned_away",
+    "tls_failed",
     "frames_in",
     "bytes_in",
     "frames_out",
@@ -55,7 +56,6 @@ _SCHEMAS = {
         counters=(
             *GATEWAY_COUNTERS,
             *PEER_COUNTERS,
-            "tls_failed",
             "certificate_end_s",
             "certificate_expired",
             "token_file_unusable",

@@ -18,7 +18,7 @@ from typing import Any
 from attrs import define, field
 
 from ..errors import OperatorError
-from ..gateway.tls import StreamBroken, TlsStream
+from ..gateway.tls import StreamBroken, TlsEngine, connect_in_memory
 from ..gateway.tls_renewal import DAY_S, POLL_NS, expiry_warning, file_stamp
 from ..replica.certificate_records import RECORD_S, record_certificate_end
 
@@ -118,10 +118,8 @@ def _end_s(certificate: Path, key: Path) -> int:
     with contextlib.suppress(OSError, StreamBroken):
         server.load_cert_chain(certificate, key, password="")
         client.load_verify_locations(certificate)
-        accepted, dialed = TlsStream(server, accepted=True), TlsStream(client, accepted=False)
-        while not (accepted.ready and dialed.ready):
-            accepted.receive(dialed.outgoing())
-            dialed.receive(accepted.outgoing())
+        dialed = TlsEngine(client, accepted=False)
+        connect_in_memory(dialed, TlsEngine(server, accepted=True))
         return dialed.end_s()
     return 0
 

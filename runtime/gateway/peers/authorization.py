@@ -62,7 +62,7 @@ class Authorization:
                     f"{hello.address}. Stop one of them, and let it join under a new id with an "
                     "empty directory."
                 )
-        names = link.stream.names()
+        names = None if link.tls is None else link.tls.engine.names()
         if names is not None and not is_named(host_of(hello.address), names):
             return (
                 f"The certificate of replica {hello.source} is not for {host_of(hello.address)}: "

@@ -19,15 +19,16 @@ from typing import TYPE_CHECKING
 
 from attrs import define, field
 
+from ..._native import lib
 from ..python_sockets import IN, OUT
-from ..tls import Stream
+from ..tls_stream import TlsStream
 from .handshake import Hello
 
 if TYPE_CHECKING:
     from ..._native import CData
 
 WIRE_BYTES = 256 * 1024
-"""About how many bytes are taken from the queue and encrypted at a time."""
+"""About how many bytes are taken from the queue at a time."""
 
 
 class State(Enum):
@@ -48,7 +49,6 @@ class Link:
     """One connection to another replica, either dialed or accepted."""
 
     sock: socket.socket
-    stream: Stream
     state: State
     kind: int
     """RAFT_LINK or BULK_LINK; 0 until the HELLO of a caller has named it."""
@@ -58,6 +58,7 @@ class Link:
     """The address that was dialed, or the host that the caller connected from."""
     since_ns: int
     dialled: bool
+    tls: TlsStream | None = field(default=None, init=False)
     hello: Hello | None = field(default=None, init=False)
     received_ns: int = field(default=0, init=False)
     sent_ns: int = field(default=0, init=False)
@@ -94,6 +95,11 @@ class Link:
         """The socket's descriptor."""
         return self.sock.fileno()
 
+    @property
+    def can_send(self) -> bool:
+        """Whether TLS, if there is any, has completed its handshake and has not failed."""
+        return self.tls is None or self.tls.is_open
+
     def post(self, frame: bytes, queued_bytes_max: int, now_ns: int) -> bool:
         """Queue a padded frame. False: the queue has no room for it."""
         if self.queued_bytes + len(frame) > queued_bytes_max:
@@ -108,10 +114,16 @@ class Link:
         assert self._sent == len(self._wire), "a frame was sent while another was half sent"
         self._wire, self._sent = rest, 0
 
+    def read_bytes(self, bytes_max: int) -> int:
+        """How many bytes to read at a time. TLS needs room for whole records."""
+        return bytes_max if self.tls is None else max(bytes_max, lib.TLS_ROOM_BYTES_MIN)
+
     def receive(self, bytes_max: int) -> int:
         """Read once into `input`; returns the bytes read. Raises LinkLost and StreamBroken."""
+        is_discarded = self.state is State.CLOSING
+        stream = self.sock if self.tls is None or is_discarded else self.tls
         try:
-            data = self.sock.recv(bytes_max)
+            data = stream.recv(self.read_bytes(bytes_max))
         except BlockingIOError, InterruptedError:
             return 0
         except OSError as error:
@@ -119,36 +131,45 @@ class Link:
         if not data:
             where = " in the middle of a frame" if self.input else ""
             raise LinkLost(f"it closed the connection{where}")
-        if self.state is not State.CLOSING:
-            self.input += self.stream.receive(data)
+        if not is_discarded:
+            self.input += data
         return len(data)
 
     def flush(self) -> bool:
         """Send as much as the socket accepts; returns whether nothing is left. Raises LinkLost."""
-        while True:
-            if self._sent == len(self._wire):
-                self._fill()
-                if not self._wire:
-                    return True
-            try:
-                with memoryview(self._wire) as rest:
-                    self._sent += self.sock.send(rest[self._sent :])
-            except BlockingIOError, InterruptedError:
-                return False
-            except OSError as error:
-                raise LinkLost(f"the connection was lost ({error.strerror})") from error
+        try:
+            if self.tls is None or self.tls.is_open:
+                self._send_queue(self.tls or self.sock)
+            elif self.state is State.OPEN:
+                raise LinkLost(self.tls.engine.describe_failure())
+            else:
+                self.tls.flush()
+        except BlockingIOError, InterruptedError:
+            return False
+        except OSError as error:
+            raise LinkLost(f"the connection was lost ({error.strerror})") from error
+        return True
 
-    def _fill(self) -> None:
-        if self.stream.ready:
-            frames: list[bytes] = []
-            size = 0
-            while self._queue and size < WIRE_BYTES:
-                frames.append(self._queue.popleft())
-                size += len(frames[-1])
-            self.queued_bytes -= size
-            if frames:
-                self.stream.send(b"".join(frames))
-        self._wire, self._sent = self.stream.outgoing(), 0
+    def _send_queue(self, stream: socket.socket | TlsStream) -> None:
+        while self._sent < len(self._wire) or self._fill():
+            with memoryview(self._wire) as wire:
+                self._sent += stream.send(wire[self._sent :])
+
+    def _fill(self) -> bool:
+        """Take the next frames from the queue; returns whether there were any."""
+        frames: list[bytes] = []
+        size = 0
+        while self._queue and size < WIRE_BYTES:
+            frames.append(self._queue.popleft())
+            size += len(frames[-1])
+        self.queued_bytes -= size
+        self._wire, self._sent = b"".join(frames), 0
+        return bool(frames)
+
+    def close(self) -> None:
+        """Close the socket. TLS goes with it, since its descriptor may be reused."""
+        self.tls = None
+        self.sock.close()
 
     def wanted_events(self, *, flushed: bool) -> int:
         """The events to wait for on the socket."""

@@ -4,7 +4,6 @@
 #include "wire.h"
 #include <errno.h>
 #include <stdlib.h>
-#include <sys/socket.h>
 
 struct forwarder *forwarder_new(uint64_t frame_bytes_max, uint64_t read_bytes_max)
 {
@@ -38,8 +37,10 @@ uint64_t forwarder_receive(struct forwarder *forwarder, const struct message_lay
         forwarder->needs_python = 1; /* `input` has no room for another read */
         return 0;
     }
-    ssize_t got = recv(forwarder->fd, forwarder->input + forwarder->input_bytes,
-                       forwarder->read_bytes_max, MSG_DONTWAIT);
+    int is_drained;
+    int64_t got = stream_receive(forwarder->fd, forwarder->tls,
+                                 forwarder->input + forwarder->input_bytes,
+                                 forwarder->read_bytes_max, &is_drained);
     if (got <= 0) {
         forwarder->lost = got == 0 || (errno != EAGAIN && errno != EINTR);
         forwarder->needs_python = forwarder->lost;
@@ -96,7 +97,7 @@ uint64_t forwarder_send(struct forwarder *forwarder, const uint8_t *run, uint64_
     }
     if (!size)
         return 0;
-    ssize_t sent = send(forwarder->fd, run, size, MSG_DONTWAIT | MSG_NOSIGNAL);
+    int64_t sent = stream_send(forwarder->fd, forwarder->tls, run, size);
     if (sent < 0)
         sent = 0; /* Python sends again, and gets the reason. */
     forwarder->sent_ns = now_ns;

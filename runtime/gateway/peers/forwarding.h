@@ -3,8 +3,8 @@
  * A forwarder passes common-case messages straight from the socket to the ring `receive`, and from the ring `send` to
  * the socket. Bulk links have no forwarder.
  *
- * The link belongs to Python (links.py), which connects, handshakes, validates, handles TLS and
- * closes it. Once a link without TLS is OPEN, Python attaches a forwarder. The forwarder falls back
+ * The link belongs to Python (links.py), which connects, handshakes, validates and
+ * closes it. Once a link is OPEN, Python attaches a forwarder. The forwarder falls back
  * to Python (`needs_python`) only when the connection has ended, the bytes are not a regular
  * message, `receive` is full, or the socket does not accept everything. Python gets those bytes
  * unchanged, and handles them as if there were no forwarder. A forwarder therefore rejects nothing
@@ -20,11 +20,12 @@
 #pragma once
 #include "function_table.h"
 #include "raft_messages.h"
-#include <stdint.h>
+#include "stream.h"
 #endif
 
 struct forwarder {
     int fd;
+    struct tls *tls;                     /* the link's; NULL: it has no TLS */
     uint32_t needs_python;               /* Python must handle this link next */
     uint32_t lost;                       /* ... because the connection has ended */
     uint32_t python_sends;               /* Python has queued bytes, which must be sent first */

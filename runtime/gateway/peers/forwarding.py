@@ -13,7 +13,6 @@ from attrs import define, field
 from ....shm import Producer
 from ..._native import ffi, lib
 from ...protocol import raft_messages
-from ..tls import PlainStream
 from .connection import Link
 
 if TYPE_CHECKING:
@@ -40,15 +39,17 @@ class Forwarding:
         raft_messages.set_layouts(self.loop.layouts)
 
     def attach(self, link: Link) -> None:
-        """Let C forward this link's messages, if the table has room and the link has no TLS.
+        """Let C forward this link's messages, if the table has room.
 
         Python keeps sending until its queue for this link is empty.
         """
         free = (at for at in range(lib.LOOP_LINKS_MAX) if at not in self._links)
         index = next(free, None)
-        if index is None or not isinstance(link.stream, PlainStream):
+        if index is None:
             return
-        allocated = lib.forwarder_new(self.receive.slot_bytes_max, self.read_bytes_max)
+        allocated = lib.forwarder_new(
+            self.receive.slot_bytes_max, link.read_bytes(self.read_bytes_max)
+        )
         if allocated == ffi.NULL:
             return
         if lib.gateway_watch(self.gateway, link.fileno(), lib.WATCH_LINK + index) < 0:
@@ -56,6 +57,7 @@ class Forwarding:
             return
         forwarder = ffi.gc(allocated, lib.forwarder_free)
         forwarder.fd, forwarder.peer, forwarder.own = link.fileno(), link.peer, self.replica
+        forwarder.tls = ffi.NULL if link.tls is None else link.tls.native
         forwarder.python_sends = 1
         link.forwarder = forwarder
         self._links[index] = link

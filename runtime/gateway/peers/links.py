@@ -43,7 +43,7 @@ The contract with consensus, on the other side of the rings:
    invalid frame, a message in another replica's name or a second HELLO, if it is silent for too
    long, or if it floods this replica. The operator sees a reason when it changes, limited to
    REPORTS_BURST reports at once and one in REPORT_NS.
- * On an open message link without TLS, C forwards the common case (forwarding.py). This file
+ * On an open message link, C forwards the common case (forwarding.py). This file
    gets only the rest, and treats it as if it had read it from the socket itself.
 
 The caller passes the time and the random generator. Nothing here blocks: names are looked up by
@@ -72,7 +72,8 @@ from ...replica.host_address import (
 )
 from ...replica.server_socket import unmapped
 from ..python_sockets import IN, OUT, PythonSockets
-from ..tls import PeerContexts, PlainStream, Stream, StreamBroken, TlsStream
+from ..tls import PeerContexts, StreamBroken, TlsEngine
+from ..tls_stream import TlsStream
 from .address_book import AddressBook
 from .authorization import STRANGERS_MAX, Authorization, has_right_of_way
 from .connection import Link, LinkLost, State
@@ -425,11 +426,15 @@ class Peers:
 
     # Connecting and greeting
 
-    def _stream(self, *, accepted: bool, host: str) -> Stream:
+    def _secure(self, link: Link) -> None:
+        """Give a newly connected link TLS, if this replica has certificates."""
         if self.contexts is None:
-            return PlainStream()
-        context = self.contexts.accept if accepted else self.contexts.dial
-        return TlsStream(context, accepted, host)
+            return
+        if link.dialled:
+            engine = TlsEngine(self.contexts.dial, accepted=False, host=host_of(link.where))
+        else:
+            engine = TlsEngine(self.contexts.accept, accepted=True)
+        link.tls = TlsStream(link.fileno(), engine)
 
     def _dial(self, replica: int, kind: int) -> None:
         """Dial a replica at one of its addresses; each attempt tries the next one."""
@@ -455,9 +460,7 @@ class Peers:
     def _connect(self, replica: int, kind: int, address: str, endpoint: tuple[str, int]) -> None:
         family = family_of(endpoint[0])
         sock = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
-        link = Link(
-            sock, PlainStream(), State.DIALING, kind, replica, address, self._now_ns, dialled=True
-        )
+        link = Link(sock, State.DIALING, kind, replica, address, self._now_ns, dialled=True)
         try:
             host = str(self.listener.getsockname()[0])
             if family == self.listener.family and not is_unspecified(host):
@@ -495,8 +498,10 @@ class Peers:
         except OSError:
             return  # The connection is not established yet.
         link.state = State.GREETING
-        link.stream = self._stream(accepted=False, host=host_of(link.where))
+        self._secure(link)
         self._send_hello(link)
+        if link.tls is not None:
+            self._read(link)  # This begins the handshake.
 
     def _accept(self, events: int) -> None:
         for _ in range(ACCEPTS_PER_POLL):
@@ -518,8 +523,9 @@ class Peers:
             sock.setblocking(False)
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             host = unmapped(caller[0])
-            stream = self._stream(accepted=True, host=host)
-            self._add(Link(sock, stream, State.GREETING, 0, 0, host, self._now_ns, dialled=False))
+            link = Link(sock, State.GREETING, 0, 0, host, self._now_ns, dialled=False)
+            self._secure(link)
+            self._add(link)
             ungreeted = [link for link in self._links if not link.dialled and not link.peer]
             if len(ungreeted) > UNGREETED_MAX:
                 self._end(ungreeted[0], "too many connections were waiting for a handshake")
@@ -611,7 +617,7 @@ class Peers:
             raise OperatorError(clause.partition(": ")[2])
         if not (refused and OLD_LIST in clause):
             self._report_problem(link, clause)
-        if not refused and link.stream.ready:
+        if not refused and link.can_send:
             self._send_frame(link, refusal(f"Disconnected: {clause}."))
         self._begin_closing(link, refused=True)
 
@@ -668,7 +674,7 @@ class Peers:
         if self._by_peer.get((link.peer, link.kind)) is link:
             del self._by_peer[link.peer, link.kind]
         self.descriptors.forget(link.fileno())
-        link.sock.close()
+        link.close()
         self._wake_ns = 0
 
     def _stop_forwarding(self, link: Link) -> None:

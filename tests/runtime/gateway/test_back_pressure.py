@@ -10,6 +10,7 @@ import time
 
 import pytest
 from campaign_length import seeds
+from harnesses.encryption import plain_and_tls
 from harnesses.gateway_thread import Echo, Fold, until
 from harnesses.socketless_connections import HELLO, WELCOME, pad, reply, request, session_id
 from harnesses.stepped_gateway import Remote, Ring, SteppedGateway
@@ -188,10 +189,11 @@ def test_a_full_read_after_an_incomplete_redis_request_fits_the_buffer() -> None
 
 
 @pytest.mark.parametrize("seed", seeds(2, 100))
-def test_every_frame_is_passed_on_and_answered(seed: int) -> None:
+@plain_and_tls
+def test_every_frame_is_passed_on_and_answered(seed: int, has_tls: bool) -> None:
     rng = random.Random(seed)
     for frame_bytes in rng.choices(FRAME_SIZES, k=CASES_PER_SEED):
-        with SteppedGateway(frame_bytes_max=frame_bytes) as gateway:
+        with SteppedGateway(frame_bytes_max=frame_bytes, has_tls=has_tls) as gateway:
             numbers = range(1, rng.randint(2, 12))
             sent = {
                 session: [draw_command(rng, session, number, frame_bytes) for number in numbers]
@@ -245,11 +247,14 @@ def pass_on(gateway: SteppedGateway, peer: Remote, ring: Ring, messages, rng) ->
 
 @pytest.mark.parametrize("link", [RAFT_LINK, BULK_LINK])
 @pytest.mark.parametrize("seed", seeds(1, 50))
-def test_every_message_of_a_peer_is_passed_on_or_may_be_sent_again(seed: int, link: int) -> None:
+@plain_and_tls
+def test_every_message_of_a_peer_is_passed_on_or_may_be_sent_again(
+    seed: int, link: int, has_tls: bool
+) -> None:
     """A bulk link waits for room. A message link drops what has none, and Raft repeats that."""
     rng = random.Random(seed)
     for frame_bytes in rng.choices(FRAME_SIZES, k=CASES_PER_SEED):
-        with SteppedGateway(frame_bytes_max=frame_bytes, has_peer=True) as gateway:
+        with SteppedGateway(frame_bytes_max=frame_bytes, has_peer=True, has_tls=has_tls) as gateway:
             ring = gateway.receive if link == RAFT_LINK else gateway.bulk_receive
             place(ring, rng)
             body_bytes_max = ring.producer.slot_bytes_max - len(append_entries(b""))

@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from harnesses.encryption import for_clients, plain_and_tls, secured
 from harnesses.gateway_thread import Echo, RunningGateway, slots_of, until
 from harnesses.socketless_connections import CLUSTER, HELLO, pad, reply, request, session_id
 from paths import APPS, SUPPORT
@@ -99,8 +100,9 @@ def harness() -> Iterator[GatewayHarness]:
     harness.close()
 
 
+@plain_and_tls
 def test_commands_and_replies_pass_without_calling_python(
-    monkeypatch: pytest.MonkeyPatch,
+    monkeypatch: pytest.MonkeyPatch, has_tls: bool
 ) -> None:
     calls: list[int] = []
     handle_reasons = Gateway._handle_reasons
@@ -111,8 +113,8 @@ def test_commands_and_replies_pass_without_calling_python(
 
     monkeypatch.setattr(Gateway, "_handle_reasons", counted)
     with (
-        RunningGateway(Echo()) as served,
-        socket.create_connection((served.host, served.port), 30) as client,
+        RunningGateway(Echo(), tls=for_clients(has_tls)) as served,
+        secured(socket.create_connection((served.host, served.port), 30), has_tls) as client,
     ):
         client.sendall(HELLO)
         assert len(receive(client, 40)) == 40

@@ -4,11 +4,13 @@ import errno
 import random
 import resource
 import socket
+import ssl
 import struct
 import threading
 from collections.abc import Iterator
 
 import pytest
+from harnesses.encryption import for_clients, secured
 from harnesses.gateway_thread import Echo, EventsFirst, RunningGateway, until
 from harnesses.socketless_connections import (
     HELLO,
@@ -30,14 +32,20 @@ WELCOME_BYTES = 40
 NS = 1_000_000_000
 
 
+@pytest.fixture(params=["plain", "tls"])
+def tls(request: pytest.FixtureRequest) -> ssl.SSLContext | None:
+    return for_clients(request.param == "tls")
+
+
 @pytest.fixture
-def served() -> Iterator[RunningGateway]:
-    with RunningGateway(Echo()) as served:
+def served(tls: ssl.SSLContext | None) -> Iterator[RunningGateway]:
+    with RunningGateway(Echo(), tls=tls) as served:
         yield served
 
 
 def connect(served: RunningGateway, *, greet: bool = True) -> socket.socket:
     client = socket.create_connection((served.host, served.port), 30)
+    client = secured(client, served.gateway.tls is not None)
     if greet:
         client.sendall(HELLO)
         assert len(receive(client, WELCOME_BYTES)) == WELCOME_BYTES
@@ -112,9 +120,9 @@ def test_a_client_that_sends_invalid_frames_gets_an_error_and_is_closed(
     assert error_of(data[WELCOME_BYTES:] if stream.startswith(HELLO) else data) == code
 
 
-def test_a_client_that_never_completes_hello_is_closed() -> None:
+def test_a_client_that_never_completes_hello_is_closed(tls) -> None:
     with (
-        RunningGateway(Echo(), hello_ns=NS // 10) as served,
+        RunningGateway(Echo(), tls=tls, hello_ns=NS // 10, linger_ns=20 * NS) as served,
         connect(served, greet=False) as client,
     ):
         client.sendall(HELLO[:31])
@@ -129,7 +137,7 @@ def test_random_bytes_from_other_clients_do_not_disturb_a_correct_one(
     print(f"seed {seed}")
     rng = random.Random(seed)
     with connect(served) as good:
-        for number in range(1, 200):
+        for number in range(1, 200 if served.gateway.tls is None else 30):
             with connect(served, greet=rng.random() < 0.5) as bad:
                 bad.sendall(rng.randbytes(rng.randrange(1, 300)))
             good.sendall(request(3, session_id(1), number))
@@ -139,7 +147,7 @@ def test_random_bytes_from_other_clients_do_not_disturb_a_correct_one(
 def test_a_thousand_connections_are_served_and_cleaned_up(served: RunningGateway) -> None:
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-    count = 1000 if hard > 3000 else 200
+    count = 1000 if hard > 3000 and served.gateway.tls is None else 200
     clients = [connect(served, greet=False) for _ in range(count)]
     for number, client in enumerate(clients):
         client.sendall(HELLO + request(3, session_id(number), 1))
@@ -154,8 +162,8 @@ def test_a_thousand_connections_are_served_and_cleaned_up(served: RunningGateway
     until(lambda: report.sessions == 0, "all sessions are forgotten")
 
 
-def test_it_warns_once_of_each_limit_that_is_over_half_used() -> None:
-    with RunningGateway(Echo(), connections_max=4, subscriptions_max=2) as served:
+def test_it_warns_once_of_each_limit_that_is_over_half_used(tls) -> None:
+    with RunningGateway(Echo(), tls=tls, connections_max=4, subscriptions_max=2) as served:
         warnings = []
         served.gateway.warn = warnings.append
         with connect(served) as client, connect(served), connect(served):
@@ -174,8 +182,8 @@ def test_it_warns_once_of_each_limit_that_is_over_half_used() -> None:
     ]
 
 
-def test_a_client_over_the_connection_limit_gets_an_error() -> None:
-    with RunningGateway(Echo(), connections_max=3) as served:
+def test_a_client_over_the_connection_limit_gets_an_error(tls) -> None:
+    with RunningGateway(Echo(), tls=tls, connections_max=3) as served:
         clients = [connect(served) for _ in range(3)]
         with connect(served, greet=False) as late:
             assert error_of(receive_all(late)) == lib.WIRE_TOO_MANY_CONNECTIONS
@@ -209,9 +217,9 @@ def test_many_commands_through_small_rings_arrive_complete_and_in_order() -> Non
     assert len(echo.received) == count
 
 
-def test_the_gateway_stops_reading_from_clients_while_the_replica_is_stalled() -> None:
+def test_the_gateway_stops_reading_from_clients_while_the_replica_is_stalled(tls) -> None:
     with (
-        RunningGateway(Echo(), ingress_bytes=1 << 15, frame_bytes_max=4096) as served,
+        RunningGateway(Echo(), tls=tls, ingress_bytes=1 << 15, frame_bytes_max=4096) as served,
         connect(served) as client,
     ):
         served.frozen.set()
@@ -230,9 +238,9 @@ def test_the_gateway_stops_reading_from_clients_while_the_replica_is_stalled() -
         assert served.gateway.turns > iterations
 
 
-def test_a_slow_reader_is_closed_with_an_error_and_others_continue() -> None:
+def test_a_slow_reader_is_closed_with_an_error_and_others_continue(tls) -> None:
     with (
-        RunningGateway(Echo(), output_bytes_max=1 << 16, linger_ns=20 * NS) as served,
+        RunningGateway(Echo(), tls=tls, output_bytes_max=1 << 16, linger_ns=20 * NS) as served,
         connect(served) as slow,
         connect(served) as good,
     ):
@@ -282,8 +290,8 @@ def test_an_operators_request_reaches_consensus_and_its_answer_the_operator() ->
     assert pad(admin_request) in echo.received
 
 
-def test_a_drain_answers_the_commands_it_has_read_and_then_closes_the_clients() -> None:
-    with RunningGateway(Echo()) as served, connect(served) as client:
+def test_a_drain_answers_the_commands_it_has_read_and_then_closes_the_clients(tls) -> None:
+    with RunningGateway(Echo(), tls=tls) as served, connect(served) as client:
         client.sendall(b"".join(request(3, session_id(1), n) for n in range(1, 100)))
         assert receive(client, 48) == reply(session_id(1), 1)
         served.gateway.drain()

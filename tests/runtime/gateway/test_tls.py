@@ -88,7 +88,7 @@ def test_replicas_with_certificates_from_the_same_ca_exchange_messages(
             "all arrive",
         )
         assert one.logged == two.logged == []
-        assert all(link.stream.names() for link in one.peers._links)
+        assert all(link.tls and link.tls.engine.names() for link in one.peers._links)
 
 
 def test_tls_works_with_small_rings(contexts: dict[int, PeerContexts]) -> None:
@@ -318,8 +318,6 @@ def test_many_commands_over_tls_arrive_complete_and_in_order(authority: Authorit
 def test_a_tls_client_that_does_not_read_is_closed_at_its_memory_limit(
     secured: RunningGateway, authority: Authority
 ) -> None:
-    tls_clients = secured.gateway._tls_clients
-    assert tls_clients is not None
     with connect(secured, authority) as slow, connect(secured, authority) as good:
         slow.sendall(HELLO + subscribe(session_id(1), 1))
         good.sendall(HELLO)
@@ -329,9 +327,7 @@ def test_a_tls_client_that_does_not_read_is_closed_at_its_memory_limit(
             secured.backend = EventsFirst(secured.backend, [event(1, b"k", bytes(4000))] * 30)
             good.sendall(request(3, session_id(2), number := number + 1))
             assert receive(good, 48) == reply(session_id(2), number)
-            assert all(
-                len(connection.to_client) < 1 << 20 for connection in [*tls_clients._connections]
-            )
+            assert secured.gateway._report.output_bytes < 1 << 20
             assert number < 10_000, "no slow reader was detected"
         until(lambda: secured.gateway._report.connections == 1, "only the other client remains")
 
@@ -350,9 +346,7 @@ def test_many_tls_clients_connect_and_disconnect(
             client.unwrap().close()
         client.close()
     until(lambda: secured.gateway._report.connections == 0, "all connections are closed")
-    tls_clients = secured.gateway._tls_clients
-    assert tls_clients is not None
-    until(lambda: not tls_clients._connections, "no connection is left")
+    until(lambda: not secured.gateway._report.closing, "no connection is left")
 
 
 def test_a_tls_client_that_sends_invalid_frames_gets_an_error(
@@ -371,9 +365,7 @@ def test_a_client_without_tls_is_disconnected_from_a_tls_port(secured: RunningGa
         client.sendall(HELLO + request(3, session_id(1), 1))
 
         assert receive(client, 100) == b""
-    tls_clients = secured.gateway._tls_clients
-    assert tls_clients is not None
-    until(lambda: tls_clients.failed == 1, "the failure is counted")
+    until(lambda: secured.gateway._report.tls_failed == 1, "the failure is counted")
 
 
 def test_a_client_that_never_finishes_the_tls_handshake_times_out(

@@ -11,7 +11,7 @@ import attrs
 import pytest
 from services.certificates import Authority
 
-from leftfold.runtime.gateway.tls import TlsFiles, TlsStream
+from leftfold.runtime.gateway.tls import TlsEngine, TlsFiles, connect_in_memory
 from leftfold.runtime.gateway.tls_renewal import (
     DAY_S,
     POLL_NS,
@@ -37,11 +37,8 @@ def install(new: TlsFiles, files: TlsFiles) -> None:
 
 def served_expiry_s(certificates: Certificates) -> int:
     """Return the expiry time of the certificate that a new client receives."""
-    server = TlsStream(certificates.clients, accepted=True)
-    client = TlsStream(certificates.peers.dial, accepted=False, host="127.0.0.1")
-    while not (server.ready and client.ready):
-        server.receive(client.outgoing())
-        client.receive(server.outgoing())
+    client = TlsEngine(certificates.peers.dial, accepted=False, host="127.0.0.1")
+    connect_in_memory(client, TlsEngine(certificates.clients, accepted=True))
     return client.end_s()
 
 

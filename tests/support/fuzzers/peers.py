@@ -15,7 +15,6 @@ from leftfold.runtime.gateway.peers import handshake
 from leftfold.runtime.gateway.peers.connection import Link, State
 from leftfold.runtime.gateway.peers.forwarding import Forwarding
 from leftfold.runtime.gateway.peers.receive import PeerReceiver
-from leftfold.runtime.gateway.tls import PlainStream
 from leftfold.runtime.protocol import raft_messages, slots
 
 OWN, PEER = 1, 2
@@ -53,7 +52,7 @@ def check(gateway, forwarding, near, far, data):
     with suppress(handshake.NotAPeer):
         handshake.read_hello(data)
 
-    link = Link(near, PlainStream(), State.OPEN, handshake.RAFT_LINK, PEER, ADDRESS, 0, False)
+    link = Link(near, State.OPEN, handshake.RAFT_LINK, PEER, ADDRESS, 0, False)
     forwarding.attach(link)
     cut = sum(data) % (len(data) + 1)
     for piece in (data[:cut], data[cut:]):

@@ -13,6 +13,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 from typing import Any
 
+from harnesses.encryption import for_peers
 from harnesses.gateway_thread import slots_of, until
 from harnesses.peer_nodes import hello, ring
 from harnesses.socketless_connections import CLUSTER
@@ -40,7 +41,7 @@ seconds."""
 class PeerGateway:
     """One gateway in a thread, and the test's ends of its rings."""
 
-    def __init__(self, replica: int, listener: socket.socket) -> None:
+    def __init__(self, replica: int, listener: socket.socket, has_tls: bool = False) -> None:
         self._event_fd = os.eventfd(0, os.EFD_NONBLOCK)
         cells = bytearray(DOORBELL_BYTES), bytearray(DOORBELL_BYTES)
         bell, to_rest = Waiter(cells[0], event_fd=self._event_fd), Waiter(cells[1])
@@ -64,6 +65,7 @@ class PeerGateway:
             descriptors,
             self.logged.append,
             random.Random(replica),
+            contexts=for_peers(has_tls),
             limits=PATIENT,
         )
         self.gateway = Gateway(
@@ -117,13 +119,13 @@ class PeerGateway:
 
 
 @contextmanager
-def replicas(*ids: int) -> Iterator[list[PeerGateway]]:
+def replicas(*ids: int, has_tls: bool = False) -> Iterator[list[PeerGateway]]:
     listeners = {replica: listen(f"127.0.0.{replica + 1}", 0) for replica in ids}
     addresses = {r: "{}:{}".format(*sock.getsockname()[:2]) for r, sock in listeners.items()}
     with ExitStack() as stack:
         started: list[PeerGateway] = []
         for replica, listener in listeners.items():
-            started.append(PeerGateway(replica, listener))
+            started.append(PeerGateway(replica, listener, has_tls))
             stack.callback(started[-1].stop)
         for gateway in started:
             assert gateway.send.write(slots.pack_peers(slots.Peers("b", False, addresses)))

@@ -8,11 +8,13 @@ deliver at once, so a run repeats exactly.
 import os
 import random
 import socket
+import ssl
 from contextlib import ExitStack, suppress
 from typing import Self
 
-from attrs import define
+from attrs import Factory, define, field
 
+from harnesses.encryption import HOSTS, contexts, for_clients, for_peers
 from harnesses.gateway_thread import PATIENCE_NS, slots_of
 from harnesses.peer_gateways import PATIENT
 from harnesses.peer_nodes import hello, ring
@@ -23,6 +25,7 @@ from leftfold.runtime.gateway.peers.links import Peers
 from leftfold.runtime.gateway.process import Gateway, Identity
 from leftfold.runtime.gateway.python_sockets import PythonSockets
 from leftfold.runtime.gateway.resp.command_table import CommandTable
+from leftfold.runtime.gateway.tls import TlsEngine
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.replica.config import SLOT_SHARE, GatewayLimits
 from leftfold.shm import DOORBELL_BYTES, Consumer, Producer, Waiter
@@ -46,6 +49,8 @@ class Remote:
 
     def send(self, bytes_max: int | None = None) -> int:
         """Send as much of `unsent` as the socket takes; returns how much that was."""
+        if not self.unsent:
+            return 0
         count = 0
         with suppress(BlockingIOError, ConnectionError):
             count = self.sock.send(self.unsent[:bytes_max], socket.MSG_DONTWAIT)
@@ -61,6 +66,35 @@ class Remote:
             data = self.sock.recv(bytes_max, socket.MSG_DONTWAIT)
         self.received += data
         return len(data)
+
+
+@define(eq=False)
+class EncryptedRemote(Remote):
+    """With TLS. What it sends is split twice: into records, and anywhere within them."""
+
+    engine: TlsEngine = field(factory=lambda: TlsEngine(contexts().peers.dial, False, HOSTS[0]))
+    is_open: bool = False
+    _wire: Remote = field(default=Factory(lambda self: Remote(self.sock), takes_self=True))
+
+    def send(self, bytes_max: int | None = None) -> int:
+        if not self.is_open:
+            self.receive()
+            self.is_open = self.engine.shake_hands()
+        if self.is_open and not self._wire.unsent:
+            data = self.unsent[:bytes_max]
+            self.unsent = self.unsent[len(data) :]
+            self.engine.encrypt(data)
+        self._wire.unsent += self.engine.take_outgoing()
+        return self._wire.send(bytes_max)
+
+    def receive(self, bytes_max: int = 1 << 16) -> int:
+        count = self._wire.receive(bytes_max)
+        self.engine.put_incoming(self._wire.received)
+        self._wire.received = b""
+        with suppress(ssl.SSLWantReadError):
+            while self.is_open and (data := self.engine.decrypt(1 << 16)):
+                self.received += data
+        return count
 
 
 class Ring:
@@ -103,9 +137,12 @@ class SteppedGateway:
         resp_app: App | None = None,
         has_peer: bool = False,
         tokens: tuple[str, ...] = (),
+        has_tls: bool = False,
     ) -> None:
         """With `resp_app`, clients connect to the Redis port."""
         self._stack = ExitStack()
+        self._has_tls = has_tls
+        self._remote = EncryptedRemote if has_tls else Remote
         event_fd = os.eventfd(0, os.EFD_NONBLOCK)
         self._stack.callback(os.close, event_fd)
         bell = Waiter(bytearray(DOORBELL_BYTES), event_fd=event_fd)
@@ -134,6 +171,7 @@ class SteppedGateway:
                 frame_bytes_max=frame_bytes_max, sessions_max=256, hello_ns=PATIENCE_NS
             ),
             peers=self._peers(descriptors) if has_peer else None,
+            tls=for_clients(has_tls),
             descriptors=descriptors,
             protocols=protocols,
         )
@@ -164,6 +202,7 @@ class SteppedGateway:
             descriptors,
             self.logged.append,
             random.Random(1),
+            contexts=for_peers(self._has_tls),
             limits=PATIENT,
         )
 
@@ -171,14 +210,16 @@ class SteppedGateway:
         """Connect a client that has these bytes to send."""
         sock = self._stack.enter_context(socket.socket(socket.AF_UNIX))
         sock.connect(self._listener.getsockname())
-        return Remote(sock, unsent)
+        return self._remote(sock, unsent)
 
     def dial(self, link: int) -> Remote:
         """Connect as replica 2, which has its greeting to send."""
         sock = socket.create_connection(self._peer_listener.getsockname())
         self._stack.enter_context(sock)
         sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        return Remote(sock, hello(2, self._addresses[2], target=1, build="b", link=link).encode())
+        return self._remote(
+            sock, hello(2, self._addresses[2], target=1, build="b", link=link).encode()
+        )
 
     def turn(self) -> None:
         """Run one turn. Housekeeping is made due, so the loop does not sleep."""
@@ -198,7 +239,7 @@ class SteppedGateway:
         """Send, answer and receive until nothing moves any more."""
         quiet_turns = 0
         while quiet_turns < QUIET_TURNS:
-            moved = sum(client.send() for client in clients if client.unsent)
+            moved = sum(client.send() for client in clients)
             taken_bytes = self.gateway._report.bytes_in
             self.turn()
             moved += self.gateway._report.bytes_in - taken_bytes
@@ -210,6 +251,6 @@ class SteppedGateway:
 def _unix_listener() -> socket.socket:
     listener = socket.socket(socket.AF_UNIX)
     listener.bind("")  # The kernel chooses a name.
-    listener.listen()
+    listener.listen(1024)
     listener.setblocking(False)
     return listener

@@ -10,9 +10,10 @@ import pytest
 
 from leftfold.runtime.gateway.tls import (
     StreamBroken,
+    TlsEngine,
     TlsFiles,
-    TlsStream,
     client_context,
+    connect_in_memory,
     peer_contexts,
 )
 from leftfold.runtime.gateway.tls_renewal import DAY_S, Certificates
@@ -27,11 +28,8 @@ def handshake(files: TlsFiles, host: str) -> frozenset[str] | None:
 
 
 def connect(dial: ssl.SSLContext, accept: ssl.SSLContext, host: str) -> frozenset[str] | None:
-    server = TlsStream(accept, accepted=True)
-    client = TlsStream(dial, accepted=False, host=host)
-    while not (server.ready and client.ready):
-        server.receive(client.outgoing())
-        client.receive(server.outgoing())
+    client = TlsEngine(dial, accepted=False, host=host)
+    connect_in_memory(client, TlsEngine(accept, accepted=True))
     return client.names()
 
 

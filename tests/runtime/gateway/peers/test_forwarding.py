@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 import pytest
+from harnesses.encryption import plain_and_tls, secured
 from harnesses.gateway_thread import until
 from harnesses.peer_gateways import CAPACITY, PeerGateway, replicas
 from harnesses.peer_nodes import hello
@@ -17,9 +18,11 @@ from leftfold.runtime.gateway.peers.handshake import ALIVE_FRAME, REFUSED, read_
 from leftfold.runtime.protocol import slots
 from leftfold.runtime.protocol.raft_messages import encode
 
+pytestmark = plain_and_tls
 
-def test_gateways_exchange_raft_messages_without_python() -> None:
-    with replicas(1, 2) as (one, two):
+
+def test_gateways_exchange_raft_messages_without_python(has_tls: bool) -> None:
+    with replicas(1, 2, has_tls=has_tls) as (one, two):
         for term in range(1, 100):
             for source, target in ((one, two), (two, one)):
                 beat = encode(Heartbeat(source.replica, target.replica, term, 0))
@@ -34,11 +37,11 @@ def test_gateways_exchange_raft_messages_without_python() -> None:
 
 
 @contextmanager
-def linked_caller() -> Iterator[tuple[PeerGateway, socket.socket]]:
+def linked_caller(has_tls: bool) -> Iterator[tuple[PeerGateway, socket.socket]]:
     """Yield replica 1 and a socket that is linked with it as replica 2."""
     listener = listen("127.0.0.2", 0)
     address = "{}:{}".format(*listener.getsockname()[:2])
-    one = PeerGateway(1, listener)
+    one = PeerGateway(1, listener, has_tls)
     caller = socket.socket()
     try:
         other = "127.0.0.3:9"
@@ -48,15 +51,25 @@ def linked_caller() -> Iterator[tuple[PeerGateway, socket.socket]]:
         caller.bind(("127.0.0.3", 0))
         caller.connect(listener.getsockname())
         caller.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        caller = secured(caller, has_tls)
         caller.sendall(hello(2, other, target=1, build="b").encode())
         until(lambda: one.received(one.receive), "consensus is notified of the link")
         greeting = b""
         while read_hello(greeting) is None:
-            greeting += caller.recv(8, socket.MSG_WAITALL)
+            greeting += receive(caller, 8)
         yield one, caller
     finally:
         caller.close()
         one.stop()
+
+
+def receive(caller: socket.socket, size: int) -> bytes:
+    data = b""
+    while len(data) < size:
+        more = caller.recv(size - len(data))
+        assert more, "the link was closed"
+        data += more
+    return data
 
 
 def beat(term: int) -> bytes:
@@ -64,8 +77,8 @@ def beat(term: int) -> bytes:
     return encode(Heartbeat(2, 1, term, 0))
 
 
-def test_fragmented_messages_between_keepalives_are_forwarded() -> None:
-    with linked_caller() as (one, caller):
+def test_fragmented_messages_between_keepalives_are_forwarded(has_tls: bool) -> None:
+    with linked_caller(has_tls) as (one, caller):
         for byte in beat(1) + ALIVE_FRAME + beat(2):
             caller.send(bytes([byte]))
         caller.sendall(ALIVE_FRAME + beat(3) + beat(4) + ALIVE_FRAME + beat(5)[:20])
@@ -89,9 +102,9 @@ def test_fragmented_messages_between_keepalives_are_forwarded() -> None:
     ],
 )
 def test_an_invalid_message_is_refused_by_python_and_earlier_ones_are_forwarded(
-    data: bytes, reason: str
+    data: bytes, reason: str, has_tls: bool
 ) -> None:
-    with linked_caller() as (one, caller):
+    with linked_caller(has_tls) as (one, caller):
         caller.sendall(beat(1) + data)
         assert until(lambda: raft_messages(one), "the earlier message") == [beat(1)]
         answer = b""
@@ -111,8 +124,8 @@ def raft_messages(one: PeerGateway) -> list[bytes]:
     ]
 
 
-def test_a_connection_that_closes_mid_frame_is_reported_and_removed() -> None:
-    with linked_caller() as (one, caller):
+def test_a_connection_that_closes_mid_frame_is_reported_and_removed(has_tls: bool) -> None:
+    with linked_caller(has_tls) as (one, caller):
         caller.sendall(beat(1) + beat(2)[:20])
         assert until(lambda: raft_messages(one), "the earlier message") == [beat(1)]
         caller.close()
@@ -122,8 +135,10 @@ def test_a_connection_that_closes_mid_frame_is_reported_and_removed() -> None:
         assert one.counts()["peer_messages_in"] == 1
 
 
-def test_messages_that_do_not_fit_the_ring_are_dropped_and_later_ones_forwarded() -> None:
-    with linked_caller() as (one, caller):
+def test_messages_that_do_not_fit_the_ring_are_dropped_and_later_ones_forwarded(
+    has_tls: bool,
+) -> None:
+    with linked_caller(has_tls) as (one, caller):
         count = 2 * CAPACITY // len(beat(1))
         for term in range(1, count + 1):
             caller.sendall(beat(term))
@@ -149,9 +164,9 @@ def arrived_count(one: PeerGateway) -> int:
 
 
 @pytest.mark.long
-def test_a_peer_that_does_not_read_gets_the_queued_messages_in_order() -> None:
+def test_a_peer_that_does_not_read_gets_the_queued_messages_in_order(has_tls: bool) -> None:
     """Messages that overflow its queue are dropped. Once it reads again, C resumes forwarding."""
-    with linked_caller() as (one, caller):
+    with linked_caller(has_tls) as (one, caller):
         assert one.peers.forwarding is not None
         term = 0
         while not one.counts()["peer_dropped_out"]:
@@ -179,7 +194,7 @@ def large(term: int) -> bytes:
 
 def terms(caller: socket.socket) -> list[int]:
     """Read one frame. Return its term in a list, or an empty list if it is not a Raft message."""
-    head = caller.recv(slots.HEADER_BYTES, socket.MSG_WAITALL)
+    head = receive(caller, slots.HEADER_BYTES)
     length, kind, _ = slots.HEADER.unpack(head)
-    rest = caller.recv(slots.padded(length) - len(head), socket.MSG_WAITALL) if length > 8 else b""
+    rest = receive(caller, slots.padded(length) - len(head)) if length > 8 else b""
     return [struct.unpack_from("<Q", rest, 16)[0]] if kind == slots.RAFT_MESSAGE else []

@@ -9,6 +9,7 @@ import socket
 import struct
 
 import pytest
+from harnesses.encryption import plain_and_tls
 from harnesses.gateway_thread import until
 from harnesses.peer_gateways import replicas
 from harnesses.peer_nodes import ring
@@ -25,8 +26,9 @@ from leftfold.runtime.replica.topology import GATEWAY
 from leftfold.shm import DOORBELL_BYTES, Consumer, Producer, Waiter
 
 
-def test_messages_and_bulk_data_reach_the_other_replicas_rings() -> None:
-    with replicas(1, 2, 3) as (one, two, three):
+@plain_and_tls
+def test_messages_and_bulk_data_reach_the_other_replicas_rings(has_tls: bool) -> None:
+    with replicas(1, 2, 3, has_tls=has_tls) as (one, two, three):
         for source, target in ((one, two), (two, three), (three, one), (two, one)):
             beat = encode(Heartbeat(source.replica, target.replica, 7, 6, 5))
             entry = Entry(1, 7, 0, 0, b"x" * 5000)
@@ -38,9 +40,10 @@ def test_messages_and_bulk_data_reach_the_other_replicas_rings() -> None:
         assert one.logged == two.logged == three.logged == []
 
 
-def test_peer_messages_and_client_replies_can_be_interleaved_in_one_ring() -> None:
+@plain_and_tls
+def test_peer_messages_and_client_replies_can_be_interleaved_in_one_ring(has_tls: bool) -> None:
     with (
-        replicas(1, 2) as (one, two),
+        replicas(1, 2, has_tls=has_tls) as (one, two),
         socket.create_connection(one.gateway.address, 30) as client,
     ):
         client.sendall(HELLO + request(5, session_id(1), 1))
@@ -63,8 +66,12 @@ def test_peer_messages_and_client_replies_can_be_interleaved_in_one_ring() -> No
         assert received == beats
 
 
-def test_a_full_ingress_ring_stops_clients_but_not_peers() -> None:
-    with replicas(1, 2) as (one, two), socket.create_connection(one.gateway.address, 30) as client:
+@plain_and_tls
+def test_a_full_ingress_ring_stops_clients_but_not_peers(has_tls: bool) -> None:
+    with (
+        replicas(1, 2, has_tls=has_tls) as (one, two),
+        socket.create_connection(one.gateway.address, 30) as client,
+    ):
         client.sendall(HELLO)
         client.setblocking(False)
         flood = request(3, session_id(1), 1, b"k", b"x" * 4000) * 250
@@ -81,8 +88,9 @@ def test_a_full_ingress_ring_stops_clients_but_not_peers() -> None:
         until(lambda: one.received(one.ingress), "client requests resume")
 
 
-def test_a_sleeping_gateway_resumes_bulk_data_when_its_ring_has_room() -> None:
-    with replicas(1, 2) as (one, two):
+@plain_and_tls
+def test_a_sleeping_gateway_resumes_bulk_data_when_its_ring_has_room(has_tls: bool) -> None:
+    with replicas(1, 2, has_tls=has_tls) as (one, two):
         entry = Entry(1, 7, 0, 0, b"x" * 7000)
         bulk = encode(AppendEntries(2, 1, 7, 0, 0, (entry,), 0))
         for _ in range(40):
@@ -96,8 +104,9 @@ def test_a_sleeping_gateway_resumes_bulk_data_when_its_ring_has_room() -> None:
         assert received == [bulk] * 40
 
 
-def test_all_link_metrics_are_defined() -> None:
-    with replicas(1, 2) as (one, _):
+@plain_and_tls
+def test_all_link_metrics_are_defined(has_tls: bool) -> None:
+    with replicas(1, 2, has_tls=has_tls) as (one, _):
         assert set(one.counts()) < set(schema()[GATEWAY].counters)
         until(lambda: one.counts()["peers_linked"] == 1, "the peer is counted")
 
