@@ -9,6 +9,8 @@ import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
 
+from attrs import evolve
+
 from leftfold.runtime.replica.identity import load_identity
 from leftfold.tools.backups.series import StoredBackup
 from leftfold.tools.commands.parts.run_backups import guard_founding
@@ -21,6 +23,7 @@ def check_deployed_restart(config):
     """Fail unless a member that has served would go on to its recovery, whatever its log holds."""
     if not any((config.directory / "journal").glob("*.log")):
         return  # Without any log, it may join again under a new id.
+    config = evolve(config, objection_to_founding="")  # An earlier start may have had one.
     identity = load_identity(config.directory)
     cluster = identity.cluster_id.hex()
     assert is_member(config.directory), "with `join`, it would join again"
