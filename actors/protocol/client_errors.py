@@ -73,8 +73,7 @@ class RequestFailed(ClientError):
 
 
 class RequestRefused(RequestFailed):
-    """The error comes from the cluster rather than from a handler. Check `applied`, because the
-    command may have run if the error is `AnswerForgotten`, `ReplyTooLarge` or `OutOfOrder`."""
+    """The cluster has refused the request, so it has changed nothing."""
 
 
 class _Omitted(str):

@@ -5,8 +5,11 @@ ClientError
 ├── RequestFailed         the request was answered with an error
 │   ├── ActorFailed       the handler raised: nothing changed
 │   ├── Quarantined       the actor is out of service, since the replicas disagreed about it
-│   └── RequestRefused    the cluster, rather than a handler, gave the error:
-│                         UnknownMessage, BadRequest, OutOfOrder, NoSuchActor, ReplyTooLarge …
+│   ├── AnswerForgotten   the command was applied, and its reply is no longer kept
+│   ├── ReplyTooLarge     the command was applied, and its reply cannot be sent
+│   ├── OutOfOrder        the cluster has lost an earlier request, and perhaps this one's outcome
+│   └── RequestRefused    the cluster refused it, and nothing changed:
+│                         UnknownMessage, BadRequest, NoSuchActor, Forbidden …
 ├── SessionExpired        the session is gone, and with it the outcome of this command
 ├── Unknown               no answer in time: applied or not, `resolve` will tell
 ├── NotApplied            a request of an earlier process was not applied, and never will be
@@ -157,7 +160,7 @@ class Quarantined(RequestFailed):
     """The actor is out of service, because the replicas disagreed about it."""
 
 
-class OutOfOrder(RequestRefused):
+class OutOfOrder(RequestFailed):
     """An earlier request of the session was never applied."""
 
     applied = None
@@ -210,13 +213,13 @@ class NoSuchActor(RequestRefused):
     """The query addressed an actor that does not exist."""
 
 
-class AnswerForgotten(RequestRefused):
+class AnswerForgotten(RequestFailed):
     """The command was applied, but the cluster no longer stores its reply."""
 
     applied = True
 
 
-class ReplyTooLarge(RequestRefused):
+class ReplyTooLarge(RequestFailed):
     """The reply is larger than the limit. If the request was a command, it was still applied."""
 
     applied = True
@@ -272,14 +275,7 @@ NEVER_APPLIED = (
     Rejected,
     ActorFailed,
     Quarantined,
-    UnknownMessage,
-    BadRequest,
-    WindowExceeded,
-    TooManySessions,
-    TooManyActors,
-    NoSuchActor,
-    Forbidden,
-    Skipped,
+    RequestRefused,
     NotApplied,
     DiskFull,
     MemoryFull,
@@ -308,7 +304,7 @@ def failure(status: int, body: bytes, index: int, ordinal: int) -> Exception:
         reason += f": {SESSIONS_REMEDY}"
     if status == Status.FORBIDDEN and ROLE_DENIAL.match(reason):
         reason += f". {ROLE_REMEDY}"
-    error = FAILURES.get(status, RequestRefused)(reason, index, ordinal)
+    error = FAILURES.get(status, RequestFailed)(reason, index, ordinal)
     if status == Status.FORBIDDEN and is_undecided_guard(reason):
         error.may_retry = True
     if status not in FAILURES:

@@ -63,7 +63,7 @@ export const bodyOf = ({ bytes }) => bytes.subarray(HEADER.size);
 /** The fields of a REPLY, ANSWER, LIVE or PATCHED frame. `error` is null if the request has succeeded. */
 export function parseReply({ tag, bytes, view }) {
   const code = view.getUint16(REPLY.status, true);
-  const status = OWN_STATUS[code] ?? STATUS[code] ?? "RequestRefused";
+  const status = OWN_STATUS[code] ?? STATUS[code] ?? "RequestFailed";
   const body = bytes.subarray(REPLY.size);
   return {
     id: tag,

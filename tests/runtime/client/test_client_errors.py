@@ -1,7 +1,13 @@
 """Errors say whether the command was applied and whether to retry."""
 
 from leftfold.actors.protocol.slot_layout import Status
-from leftfold.runtime.client.errors import NEVER_APPLIED, ClientError, ReplyTooLarge, failure
+from leftfold.runtime.client.errors import (
+    NEVER_APPLIED,
+    ClientError,
+    ReplyTooLarge,
+    RequestRefused,
+    failure,
+)
 
 
 def test_no_class_promises_what_is_false_of_a_subclass() -> None:
@@ -14,6 +20,12 @@ def test_no_class_promises_what_is_false_of_a_subclass() -> None:
         for error in below(base):
             if error.applied != base.applied:
                 assert error.__name__ in base.__doc__, (base, error)
+
+
+def test_a_refusal_has_changed_nothing() -> None:
+    for status in (*Status, 999):
+        error = failure(status, b"", 5, 1) if status != Status.REJECTED else None
+        assert not isinstance(error, RequestRefused) or error.applied is False, status
 
 
 def test_only_unapplied_commands_may_be_retried() -> None:
