@@ -1,15 +1,19 @@
 """Writes a statement's result as an Excel workbook, in which no value is changed or run.
 
-Text stays text, whatever it looks like. A spreadsheet keeps 15 digits of a number, and neither the
-zone nor the microseconds of a time, so longer numbers and all times are text too.
+Text stays text, whatever it looks like. A cell holds a double, and neither the zone nor the microseconds
+of a time. So all times are text too, and so is a column of integers or decimals in which any has more
+than 15 digits. It is the whole column, since a spreadsheet's sum would skip a single cell unnoticed.
 """
 
 import importlib
+import math
 import re
 from datetime import date
 from decimal import Decimal
 from itertools import chain
 from typing import IO, Any
+
+from attrs import evolve
 
 from ...runtime.errors import OperatorError
 from .formats import rows_of
@@ -23,7 +27,15 @@ DIGITS_MAX = 15
 EXPONENT_MAX = 300
 DATE = re.compile(r"(?!1900)(19|[2-9]\d)\d\d-\d\d-\d\d")
 """Spreadsheets have no earlier dates, and disagree about those of 1900."""
+FLOATS = ("FLOAT", "DOUBLE")
 REMEDY = "narrow the result down, or write CSV"
+
+
+class _Double(float):
+    """XlsxWriter formats a number with 16 digits, and a double may need 17."""
+
+    def __format__(self, _: str) -> str:
+        return repr(self).upper()
 
 
 def write_xlsx(table: Any, columns: list[Column], output: IO[bytes]) -> None:
@@ -32,6 +44,7 @@ def write_xlsx(table: Any, columns: list[Column], output: IO[bytes]) -> None:
         raise OperatorError(
             f"A sheet holds at most {ROWS_MAX:,} rows and {COLUMNS_MAX:,} columns: {REMEDY}."
         )
+    columns = _with_long_numbers_as_text(table, columns)
     options = {"constant_memory": True, "use_zip64": True, "default_date_format": "yyyy-mm-dd"}
     with importlib.import_module("xlsxwriter").Workbook(output, options) as workbook:
         sheet = workbook.add_worksheet()
@@ -49,9 +62,21 @@ def write_xlsx(table: Any, columns: list[Column], output: IO[bytes]) -> None:
                 _write_cell(sheet, row, at, _value(column, cell) if row else cell)
 
 
+def _with_long_numbers_as_text(table: Any, columns: list[Column]) -> list[Column]:
+    exact = {at for at, each in enumerate(columns) if each.is_number and each.type not in FLOATS}
+    long = set[int]()
+    for cells in rows_of(table) if exact else ():
+        long.update(at for at in exact if not _fits(Decimal(cells[at] or 0)))
+    return [
+        evolve(each, is_number=False) if at in long else each for at, each in enumerate(columns)
+    ]
+
+
 def _value(column: Column, cell: str) -> object:
-    if column.is_number and _fits(number := Decimal(cell)):
-        return number
+    if column.type in FLOATS:
+        return _Double(cell) if math.isfinite(float(cell)) else cell
+    if column.is_number:
+        return number if (number := Decimal(cell)).is_finite() else cell
     if column.type == "BOOLEAN":
         return cell == "true"
     if column.type == "DATE" and DATE.fullmatch(cell):
@@ -60,7 +85,7 @@ def _value(column: Column, cell: str) -> object:
 
 
 def _fits(number: Decimal) -> bool:
-    if not number.is_finite() or abs(number.adjusted()) > EXPONENT_MAX:
+    if abs(number.adjusted()) > EXPONENT_MAX:
         return False
     return not any(number.as_tuple().digits[DIGITS_MAX:])
 

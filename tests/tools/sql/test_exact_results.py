@@ -82,19 +82,38 @@ def test_exact_arithmetic_and_written_casts_pass(rounding, expression):
     assert rounding(expression) == []
 
 
-def test_a_workbook_changes_no_value_and_has_no_formula():
-    relation = duckdb.sql("""
-        select '=1+1' as "=a", '007', '<r>x</r>', 12.50, 12345678901234567, 'inf'::double, true,
-            date '1970-01-01', date '1800-01-01'
-    """)
+def workbook_of(statement):
+    """The rows of its sheet, with each cell's type and text."""
+    relation = duckdb.sql(statement)
     columns, output = formats.columns_of(relation), io.BytesIO()
     xlsx.write_xlsx(formats.as_strings(relation, columns).to_arrow_table(), columns, output)
 
     sheet = ElementTree.fromstring(zipfile.ZipFile(output).read("xl/worksheets/sheet1.xml"))
-    header, row = (
+    return [
         [(cell.get("t", "number"), "".join(cell.itertext())) for cell in row]
         for row in sheet.iter(f"{SHEET}row")
-    )
+    ]
+
+
+@pytest.mark.parametrize("number", [1.39 * 5, 0.1 + 0.2, 1.7976931348623157e308, -1e-305, 2.0**62])
+def test_every_finite_double_is_a_number_in_a_workbook(number):
+    _, [(kind, text)] = workbook_of(f"select '{number!r}'::double")
+
+    assert (kind, float(text)) == ("number", number)
+
+
+def test_no_column_of_a_workbook_has_exact_numbers_that_a_sum_would_skip():
+    _, *rows = workbook_of("from (values (1.5, 1.5), (2.5, 0.3333333333333333333), (3.5, null))")
+
+    kinds = [[kind for kind, _ in row] for row in rows]
+    assert kinds == [["number", "inlineStr"], ["number", "inlineStr"], ["number"]]
+
+
+def test_a_workbook_changes_no_value_and_has_no_formula():
+    header, row = workbook_of("""
+        select '=1+1' as "=a", '007', '<r>x</r>', 12.50, 12345678901234567, 'inf'::double, true,
+            date '1970-01-01', date '1800-01-01'
+    """)
     text = "inlineStr"
     assert header[0] == (text, "=a")
     assert row[:4] == [(text, "=1+1"), (text, "007"), (text, "<r>x</r>"), ("number", "12.5")]
