@@ -3,7 +3,8 @@
 Logic reports to the supervisor at most once a second, and names only the newest few, since a broken
 handler may quarantine thousands of actors a second (I10). The count is always exact, also in the
 metrics. While logic replays the log it reports nothing; afterwards it reports them all, so each
-start repeats the report. `replica.json` holds the last report.
+start repeats the report. `replica.json` holds the last report, so one is also sent when only
+the newest have changed, as when A108 settles on A107.
 """
 
 from collections.abc import Callable
@@ -13,10 +14,12 @@ from typing import Any
 from attrs import define, field
 
 from ...actors.codec.json_values import STATE, to_plain
+from ...actors.machine_state.state import Quarantine
 from ...shm import Counter, monotonic_ns
 from ..replica.reporting import reporting
 lazy from ...actors.machine.machine import Machine
 
+Owner = tuple[int, bytes]
 NAMED_MAX = 8
 REPORT_NS = 1_000_000_000
 
@@ -29,25 +32,39 @@ class QuarantineReports:
     report: Callable[[dict[str, Any]], None]
     clock_ns: Callable[[], int] = monotonic_ns
     reported: int = field(default=0, init=False)
+    named: list[tuple[Owner, Quarantine]] = field(
+        factory=list[tuple[Owner, Quarantine]], init=False
+    )
     next_ns: int = field(default=0, init=False)
 
     def poll(self, machine: Machine) -> None:
-        """Report the actors that were quarantined since the last report."""
-        count = len(machine.state.quarantined)
-        if count == self.reported:
+        """Report the actors whose quarantine has begun, changed or ended since the last report."""
+        quarantined = machine.state.quarantined
+        if not quarantined and not self.reported:
             return
         now_ns = self.clock_ns()
         if now_ns < self.next_ns:
             return
+        count, named = len(quarantined), [*islice(reversed(quarantined.items()), NAMED_MAX)]
+        if (count, named) == (self.reported, self.named):
+            return
         self.next_ns = now_ns + REPORT_NS
         self.counter.set(count)
-        new, self.reported = max(0, count - self.reported), count
+        new = max(0, count - self.reported, self._count_later(named))
+        ended = self.reported + new - count
+        self.reported, self.named = count, named
         with reporting("The report of quarantined actors"):
-            self.report({"quarantined": {"count": count, "new": new, "newest": _newest(machine)}})
+            newest = _described(named, machine)
+            fields = {"count": count, "new": new, "ended": ended, "newest": newest}
+            self.report({"quarantined": fields})
+
+    def _count_later(self, named: list[tuple[Owner, Quarantine]]) -> int:
+        """How many of these were quarantined after all that the last report has named."""
+        last = max(((each.index, each.ordinal) for _, each in self.named), default=(0, 0))
+        return sum((each.index, each.ordinal) > last for _, each in named)
 
 
-def _newest(machine: Machine) -> list[dict[str, Any]]:
-    quarantined = machine.state.quarantined
+def _described(named: list[tuple[Owner, Quarantine]], machine: Machine) -> list[dict[str, Any]]:
     return [
         {
             "actor": machine.app.actor_types[actor].name,
@@ -58,5 +75,5 @@ def _newest(machine: Machine) -> list[dict[str, Any]]:
             "code": quarantine.code,
             "error": quarantine.error + machine.refused_line(quarantine.index, quarantine.ordinal),
         }
-        for (actor, key), quarantine in islice(reversed(quarantined.items()), NAMED_MAX)
+        for (actor, key), quarantine in named
     ]

@@ -239,6 +239,9 @@ def test_an_operator_releases_or_deletes_a_quarantined_actor(cluster, capsys, mo
         cluster.ask(key, STEP)
         cluster.run(1)
         assert (key, "A107") in listed()
+        cluster.run(1)
+        *_, last = (each for each in cluster.leader().reports if "quarantined" in each)
+        assert {each["code"] for each in last["quarantined"]["newest"]} == {"A107"}
     cluster.followers()[0].host.clear()
 
     command.quarantined("Walker", "ann", connect="simulated", release=True)

@@ -107,8 +107,9 @@ def _overrun(fields: dict[str, Any]) -> Iterator[tuple[str, int]]:
 def _quarantined(fields: dict[str, Any], directory: Path) -> Iterator[tuple[str, int]]:
     for message in quarantine_lines(fields, new=True):
         yield message, WARNING
-    if not fields["new"]:
+    if fields["ended"]:
         yield "Quarantined actors are back in service.", NOTICE
+    if not fields["new"]:
         return
     newest = fields["newest"][0]
     command = f"leftfold replay {directory} --to {newest['index']}.{newest['ordinal']} --pdb"

@@ -4,6 +4,7 @@ newest actors."""
 from typing import Any
 
 import pytest
+from attrs import evolve
 from sample_bank import Account, Misbehave, app
 
 from leftfold.actors.testing import CommandFailed, Folded
@@ -88,6 +89,33 @@ def test_a_flood_is_reported_once_a_second_and_names_the_newest(bank: Bank) -> N
     assert len(lines) == NAMED_MAX + 1
     assert lines[-1] == f"{2 * NAMED_MAX} more actors are quarantined."
     assert list(quarantine_lines(None)) == []
+
+
+def test_a_changed_code_is_reported_as_neither_a_new_quarantine_nor_the_end_of_one(bank):
+    bank.break_one("alice")
+    bank.poll()
+    quarantined = bank.folded.machine.state.quarantined
+    ((owner, quarantine),) = quarantined.items()
+    quarantined[owner] = evolve(quarantine, code="A107")
+    bank.now_ns += REPORT_NS
+    bank.poll()
+
+    _, later = bank.reports
+    assert (later["count"], later["new"], later["ended"]) == (1, 0, 0)
+    assert next(quarantine_lines(later)).endswith("(A107)")
+
+
+def test_a_quarantine_that_begins_as_another_ends_is_reported(bank):
+    bank.break_one("alice")
+    bank.poll()
+    bank.folded.machine.state.quarantined.clear()
+    bank.break_one("bob")
+    bank.now_ns += REPORT_NS
+    bank.poll()
+
+    _, later = bank.reports
+    assert (later["count"], later["new"], later["ended"]) == (1, 1, 1)
+    assert later["newest"][0]["key"] == "bob"
 
 
 def test_a_new_difference_also_names_the_code_that_it_settles_on(bank: Bank) -> None:
