@@ -22,7 +22,7 @@ from ..errors import OperatorError
 from ..replica.config import ReplicaConfig
 from ..replica.host_address import address_text, host_and_port, is_loopback, is_numeric
 from ..replica.server_socket import ANY_HOST, bind, bindable_host
-from .local_users import require_diagnostics
+from .local_users import require_known_users
 
 if TYPE_CHECKING:
     from .tls import TlsFiles
@@ -112,7 +112,7 @@ def _require_local_clients(host: str) -> None:
             "read and write: give --token-file, set LEFTFOLD_TOKEN, stay on a loopback address, "
             "or pass --insecure-i-know."
         )
-    require_diagnostics()
+    require_known_users()
 
 
 def require_certificates(config: ReplicaConfig, peers: Iterable[str]) -> TlsFiles | None:

@@ -1,7 +1,8 @@
 """Finds out which user is at the other end of a TCP connection on this machine.
 
 A replica without tokens relies on this, since any local user can connect to a loopback port. The
-kernel's socket diagnostics name the owner of the client's socket (sock_diag(7)).
+kernel's socket diagnostics name the owner of the client's socket (sock_diag(7)). A system without
+them, such as gVisor, may still list its sockets in /proc, which takes longer to search.
 
 Guarantee: a connection is trusted only if a process of the replica's own user, or of root, holds
 the other end. Any doubt refuses it.
@@ -9,6 +10,13 @@ the other end. Any doubt refuses it.
 
 import os
 import socket
+import sys
+from collections.abc import Callable
+from contextlib import suppress
+from functools import cache
+from ipaddress import IPv4Address, IPv6Address, ip_address
+from itertools import batched
+from pathlib import Path
 from struct import Struct
 
 from ..errors import OperatorError
@@ -24,35 +32,87 @@ REQUEST = Struct("=IHHII BBxxI 2s2s16s16sI8s")
 REPLY = Struct("=4xH10x xB2x 48x 12xII")
 """Of `struct nlmsghdr`, the type. Of `struct inet_diag_msg`, the state, the user and the inode."""
 REPLY_BYTES_MAX = 4096
+SOCKET_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
+WORD_BYTES = 4
+
+Endpoint = tuple[IPv4Address | IPv6Address, int]
+UserFinder = Callable[[socket.socket], int | None]
 
 
 def is_own_user(descriptor: int) -> bool:
     """Whether this process's user, or root, has made the accepted connection."""
     connection = socket.socket(fileno=descriptor)
     try:
-        return _user_at_other_end(connection) in (0, os.geteuid())
+        return _user_finder()(connection) in (0, os.geteuid())
     except OSError:  # The client has gone, or there is no descriptor left to ask with.
         return False
     finally:
         connection.detach()
 
 
-def require_diagnostics() -> None:
-    """Raise OperatorError if this system does not tell a connection's user."""
+def can_tell_users() -> bool:
+    """Whether this system says which user has made a connection."""
+    return _is_working(_user_finder())
+
+
+def require_known_users() -> None:
+    """Raise OperatorError if it does not."""
+    if not can_tell_users():
+        raise OperatorError(
+            "This system does not say which user has made a connection, so every local user could "
+            "read and write. To accept that, set LEFTFOLD_INSECURE_I_KNOW=true. `leftfold run` can "
+            "require a token instead: set LEFTFOLD_TOKEN, or give --token-file."
+        )
+
+
+@cache
+def _user_finder() -> UserFinder:
+    return _user_by_diagnostics if _is_working(_user_by_diagnostics) else _user_by_tables
+
+
+def _is_working(find_user: UserFinder) -> bool:
     with (
         socket.create_server(("127.0.0.1", 0)) as listener,
         socket.create_connection(listener.getsockname()),
         listener.accept()[0] as accepted,
     ):
-        if not is_own_user(accepted.fileno()):
-            raise OperatorError(
-                "This system does not say which user has made a connection, so every local user "
-                "could read and write: set LEFTFOLD_TOKEN, give --token-file, or pass "
-                "--insecure-i-know."
-            )
+        try:
+            return find_user(accepted) == os.geteuid()
+        except OSError:
+            return False
 
 
-def _user_at_other_end(connection: socket.socket) -> int | None:
+def _user_by_tables(connection: socket.socket) -> int | None:
+    """A socket of either family may be at the other end."""
+    client, own = _endpoint(*connection.getpeername()[:2]), _endpoint(*connection.getsockname()[:2])
+    client_port = f":{client[1]:04X}"
+    for table in SOCKET_TABLES:
+        with suppress(FileNotFoundError), table.open() as lines:
+            for line in lines:
+                if client_port not in line:
+                    continue
+                _, local, remote, _, _, _, _, user, _, inode, *_ = line.split()
+                is_client = (_listed_endpoint(local), _listed_endpoint(remote)) == (client, own)
+                if is_client and inode != "0":
+                    return int(user)
+    return None
+
+
+def _endpoint(host: str | bytes, port: int) -> Endpoint:
+    address = ip_address(host)
+    mapped = address.ipv4_mapped if isinstance(address, IPv6Address) else None
+    return mapped or address, port
+
+
+def _listed_endpoint(text: str) -> Endpoint:
+    """The tables print an address as 32-bit words, in the machine's byte order."""
+    host, port = text.split(":")
+    words = batched(bytes.fromhex(host), WORD_BYTES, strict=True)
+    packed = b"".join(int.from_bytes(word).to_bytes(WORD_BYTES, sys.byteorder) for word in words)
+    return _endpoint(packed, int(port, 16))
+
+
+def _user_by_diagnostics(connection: socket.socket) -> int | None:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_DGRAM, NETLINK_SOCK_DIAG) as kernel:
         kernel.send(_request_for(connection))
         reply = kernel.recv(REPLY_BYTES_MAX, socket.MSG_DONTWAIT)

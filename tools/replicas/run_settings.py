@@ -22,9 +22,11 @@ from ...runtime.protocol.client_frames import TOKEN_VARIABLE
 from ...runtime.replica.settings_file import SettingsFile, nearest
 from ...runtime.replica.start_options import NEVER
 from ..terminal.option_ranges import Port
+lazy from ...runtime.gateway.local_users import can_tell_users
 lazy from .sidecar_code import sidecar_code
 
 PREFIX = "LEFTFOLD_"
+CONSENT = "insecure-i-know"
 PATHS = (
     "dir",
     "old-sources",
@@ -68,15 +70,23 @@ def options_of(arguments: ArgumentCollection) -> dict[str, Argument]:
 def fill_in(arguments: ArgumentCollection) -> None:
     """Fill in the options that were not given as flags. Raises OperatorError."""
     flags = {option.name: option.tokens[-1].value for option in arguments if option.tokens}
+    options = options_of(arguments)
     # `leftfold up` and others start replicas of their own, which must not join the file's cluster.
     if "--end-with" in flags:
+        _take_consent(options)
         return
-    options = options_of(arguments)
     file = SettingsFile.find(Path(flags["--config"]) if "--config" in flags else None)
     for name, setting in settings_of(options, file).items():
         if "--alone" in flags and name != "app":
             continue
         _set(name, options[name], setting)
+
+
+def _take_consent(options: dict[str, Argument]) -> None:
+    """Such a replica has no token, so it needs that variable where users cannot be told apart."""
+    if _variable(CONSENT) in os.environ and CONSENT in options and not can_tell_users():
+        for name, setting in _from_environment({CONSENT: options[CONSENT]}):
+            _set(name, options[name], setting)
 
 
 def fill_in_server(table: str, arguments: ArgumentCollection) -> None:

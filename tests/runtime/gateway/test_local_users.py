@@ -3,17 +3,32 @@
 import contextlib
 import os
 import socket
+from unittest import mock
 
 import pytest
 from processes.replica import refusal, replica
 
 from leftfold import BlockingClient, ClientError
+from leftfold.runtime.errors import OperatorError
+from leftfold.runtime.gateway import local_users
 from leftfold.runtime.gateway.local_users import is_own_user
 from leftfold.runtime.protocol import client_frames as frames
+from leftfold.tools.cli import call
+from leftfold.tools.commands import run
 from leftfold.tools.commands.certificates import certificates
 
 NOBODY = 65534
+UNKNOWN_PROTOCOL = 32
 as_root = pytest.mark.skipif(os.geteuid() != 0, reason="only root can act as another user")
+
+
+@pytest.fixture(params=["diagnostics", "tables"])
+def either_way(request, monkeypatch):
+    if request.param == "tables":
+        monkeypatch.setattr(local_users, "NETLINK_SOCK_DIAG", UNKNOWN_PROTOCOL)
+    local_users._user_finder.cache_clear()
+    yield
+    local_users._user_finder.cache_clear()
 
 
 def socket_of(user, family=socket.AF_INET):
@@ -58,6 +73,7 @@ def reply_to(request, port, user):
         (socket.AF_INET, "::ffff:127.0.0.1", "127.0.0.1"),
     ],
 )
+@pytest.mark.usefixtures("either_way")
 def test_the_own_user_is_recognized_even_after_half_closing(family, listening_on, dialed):
     client = socket.socket(family)
     with connection(client, listening_on, dialed) as accepted:
@@ -67,6 +83,7 @@ def test_the_own_user_is_recognized_even_after_half_closing(family, listening_on
 
 
 @as_root
+@pytest.mark.usefixtures("either_way")
 def test_another_user_is_not_taken_for_root_once_its_socket_is_closed():
     client = socket_of(NOBODY)
     with connection(client) as accepted:
@@ -105,6 +122,26 @@ def test_a_client_of_another_user_needs_a_token_that_the_replica_requires(tmp_pa
     refused = pytest.raises(ClientError, match="serves only its own user")
     with replica(tmp_path / "ignored") as running, refused:
         connect(running.port)
+
+
+@pytest.mark.parametrize("either_way", ["tables"], indirect=True)
+@pytest.mark.parametrize("has_tables", [True, False])
+def test_the_consent_that_the_refusal_names_reaches_the_replicas_of_up(
+    either_way, has_tables, tmp_path, monkeypatch
+):
+    if not has_tables:
+        monkeypatch.setattr(local_users, "SOCKET_TABLES", (tmp_path / "tcp",))
+        with pytest.raises(OperatorError, match="set LEFTFOLD_INSECURE_I_KNOW=true"):
+            local_users.require_known_users()
+    monkeypatch.setenv("LEFTFOLD_INSECURE_I_KNOW", "true")
+    for name in ("die_with_parent", "raise_file_limit"):
+        monkeypatch.setattr(run, name, mock.Mock())
+    monkeypatch.setattr(run, "Supervisor", supervisor := mock.MagicMock())
+    supervisor().run.return_value = 0
+
+    call(["run", "leftfold.actors.ledger:app", f"--dir={tmp_path / 'data'}", "--end-with=1"])
+
+    assert supervisor.call_args.args[0].serves_own_user_only == has_tables
 
 
 def test_a_network_address_needs_a_token_besides_certificates(tmp_path):
