@@ -69,7 +69,7 @@ def _measure(
 ) -> dict[str, float]:
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
         shutil.copy(plain_ledger_app.__file__, scratch)  # Another release may not have it.
-        environment = {"PYTHONPATH": f"{release}:{scratch}" if release else scratch}
+        environment = {"PYTHONPATH": f"{release.absolute()}:{scratch}" if release else scratch}
         child = Child("plain_ledger_app:app", Path(scratch) / "replica", environment=environment)
         child.start()
         try:

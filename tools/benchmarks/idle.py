@@ -6,6 +6,7 @@ CPU time comes from the kernel and covers all threads of all five processes, as 
 core. The first seconds after startup are excluded, because log segments are preallocated then.
 """
 
+import os
 import tempfile
 import time
 from pathlib import Path
@@ -32,8 +33,9 @@ def run(
     settle_s: Annotated[float, Flag(name="--settle")] = SETTLE_S,
 ) -> dict[str, Any]:
     """Start a replica, leave it alone, and take two readings."""
+    paths = os.pathsep.join(filter(None, (str(Path.cwd()), os.environ.get("PYTHONPATH"))))
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-") as scratch:
-        child = Child(app, Path(scratch) / "replica")
+        child = Child(app, Path(scratch) / "replica", environment={"PYTHONPATH": paths})
         child.start()
         try:
             _settle(child.directory, settle_s)

@@ -1,6 +1,8 @@
 """A replica as a child process: start `leftfold run --json`, read its events, and stop it.
 
-The child dies with this process, however that exits. It shares our stderr unless a file is given.
+The child dies with this process, however that exits. It shares our stderr unless a file is given. It
+runs in the parent of its directory, so that it finds neither the modules nor the settings of a project
+in which the user happens to stand.
 `tied_to_parent` gives other programs the same lifetime.
 """
 
@@ -59,10 +61,11 @@ class Child:
         self.process = subprocess.Popen(
             [
                 *(sys.executable, "-P", "-m", "leftfold.tools", "run", self.app),
-                *("--dir", str(self.directory), "--port", "0", "--json"),
+                *("--dir", str(self.directory.absolute()), "--port", "0", "--json"),
                 f"--end-with={os.getpid()}",
                 *self.options,
             ],
+            cwd=self.directory.parent,
             env=environment_without_token() | self.environment,
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,

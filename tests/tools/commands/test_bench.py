@@ -142,3 +142,12 @@ def test_without_a_subcommand_it_gives_an_overview(capsys, monkeypatch, tmp_path
         assert "transfers/s" in output.out and "not measured: etcd" in output.out
         assert "many-clients benchmark: it is not installed" in output.err
     assert list(tmp_path.iterdir()) == []
+
+
+def test_a_benchmarks_replica_ignores_the_project_in_which_it_is_started(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "bank.py").write_text("raise SystemExit('the bank of the project')")
+    (tmp_path / "leftfold.toml").write_text("not TOML")
+
+    with bench.bench_bank.bank_replica(None) as replica:
+        assert replica.port
