@@ -499,7 +499,7 @@ def test_up_shows_the_warnings_that_run_shows_but_not_its_routine_events(tmp_pat
         {"event": "warning", "sentence": "The disk is nearly full."},
         {"event": "overrun", "budget_ms": 10},
         {"event": "overrun", "budget_ms": 10, "is_build_change": True},
-        {"event": "quarantined", "new": 0, "count": 0, "newest": []},
+        {"event": "quarantined", "new": 0, "ended": 1, "count": 0, "newest": []},
         {"event": "snapshot", "index": 1, "bytes": 1, "seconds": 1},
         {"event": "replaying", "applied": 1, "last": 2},
     )
