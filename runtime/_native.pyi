@@ -62,7 +62,6 @@ class Lib:
     WIRE_PROGRESS: Final[int]
     WIRE_RECALL: Final[int]
     WIRE_QUEUED: Final[int]
-    WIRE_FRAME_LIMIT: Final[int]
     WIRE_ROSTER: Final[int]
     WIRE_ROSTER_BYTES_MAX: Final[int]
     WIRE_ENTRY: Final[int]

@@ -42,7 +42,6 @@ class SlotType(IntEnum):
     SECRET = 28
     PROGRESS = 29
     QUEUED = 30
-    FRAME_LIMIT = 31
     # Between the processes of a replica. runtime/protocol/slots.h defines these and the later ones;
     # they are here only because `leftfold.actors.testing` has released them. Add none.
     ENTRY = 32

@@ -75,8 +75,7 @@ class AdmittedReaders:
     first_events: tuple[tuple[int, int, int] | None, ...] = ()
     """For each actor, the position of its first event that stores no callers, if it has one."""
     undecided: tuple[int, ...] = ()
-    """The numbers of the actors whose audience needs a newer time than the leader can write. If there
-    are any, `is_outdated` is set only for older web servers."""
+    """The numbers of the actors whose audience needs a newer time than the leader can write."""
     obstacle: str = ""
     """Why it cannot."""
     doubtful: tuple[tuple[int, str], ...] = ()

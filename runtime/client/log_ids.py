@@ -5,8 +5,6 @@ guesses, which may belong to other classes there, so they must not be used. An a
 once all names have one, the cluster is not asked again.
 """
 
-from contextlib import suppress
-
 from attrs import define, field
 
 from ...actors.app import App
@@ -14,7 +12,7 @@ from ...actors.errors import DefinitionError
 from ...actors.system_messages.system_requests import ReadIds
 from ..errors import OperatorError
 from ..protocol.client_frames import ANY_CLUSTER
-from .service_client import NotUnderstood, ServiceClient
+from .service_client import ServiceClient
 
 NAMES_PER_QUERY = 100
 
@@ -44,9 +42,8 @@ class LogIds:
             return
         claims = [claim for claim in self.app.claims if claim.id is None]
         names, table = [name for claim in claims for name in claim.names], dict[str, int]()
-        with suppress(NotUnderstood):  # Before cluster version 6, no log assigns ids.
-            for at in range(0, len(names), NAMES_PER_QUERY):
-                table |= (await cluster.query(ReadIds(names[at : at + NAMES_PER_QUERY]))).assigned
+        for at in range(0, len(names), NAMES_PER_QUERY):
+            table |= (await cluster.query(ReadIds(names[at : at + NAMES_PER_QUERY]))).assigned
         # Another task may have received a later answer meanwhile.
         table |= self._table or {}
         if table == self._table:

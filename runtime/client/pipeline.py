@@ -342,8 +342,6 @@ class Pipeline(SessionCore):
                 self._take_refused(frame)
             case frames.Progress():
                 self.subscriptions.take_progress(frame.position)
-            case frames.FrameLimit():
-                self.frame_bytes_max = frame.frame_bytes_max
             case frames.Lost():
                 self.subscriptions.take_lost(frame)
             case _:

@@ -14,7 +14,7 @@
 
 static const char *const REASONS[] = {
     [WIRE_NO_HELLO] = "the first frame must be HELLO, and soon",
-    [WIRE_WRONG_VERSION] = "this replica speaks protocol version 1 as of leftfold 0.10.0: upgrade an older client",
+    [WIRE_WRONG_VERSION] = "this replica speaks protocol version 1 as of leftfold 0.11.0: upgrade an older client",
     [WIRE_WRONG_CLUSTER] = "this replica belongs to another cluster",
     [WIRE_UNKNOWN_TYPE] = "unknown frame type",
     [WIRE_BAD_LENGTH] = "frame length outside what its type allows",

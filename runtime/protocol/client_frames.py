@@ -37,12 +37,12 @@ from .member_proof import Secret
 PROTOCOL_VERSION = 1
 MAGIC = b"leftfold"
 READS_NOTICES = 0xEA00
-"""The client wants the Roster, Progress for its subscriptions, and FrameLimit. A client that sets only
+"""The client wants the Roster, and Progress for its subscriptions. A client that sets only
 some of these bits is from before 0.8.0, and is refused."""
 READS_SECRET = 0x1000
 """The client wants the Secret for its token (member_proof.py)."""
 ALL_CAN_PROVE = 1
-"""The tag of a ROSTER. Without it, a client of 0.10.0 may send its token to unproven members."""
+"""The tag of a ROSTER. Without it, a client before 0.11.0 would send its token to unproven members."""
 DETACH = 1
 """The tag of an UNSUBSCRIBE that frees its session's route."""
 READS_QUEUED = 0x400
@@ -74,7 +74,6 @@ PROGRESS = Struct("<IHHQII")
 QUEUED = Struct("<IHH16sIIII")
 QUEUE_PAUSED, QUEUE_WAITS_FOR_TIMERS = 1, 2
 """The flags in its tag, as in slots.h."""
-FRAME_LIMIT = Struct("<IHHI4x")
 ACTIVATION = Struct("<IHHQ")
 RECALL = Struct("<IHH16sQQ")
 
@@ -127,13 +126,6 @@ class Welcome:
     frame_bytes_max: int
     window: int
     replica_id: int
-
-
-@define
-class FrameLimit:
-    """The limit in Welcome has risen. Only a replica of 0.10.0 begins with a lower one."""
-
-    frame_bytes_max: int
 
 
 @define
@@ -333,7 +325,6 @@ class Roster:
 
 Frame: TypeAlias = (
     Welcome
-    | FrameLimit
     | Reply
     | Answer
     | EventFrame
@@ -413,8 +404,6 @@ def decode(frame: bytes) -> Frame:
             return _event(frame)
         case SlotType.WELCOME:
             return Welcome(tag, *WELCOME.unpack_from(frame)[3:])
-        case SlotType.FRAME_LIMIT:
-            return FrameLimit(FRAME_LIMIT.unpack_from(frame)[3])
         case SlotType.SUBSCRIBED:
             _, _, _, session, request, index, size, count = SUBSCRIBED.unpack_from(frame)
             return Subscribed(session, request, index, size, count, bool(tag & 1))
@@ -449,7 +438,6 @@ def decode(frame: bytes) -> Frame:
 
 FIXED_BYTES: dict[int, int] = {
     SlotType.WELCOME: WELCOME.size,
-    SlotType.FRAME_LIMIT: FRAME_LIMIT.size,
     SlotType.REPLY: REPLY.size,
     SlotType.ANSWER: REPLY.size,
     SlotType.EVENT: EVENT.size,

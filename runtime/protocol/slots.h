@@ -37,7 +37,6 @@ enum wire_type {
     WIRE_SECRET = 28,
     WIRE_PROGRESS = 29,
     WIRE_QUEUED = 30,
-    WIRE_FRAME_LIMIT = 31,
     /* between the processes of a replica */
     WIRE_ENTRY = 32,
     WIRE_HARD_STATE = 33,

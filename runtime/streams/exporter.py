@@ -31,7 +31,7 @@ from ...actors.system_messages.system_requests import (
     ReadFormerClasses,
     ReadOverview,
 )
-from ..client.service_client import NotUnderstood, Outage, Poll, ServiceClient
+from ..client.service_client import Outage, Poll, ServiceClient
 from ..errors import OperatorError
 from ..protocol.client_frames import BEFORE_ALL, Position
 from .read_ahead import ReadAhead
@@ -205,9 +205,7 @@ class Exporter:
     async def _learn_missing_classes(self) -> None:
         """Ask the cluster to describe the classes that this code may lack."""
         if isinstance(self.record_of, EventRecords):
-            request = ReadFormerClasses(with_active=True)
-            with suppress(NotUnderstood):  # Before cluster version 9, the state does not keep them.
-                self.record_of.former = await self.cluster.query(request)
+            self.record_of.former = await self.cluster.query(ReadFormerClasses(with_active=True))
 
     async def _append(self, records: list[Record]) -> None:
         """If the sink rejects one of the records permanently, write all those before it."""

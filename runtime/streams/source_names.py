@@ -38,13 +38,6 @@ class SourceNames:
         """The name, which the operator may have `given`. Empty while a new source has no message.
         Raises OperatorError."""
         name = given or short_name(self.source.name)
-        if not (await self.cluster.query(ReadSource(name))).knows_origins:
-            if not given:
-                raise OperatorError(
-                    "The cluster cannot tell sources apart before cluster version 16: upgrade all "
-                    f"its replicas first. Or name this source, as in --name {name!r}."
-                )
-            return given
         while True:
             await self.source.seek("", 0)
             first = next(iter(await self.source.read(to_end=self.once)), None)

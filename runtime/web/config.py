@@ -101,8 +101,6 @@ class WebConfig:
     """The file to reload, if any."""
     caller_of: Callable[..., Any] | None = None
     """The application's function that says who is calling (logins.py)."""
-    default_allow: str = "anyone"
-    """Who may use the methods and events that have no `allow=`: "anyone" or "users"."""
     private_openapi: bool = False
     """Whether /openapi.json needs a login."""
     recheck_s: float = 30.0

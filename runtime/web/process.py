@@ -65,7 +65,7 @@ PROGRESS_MIN_S = 0.5
 """The shortest pause before they hear of it again."""
 FOR_THE_FEED = SlotType.EVENT, SlotType.PROGRESS
 CHANGES = SlotType.EVENT, SlotType.REPLY
-NOTICES = SlotType.QUEUED, SlotType.FRAME_LIMIT, SlotType.BUILD
+NOTICES = SlotType.QUEUED, SlotType.BUILD
 
 
 class WebServer:
@@ -94,7 +94,7 @@ class WebServer:
         calls = self.calls = ClusterCalls(link.send)
         self._builds = ActiveBuild(app, config.app, calls, config.app_build, config.app_directory)
         self.replies = Replies(self.warn, self.poll_soon)
-        policy = Policy.of(Exposure(app), config.default_allow)
+        policy = Policy.of(Exposure(app))
         self.gate = Gate(config, policy, link, calls, self.warn, self.poll_soon)
 
         self.feed = EventFeed(policy, config, link.send, self.replies.may_skip, self._caught_up)
@@ -170,12 +170,6 @@ class WebServer:
         self.feed.reconnected()
         self.poll_soon()  # Its answer shows that this replica is the leader.
 
-    def _raise_frame_limit(self, limit: frames.Frame) -> None:
-        assert isinstance(limit, frames.FrameLimit)
-        if limit.frame_bytes_max > self.calls.frame_bytes_max:
-            self.calls.frame_bytes_max = limit.frame_bytes_max
-            self.pages.welcome_all()  # That is how pages learn of it.
-
     def _pause_events(self, activation: frames.Activation) -> None:
         self._activation_index = activation.index
         self.feed.pause()
@@ -240,8 +234,6 @@ class WebServer:
     def _take_notice(self, kind: int, frame: bytes) -> None:
         if kind == SlotType.QUEUED:
             self.overload.take(frames.decode(frame))
-        elif kind == SlotType.FRAME_LIMIT:
-            self._raise_frame_limit(frames.decode(frame))
         else:
             self._pause_events(frames.Activation.unpack(frame))
 
@@ -328,9 +320,8 @@ class WebServer:
         except OperatorError as error:
             self.warn(f"The web server cannot follow the app's upgrade, so restart it. {error}")
         _, rules = await self.calls.system_query(ReadAccessRules())
-        default_allow = self.config.default_allow
         has_own_list = self._builds.has_own_list(exposure.app, rules)
-        policy = Policy.of(exposure, default_allow, rules, has_own_list=has_own_list)
+        policy = Policy.of(exposure, rules, has_own_list=has_own_list)
         self.gate.policy = self.feed.policy = policy
         self.reader_checks.build = self._build if rules is None else rules.build
         self.live.restart()

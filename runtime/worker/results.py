@@ -121,7 +121,7 @@ class Results:
         for result in results:
             result.renewal_s = renewal_s
         keys = sorted(result.key for result in results)
-        # Under an older cluster version, no result waits. Any other cause also ends the worker.
+        # Whatever the cause, it also ends the worker.
         with suppress(OperatorError):
             for start in range(0, len(keys), RENEWALS_MAX):
                 await self.cluster.ask(AwaitResults(keys[start : start + RENEWALS_MAX]))

@@ -18,8 +18,8 @@ CALLERS = GUEST, "owen", "member", "colleague", "staffer", "stranger"
 def worlds(rules):
     """The same states for any rules."""
     members = {Room(cls, "owen"): frozenset(["member", "colleague"]) for cls in CLASSES}
-    for default_allow, is_night in product(("anyone", "users"), (False, True)):
-        yield World(rules, members, frozenset(["staffer"]), default_allow, is_night=is_night)
+    for is_night in False, True:
+        yield World(rules, members, frozenset(["staffer"]), is_night=is_night)
 
 
 def rights(world, past):

@@ -34,7 +34,7 @@ STORES = [
 ]
 
 
-WITHDRAWN = []
+WITHDRAWN = ["leftfold web --default-allow is gone"]
 """What has changed on purpose since the latest release. The changelog has a step for each."""
 
 

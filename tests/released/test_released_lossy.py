@@ -20,9 +20,9 @@ GUARDED = LAST.replace("web=True", 'web=True, allow="anyone"').replace('"last"',
 """After the changelog's step."""
 
 
-def status_for_a_guest(running, data, *options):
+def status_for_a_guest(running, data):
     address, code = f"127.0.0.1:{running.port}", project(data, GUARDED)
-    with web_server(data.parent, address, *options, app=NAME, cwd=code) as web:
+    with web_server(data.parent, address, app=NAME, cwd=code) as web:
         try:
             with urlopen(f"{web.url}/query/Customer/ann/edition", timeout=DEADLINE_S) as response:
                 return response.status
@@ -51,8 +51,7 @@ def test_it_replays_without_a_snapshot_rolls_back_and_is_strict_from_then_on(tmp
         assert status_for_a_guest(running, data) == 200
         run(running, "upgrade", "--back")
         check(running, "last")
-        assert status_for_a_guest(running, data) == 200
-        assert status_for_a_guest(running, data, "--default-allow", "users") == 403
+        assert status_for_a_guest(running, data) == 403
 
     with serving(data, GUARDED.replace("125", "130")) as running:
         assert "Invoice.total would change when it is loaded" in running.output()

@@ -162,7 +162,7 @@ def test_old_code_that_cannot_reach_the_floor_waits_for_corrected_code(monkeypat
         last_index = leader.machine.state.index
         cluster.run(2)
 
-        (warning,) = leader.said("cannot move from cluster version 5 to 15")
+        (warning,) = leader.said(f"cannot move from cluster version 5 to {OLDEST_LIVE}")
         assert "total" in warning
         assert versions(cluster) == {5}
         assert leader.machine.state.index == last_index

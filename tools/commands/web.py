@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Coroutine, Iterator
 from pathlib import Path
-from typing import Annotated, Any, Literal
+from typing import Annotated, Any
 
 from cyclopts import Parameter
 
@@ -59,7 +59,6 @@ def web(
     security_headers: bool = False,
     token_file: Path | None = None,
     caller: str = "",
-    default_allow: Literal["anyone", "users"] = "anyone",
     private_openapi: bool = False,
     recheck_s: Annotated[float, between(0.1, DAY_S)] = 30.0,
     grace_s: Annotated[float, between(0.1, 3_600)] = 10.0,
@@ -130,9 +129,6 @@ def web(
         The function, as module:function, that identifies a browser by its token. It returns the
         user's name (which becomes `context.caller`), Guest() to admit a guest, or None to refuse
         access.
-    default_allow
-        Who may use the methods and events without `allow=` in a build of 0.10.0 or earlier, as
-        after a rollback. "users" excludes guests.
     private_openapi
         Serve /openapi.json only to clients that are logged in.
     recheck_s
@@ -216,7 +212,6 @@ def web(
         file_tokens=tokens,
         # A pipe can be read only once.
         token_file=token_file.absolute() if token_file and token_file.is_file() else None,
-        default_allow=default_allow,
         private_openapi=private_openapi,
         caller_of=code.load_function(caller, "--caller") if caller else None,
         tls_certificate=tls_certificate,

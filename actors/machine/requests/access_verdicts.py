@@ -73,7 +73,7 @@ class AccessRequests:
         if request.build not in (None, build_checksum(self.state.build)):
             return requests.AdmittedReaders([], is_outdated=True)
         if not len(request.actors) == len(request.events) == len(request.senders):
-            raise Rejected("this web server is too old: upgrade it to leftfold 0.10.0 or later")
+            raise Rejected("this web server is too old: upgrade it to leftfold 0.11.0 or later")
         for (id, _, _), event in zip(request.actors, request.events, strict=True):
             actor = self.app.actor_types.get(id)
             if actor and actor.audience_of(event).admits not in (Admits.LISTED, Admits.CURRENT):

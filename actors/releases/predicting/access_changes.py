@@ -36,7 +36,7 @@ Change = tuple[str, str]
 
 SOME_USERS = 1
 REACH = {NOBODY: 0, OWNER: SOME_USERS, USERS: 2, UNGUARDED: 3, ANYONE: 4}
-"""A function admits SOME_USERS. A web server may keep guests from what has no guard."""
+"""A function admits SOME_USERS. A web server keeps pages from what has no guard."""
 AUDIENCES = {
     NOBODY: "no client",
     OWNER: "the owner",
@@ -196,7 +196,7 @@ def _is_open(event: str, access: Access) -> bool:
 def _of_rule(was: Permission, now: Permission) -> list[Change]:
     what = f"from {_audience(was)} to {_audience(now)}"
     if (was.allow, now.allow) == (UNGUARDED, ANYONE):
-        return [(MAY_WIDEN, 'allow="anyone" admits guests despite `--default-allow users`')]
+        return [(WIDENS, 'with allow="anyone", guests can use it')] if was.web and now.web else []
     if _reach(now) > _reach(was):
         return [(WIDENS, what)]
     if _reach(now) == _reach(was) == SOME_USERS and (was.code != now.code or now.code == UNKNOWN):

@@ -19,7 +19,6 @@ from enum import Enum, auto
 
 from attrs import define, field
 
-from ....actors.protocol.rules import Rules
 from ....actors.protocol.slot_layout import EntryKind
 from ....actors.protocol.time_bodies import (
     Entropy,
@@ -127,8 +126,7 @@ class TimeEntries:
     @property
     def waits_for_memory(self) -> bool:
         """Whether timers wait until memory is freed."""
-        proposer = self.proposer
-        return proposer.memory.timers_wait and Rules(proposer.upgrades.active.rules).owed_work_kept
+        return self.proposer.memory.timers_wait
 
     def is_armed(self, now_ns: int, reason: Reason = Reason.DEADLINE) -> bool:
         """Whether an entry would be proposed when it is due, given room for it."""

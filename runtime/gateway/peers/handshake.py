@@ -20,7 +20,6 @@ the version that it rejects. Each start of a gateway draws a new `instance`, whi
 restarted replica from two replicas running under the same id.
 
 The greeting of a replica that is too old to link with is read only as far as it takes to refuse it.
-That includes the lone HELLO with which 0.10.0 asks for a cluster's id (origin.py).
 
 Guarantees: `read_hello` accepts any bytes, and raises nothing but NotAPeer. `object_to` returns the
 reason to reject a replica, or None.

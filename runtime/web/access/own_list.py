@@ -15,9 +15,7 @@ from ....actors.system_messages.access_requests import AccessRules
 from ..messages.exposure import Exposure
 
 
-def with_own_list(
-    exposure: Exposure, own: AccessRules, active: AccessRules, default: Admits
-) -> AccessRules:
+def with_own_list(exposure: Exposure, own: AccessRules, active: AccessRules) -> AccessRules:
     """The cluster's rules, extended by the listed messages that are still safe to expose.
     `active` must have a rule for everything in `own`."""
     calls = dict(active.calls)
@@ -29,7 +27,7 @@ def with_own_list(
         if _has_lost_guard(own.calls[id], calls[id]):
             unguarded.add(id)
         else:
-            calls[id] = _stricter(own.calls[id], calls[id], default)
+            calls[id] = _stricter(own.calls[id], calls[id])
     for actor_type, id in exposure.events.values():
         if id not in added:
             continue
@@ -37,9 +35,9 @@ def with_own_list(
         if _has_lost_guard(own_rule, active_rule):
             unguarded.add(id)
         elif id in event_guards.get(actor_type, ()):
-            event_guards[actor_type][id] = _stricter(own_rule, active_rule, default)
+            event_guards[actor_type][id] = _stricter(own_rule, active_rule)
         else:
-            readers[actor_type] = _stricter(own_rule, readers[actor_type], default)
+            readers[actor_type] = _stricter(own_rule, readers[actor_type])
     return evolve(
         active,
         calls=calls,
@@ -57,13 +55,11 @@ def stamps_for_own_list(exposure: Exposure, own: AccessRules) -> dict[int, int]:
 
 
 def _has_lost_guard(own: Admits, active: Admits) -> bool:
+    if active is Admits.UNDECLARED:
+        return own is not Admits.UNDECLARED
     return own.names_callers and not active.names_callers
 
 
-def _stricter(own: Admits, active: Admits, default: Admits) -> Admits:
-    is_opened = _admits_guests(active, default) and not _admits_guests(own, default)
+def _stricter(own: Admits, active: Admits) -> Admits:
+    is_opened = active is Admits.ANYONE and own is not Admits.ANYONE
     return Admits.USERS if is_opened else active
-
-
-def _admits_guests(rule: Admits, default: Admits) -> bool:
-    return (default if rule is Admits.UNDECLARED else rule) is Admits.ANYONE

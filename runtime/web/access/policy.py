@@ -3,6 +3,7 @@
 Guarantees: the rules are those of the cluster's active build, even if this web server cannot import
 it. Equal policies give equal verdicts, so whatever was admitted under one policy must be given up
 exactly when it is replaced by an unequal one. A verdict that depends on the state is left to a replica.
+A build of 0.10.0 or earlier may expose a message without a guard. No page may use that.
 """
 
 from enum import Enum, auto
@@ -10,7 +11,7 @@ from typing import NamedTuple
 
 from attrs import evolve, field, frozen
 
-from ....actors.access import ANYONE, Admits
+from ....actors.access import Admits
 from ....actors.access.private_events import (
     CURRENT_AUDIENCE,
     FROM_CLASS,
@@ -64,9 +65,6 @@ class Policy:
     """By actor type and message id, for the events that have their own guard."""
     needs_key: dict[tuple[int, int], bool]
     """By the actor type and the message id of each event."""
-    default: Admits
-    """What applies in place of an undeclared rule."""
-    deny_by_default: bool
     leaving: frozenset[int] = field(eq=False)
     """The commands with `leaves=True`, which guests may send despite the users' reserve."""
     stamps: dict[int, int] = field(eq=False)
@@ -77,7 +75,6 @@ class Policy:
     def of(
         cls,
         exposure: Exposure,
-        default_allow: str = ANYONE,
         active: AccessRules | None = None,
         *,
         has_own_list: bool = False,
@@ -88,12 +85,10 @@ class Policy:
         active = active.as_declared() if active else own
         # This web server's code may have messages and classes that the active build lacks.
         active = evolve(active, calls=own.calls | active.calls, events=own.events | active.events)
-        default = Admits(default_allow)
         stamps = dict.fromkeys(own.calls, active.stamp)
         if has_own_list:
-            active = with_own_list(exposure, own, active, default)
-            if active.stamp:  # An older cluster would misread one.
-                stamps |= stamps_for_own_list(exposure, own)
+            active = with_own_list(exposure, own, active)
+            stamps |= stamps_for_own_list(exposure, own)
         calls = active.calls
         readers = active.events
         exposed = set(active.exposed)
@@ -114,8 +109,6 @@ class Policy:
                 if id in active.event_guards.get(actor_type, ())
             },
             needs_key=needs_key,
-            default=default,
-            deny_by_default=own.deny_by_default or active.deny_by_default,
             leaving=frozenset(active.leaving),
             stamps=stamps,
         )
@@ -134,7 +127,10 @@ class Policy:
         """Whether the principal is in the audience of this class's actors, for the event `id`."""
         if actor_type not in self.readers:
             return Verdict.REFUSED
-        return self._verdict(principal, self._readers_of(actor_type, id))
+        rule = self._readers_of(actor_type, id)
+        if rule is Admits.UNDECLARED and self.exposure.app.actor_types[actor_type].is_keyless:
+            return Verdict.ALLOWED  # Each event of a function names its own receivers.
+        return self._verdict(principal, rule)
 
     def own_guard_of(self, actor_type: int, id: int) -> int:
         """How a replica is told which guard to ask: an event's id if it has its own, or else 0."""
@@ -158,7 +154,7 @@ class Policy:
 
     def _verdict(self, principal: Principal, rule: Admits) -> Verdict:
         if rule is Admits.UNDECLARED:
-            rule = self.default
+            return Verdict.REFUSED
         if rule is Admits.ANYONE:
             return Verdict.ALLOWED
         if not principal.caller:
@@ -174,13 +170,11 @@ class Policy:
             return self._unexposed("command" if is_command else "query", id)
         if is_command and not principal.may_write:
             return Refusal(Status.FORBIDDEN, READ_ONLY)
+        if rules[id] is Admits.UNDECLARED:
+            return self._unguarded(id)
         # Only a replica can refuse a user who is logged in.
         if principal.caller or self.may_call(principal, id) is not Verdict.REFUSED:
             return None
-        if rules[id] is Admits.UNDECLARED:
-            name = self.exposure.name_of(id)
-            reason = f'{name} needs a caller who is logged in, unless it has allow="anyone"'
-            return Refusal(Status.FORBIDDEN, reason)
         routes = self.exposure.commands if is_command else self.exposure.queries
         name = routes[id].method.name
         return Refusal(Status.FORBIDDEN, f"{name} needs a caller who is logged in")
@@ -191,13 +185,20 @@ class Policy:
         """The refusal of a subscription; None if `audience_of` decides about each event."""
         if (actor_type, id) not in self.needs_key:
             return self._unexposed("event", id)
+        rule = self._readers_of(actor_type, id)
         is_refused = self.may_receive(principal, actor_type, id) is Verdict.REFUSED
-        if is_refused and not self._readers_of(actor_type, id).names_callers:
+        if is_refused and rule is Admits.UNDECLARED:
+            return self._unguarded(id)
+        if is_refused and not rule.names_callers:
             return Refusal(Status.FORBIDDEN, LOGIN_NEEDED)
         has_keys = not self.exposure.app.actor_types[actor_type].is_keyless
         if key is None and has_keys and self.needs_key[actor_type, id]:
             return Refusal(Status.FORBIDDEN, KEY_NEEDED)
         return None
+
+    def _unguarded(self, id: int) -> Refusal:
+        problem = f"{self.exposure.name_of(id)} has no guard in the active build of the app"
+        return Refusal(Status.FORBIDDEN, f"{problem}: release a build that gives it `allow=`.")
 
     def _unexposed(self, what: str, id: int) -> Refusal:
         problem = f"The app does not expose the {what} {self.exposure.name_of(id)}"
@@ -215,7 +216,7 @@ class Policy:
             return stored
         if rule in (Admits.LISTED, Admits.CURRENT):
             return stored or None
-        if stored == CURRENT_AUDIENCE or (rule is Admits.UNDECLARED and self.deny_by_default):
+        if stored == CURRENT_AUDIENCE or rule is Admits.UNDECLARED:
             return NOBODY
         if rule is Admits.OWNER:
             owner = str(self.exposure.app.decode_key(event.actor_type, event.key))

@@ -139,7 +139,7 @@ class ReaderChecks:
             (((guard, origin), callers),) = part.items()
             for caller in callers:
                 verdicts[guard, caller].doubtful.add(origin)
-        elif answer.is_outdated and not answer.undecided:  # A leader of 0.10.0 sets both.
+        elif answer.is_outdated:
             raise PolicyOutdated
         else:
             self._take_answer([*part], answer, verdicts)

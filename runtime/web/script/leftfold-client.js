@@ -38,7 +38,7 @@ const UPGRADE_REQUIRED = 426;           // the web server's answer to plain HTTP
 const UPGRADE_DROPPED = "the web server answers HTTP, but no WebSocket reaches it: " +
   "a proxy must pass on the headers Upgrade and Connection";
 const NEEDED_FEATURE = "event guards";  // a web server that lists it has all the others
-const SERVER_TOO_OLD = "the web server is too old for this script: upgrade it to leftfold 0.10.0 or later";
+const SERVER_TOO_OLD = "the web server is too old for this script: upgrade it to leftfold 0.11.0 or later";
 
 export class Client {
   schema = null;

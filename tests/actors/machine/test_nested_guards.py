@@ -17,7 +17,6 @@ from leftfold import (
 from leftfold.actors.protocol.rules import NESTED_CALLS_GUARDED
 from leftfold.actors.protocol.slot_layout import Status
 from leftfold.actors.system_messages.web_requests import TrackQuery
-from leftfold.tools.history.comparing.version_changes import version_changes
 
 
 @event
@@ -197,12 +196,6 @@ def test_only_a_guard_that_applies_by_default_names_the_way_to_skip_it():
         bob.card_by_context("a", True)
     with pytest.raises(Forbidden, match=r"Team\.leave here$"):
         fold.at(Team, "red", caller="eve").leave()
-
-
-def test_the_upgrade_check_lists_the_commands_that_may_be_refused():
-    listed = {finding.partition(" nests the query size")[0] for finding in version_changes(app, 15)}
-
-    assert {name for name in listed if name.startswith("Team")} == {"Team.compare", "Team.knock"}
 
 
 @pytest.mark.parametrize("strict", [True, False])

@@ -587,4 +587,4 @@ def test_a_client_that_lacks_a_feature_of_every_current_one_is_refused(features:
     connections.feed(number, struct.pack("<IHHQ", 16, lib.WIRE_PING, features, 0))
 
     assert connections.state(number) == CLOSING
-    assert b"leftfold 0.10.0: upgrade" in connections.take(number)
+    assert b"leftfold 0.11.0: upgrade" in connections.take(number)

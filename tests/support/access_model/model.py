@@ -146,13 +146,14 @@ class Rules:
             harmless.add("function")
         return harmless
 
-    def served_with(self, own, listed, default_allow):
+    def served_with(self, own, listed):
         """These rules at a web server with an App of its own. `web=True` counts only in both. What
         that App lists is exposed too, but to no kind of caller that its own rules refuse."""
         for_some = {name for name in listed if own.for_message(name) not in OPEN_RULES}
         for_all = {name for name in listed if self.for_message(name) in OPEN_RULES}
-        for_users = {name for name in listed if (own.for_message(name) or default_allow) == "users"}
-        added = listed - self.exposed - (for_some & for_all)
+        for_users = {name for name in listed if own.for_message(name) == "users"}
+        unguarded = {name for name in listed if self.for_message(name) is None}
+        added = listed - self.exposed - unguarded - (for_some & for_all)
         return evolve(
             self,
             needs_key=self.needs_key or ("Said" in added and own.needs_key),
@@ -203,7 +204,6 @@ class World:
     rules: dict[str, Rules]
     members: dict[Room, frozenset[str]]
     staff: frozenset[str]
-    default_allow: str
     is_short: bool = False
     """Whether only the users' reserve is left of a shared limit."""
     dissolved: tuple[Room, ...] = ()
@@ -222,7 +222,7 @@ class World:
 
     def _admits(self, rule, room, caller):
         if rule in OPEN_RULES:
-            return caller != GUEST or (rule or self.default_allow) == "anyone"
+            return caller != GUEST or rule != "users"
         return caller in self._listed(rule, room)
 
     def has_same_actor(self, other, room):
@@ -252,7 +252,7 @@ class World:
         return is_marked and not self.is_short
 
     def may_run(self, caller, room, method):
-        """Whether a replica runs it. `--default-allow` is an option of the web server alone."""
+        """Whether a replica runs it."""
         rules = self.rules[room.cls]
         checks = rules.for_method(method), rules.for_handler(method)
         return all(self._admits(rule or "anyone", room, caller) for rule in checks)

@@ -59,19 +59,17 @@ class Stage:
         self._releases = releases
         (self._served,) = rng.choices(("alias", "listing", "app"), (1, 2, 7))
         """The attribute that has the web server's App. The replicas run `app`."""
-        default_allow = rng.choice(("anyone", "users"))
-        in_force = [self._as_served(rules, default_allow) for rules in releases]
-        world = World(in_force[0], {}, frozenset(), default_allow)
+        in_force = [self._as_served(rules) for rules in releases]
+        world = World(in_force[0], {}, frozenset())
         self.judge = Judge(cluster, in_force, world)
         self._back_end = cluster.open_client()
 
-    def _as_served(self, release, default_allow):
+    def _as_served(self, release):
         if self._served == "app":
             return release
         listed = frozenset(apps.MESSAGES if self._served == "listing" else ())
         return {
-            cls: rules.served_with(self._releases[0][cls], listed, default_allow)
-            for cls, rules in release.items()
+            cls: rules.served_with(self._releases[0][cls], listed) for cls, rules in release.items()
         }
 
     def note(self, text):
@@ -137,7 +135,6 @@ class Stage:
             app_directory=build.directory,
             caller_of=logins.caller_function(),
             file_tokens=tuple(SHARED_TOKENS.values()) if logins.uses_cookies else (),
-            default_allow=self.judge.world.default_allow,
             trusted_proxies=logins.trusted_proxies,
             recheck_s=RECHECK_S,
             grace_s=GRACE_S,

@@ -7,7 +7,6 @@ from leftfold import DefinitionError, Folded, Forbidden, Rejected
 from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.actors.releases.predicting.access_changes import widenings_between
 from leftfold.testing import CommandFailed
-from leftfold.tools.history.comparing.version_changes import version_changes
 
 # ruff: noqa: F811 (tests take that fixture)
 
@@ -142,7 +141,6 @@ def test_none_as_the_receivers_fails_the_command(release):
     former.at(module.Account, "ann", caller="ann").pay()
 
     assert (len(fold.events), len(former.events)) == (0, 1)
-    assert "`to={}.get('bob')`" in "".join(version_changes(module.app, 15))
 
 
 NESTING = """
@@ -187,7 +185,6 @@ def test_a_clients_request_applies_the_guard_of_a_nested_query(release, paid, ca
         with pytest.raises(Forbidden, match=r"Account\.balance"):
             fold.ask(request(key), caller=caller)
     assert fold.at(module.Account, "bob", caller="bob").hello() == 1  # Its guard nests a query.
-    assert f"{name} nests the query balance" in "".join(version_changes(module.app, 15))
 
 
 def test_an_aggregate_can_skip_the_guard(release, paid):
@@ -195,7 +192,6 @@ def test_an_aggregate_can_skip_the_guard(release, paid):
     module = release(source(more=NESTING.format(call)))
 
     assert paid(module).query(module.peek("ann"), caller="eve") == 1
-    assert version_changes(module.app, 15) == []
     former = release(source(more=NESTING.format(NESTED[1]))).app
     widenings = "".join(widenings_between(former, module.app, Folded(former).machine.state))
     assert "no longer has the check `the guard of Account.balance`" in widenings

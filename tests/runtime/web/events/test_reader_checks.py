@@ -103,7 +103,7 @@ def test_a_reader_whose_audience_has_no_time_waits_and_delays_no_other(monkeypat
         patch.setattr(
             Folded,
             "ask_system",
-            lambda *args: evolve(ask(*args), is_outdated=True, undecided=(0,), obstacle="full"),
+            lambda *args: evolve(ask(*args), undecided=(0,), obstacle="full"),
         )
         asyncio.run(web.checks._answer_oldest())
 

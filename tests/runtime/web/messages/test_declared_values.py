@@ -17,6 +17,7 @@ from leftfold.actors.testing import slots_of
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.replica.config import ReplicaConfig
 from leftfold.runtime.web.access.policy import Policy
+from leftfold.runtime.web.access.principal import Principal
 from leftfold.runtime.web.config import WebConfig
 from leftfold.runtime.web.http.json_requests import Problem, message_of_body, message_of_parameters
 from leftfold.runtime.web.http.openapi import openapi
@@ -287,7 +288,7 @@ def announce(context: Context, to: list[str] | None) -> None:
 
 def test_the_event_of_an_old_builds_function_reaches_only_whom_it_names(release):
     with code_of_a_log(15):
-        module = release(OPEN.format(rule=', allow="anyone"'), options="deny_by_default=True")
+        module = release(OPEN.format(rule=', allow="anyone"'))
     fold = Folded(module.app)
     fold.at(module.Account, "a").say()
     fold.ask(module.announce(["ann"]))
@@ -300,6 +301,25 @@ def test_the_event_of_an_old_builds_function_reaches_only_whom_it_names(release)
         audience = Policy.of(Exposure(fold.app)).audience_of(event)
         receivers.append([name for name in (b"ann", b"bob") if may_receive(audience, name)])
     assert receivers == [[b"ann", b"bob"], [b"ann"], []]
+
+
+def test_pages_get_nothing_that_an_old_build_leaves_without_a_guard(release):
+    with code_of_a_log(15):
+        app = Folded(release(OPEN.format(rule="")).app).app
+    policy = Policy.of(Exposure(app))
+    ids = {".".join(names): route.message_id for names, route in policy.exposure.routes.items()}
+    events = policy.exposure.events.values()
+
+    for principal in Principal(""), Principal("ann"):
+        refusal = policy.check_call(principal, ids["Account.say"], is_command=True)
+        assert "has no guard" in refusal.reason and "allow=" in refusal.reason
+        is_refused = {
+            app.actor_types[actor].is_keyless: bool(
+                policy.check_subscription(principal, actor, event, b"a")
+            )
+            for actor, event in events
+        }
+        assert is_refused == {False: True, True: False}
 
 
 def test_folded_has_the_limits_of_a_replica(release, tmp_path):

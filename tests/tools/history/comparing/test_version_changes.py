@@ -1,9 +1,8 @@
-"""`upgrade --check` tells, in one run, all that the step to cluster version 16 would refuse or change."""
+"""`upgrade --check` tells, in one run, all that the step to a new cluster version would refuse or change."""
 
 import json
 import linecache
 import socket
-from textwrap import indent
 
 import pytest
 from attrs import evolve
@@ -12,16 +11,18 @@ from samples.releases import IMPORTS, release  # noqa: F401 (a fixture)
 from samples.upgraded_shop import NAME, record_of, write_sources
 from samples.written_log import WrittenLog
 
+from leftfold.actors.checks.notices.app_warnings import Place
+from leftfold.actors.checks.notices.refusals import Mistake
 from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST, OLDEST_LIVE
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.tools.history.comparing.agreement import Agreement
-from leftfold.tools.history.comparing.version_changes import version_changes
+from leftfold.tools.history.comparing.version_changes import SKIPPED_RELEASE, version_changes
 
 # ruff: noqa: F811 (tests take that fixture)
 
+FINDERS = f"{version_changes.__module__}.FINDERS"
 SOURCE = """
-TICK = timedelta(milliseconds=100)
-
 @effect
 class Refund(Effect[bool]): ...
 
@@ -37,88 +38,15 @@ class Account(Actor[str]):
 REFUND, DELETE = "self.context.start(Refund())", "self.context.delete()"
 
 
-def schedule(options):
-    return f"self.context.schedule(Account.expire(), {options})"
+def test_findings_are_listed_once_until_the_cluster_has_the_version(release, monkeypatch):
+    app = release(SOURCE.format(start="pass", expire="pass")).app
+    finding = Mistake("It changes", "Correct it", Place("bank.py", 3))
+    monkeypatch.setattr(FINDERS, (lambda app, code: [finding, finding],))
+    sentence = "It changes. Correct it (bank.py:3)."
 
-
-@pytest.mark.parametrize(
-    ("start", "expire", "finding"),
-    [
-        (
-            REFUND,
-            f"{DELETE}  # here",
-            "Account starts effects, and Account.expire deletes the actor when a timer",
-        ),
-        (REFUND, "pass", None),
-        ("pass", DELETE, None),
-        (schedule("every=TICK") + "  # here", "pass", "Account.start sets a schedule"),
-        (schedule("'* * * * * *'") + "  # here", "pass", "Account.start sets a schedule"),
-        (
-            schedule("every=timedelta(seconds=seconds)") + "  # here",
-            "pass",
-            "Account.start may set",
-        ),
-        (schedule("every=TICK, catch_up=False"), "pass", None),
-        (schedule("every=20 * TICK"), "pass", None),
-        (schedule("'* * * * *'"), "pass", None),
-        (schedule("f'0 0 {min(seconds, 28)} * *'"), "pass", None),
-        (schedule("f'*/{seconds} * * * * *'") + "  # here", "pass", "Account.start may set"),
-        (schedule("every=timedelta(days=seconds)"), "pass", None),
-        (schedule("every=seconds * timedelta(hours=1)"), "pass", None),
-        (schedule("every=seconds * TICK") + "  # here", "pass", "Account.start may set"),
-    ],
-)
-def test_the_source_shows_what_no_command_has_met(release, start, expire, finding):
-    check_finding(release(SOURCE.format(start=start, expire=expire)).app, finding)
-
-
-def test_an_app_that_limits_the_wait_for_timers_gets_no_warning_of_ticks(release):
-    source = SOURCE.format(start=schedule("every=TICK"), expire="pass")
-
-    check_finding(release(source, options="wait_for_timers_s=60").app, None)
-
-
-JOB = "self.context.for_each(Account.start(), then=Account.expire())"
-WEBHOOK = "self.context.start(Webhook('https://example.org', ''))"
-RESULT = "@on_result\ndef done(self, _: {}, result: {} | GaveUp) -> None:\n    {}"
-TIDY = "def tidy(self):\n    self.seen.sort()  # here\n@query\ndef first(self) -> None:\n    {}"
-
-
-@pytest.mark.parametrize(
-    ("start", "members", "finding"),
-    [
-        (JOB, "@timer  # here\ndef expire(self) -> None: ...", "Account.expire ends a job"),
-        (
-            JOB,
-            "@timer\ndef expire(self) -> None: self.note()\ndef note(self): self.context.job",
-            None,
-        ),
-        (REFUND, RESULT.format("Refund", "bool", "if result: ...  # here"), "Account.done tests"),
-        (REFUND, RESULT.format("Refund", "bool", "isinstance(result, bool) and result"), None),
-        (
-            "pass",
-            f"@command  # here\ndef call(self) -> None: {WEBHOOK}",
-            "Account.call starts a Webhook",
-        ),
-        (WEBHOOK, RESULT.format("Webhook", "object", "pass"), None),
-        ("pass", TIDY.format("self.tidy()"), "The query Account.first changes `seen`"),
-        ("pass", TIDY.format("self.seen.copy().sort()"), None),
-    ],
-)
-def test_the_source_shows_work_that_would_be_lost(release, start, members, finding):
-    source = SOURCE.partition("    @timer")[0].format(start=start)
-    members = indent(f"seen: list[int] = []\n{members}\n", "    ")
-    check_finding(release(f"from leftfold.webhook import Webhook\n{source}{members}").app, finding)
-
-
-def check_finding(app, finding):
-    assert version_changes(app, 16) == []
-    warnings = version_changes(app, 15)
-    assert len(warnings) == bool(finding)
-    for warning in warnings:
-        file, line = warning.rpartition("(")[2].removesuffix(").").split(":")
-        assert warning.startswith(finding)
-        assert linecache.getline(file, int(line)).endswith("# here\n")
+    assert version_changes(app, NEWEST) == []
+    assert version_changes(app, OLDEST_LIVE) == [sentence]
+    assert version_changes(app, OLDEST_LIVE - 1) == [SKIPPED_RELEASE, sentence]
 
 
 def test_a_side_goes_on_alone_once_the_other_has_ended():
@@ -164,7 +92,7 @@ def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_
     assert (done.returncode, report["verdict"]) == (1, "refused")
     lines = [linecache.getline(each["file"], each["line"]) for each in report["mistakes"]]
     assert [line.split()[0] for line in lines] == ["MAX:", "MIN:"]
-    assert any("Account.expire deletes" in warning for warning in report["warnings"])
+    assert SKIPPED_RELEASE in report["warnings"]
     failing = {each["source"]: each["count"] for each in report["answer_groups"] if each["source"]}
     ends = {
         linecache.getline(file, int(line)).split("; ")[-1].strip(): count
