@@ -1,12 +1,26 @@
-"""Opens a file that may be compressed with gzip, bzip2, xz or zstd. xopen tells which."""
+"""Opens a file that may be compressed with gzip, bzip2, xz or zstd.
 
-from typing import BinaryIO
+Its first bytes tell which. Its name does not, since logrotate may give any format the suffix `.gz`.
+"""
 
-from xopen import xopen  # pyright: ignore[reportUnknownVariableType]
+from collections.abc import Callable
+from compression import bz2, gzip, lzma, zstd
+from typing import Any, BinaryIO
+
+OPENERS: dict[bytes, Callable[..., Any]] = {
+    b"\x1f\x8b": gzip.open,
+    b"BZh": bz2.open,
+    b"\xfd7zXZ\x00": lzma.open,
+    b"\x28\xb5\x2f\xfd": zstd.open,
+}
+"""By the magic number of their format."""
 
 
 def decompressed(file: BinaryIO) -> BinaryIO:
     """The content of a file that is open at its start. The caller still has to close that file."""
-    # xopen would trust a name, but logrotate may give any format the suffix `.gz`.
-    nameless = open(file.fileno(), "rb", closefd=False)  # noqa: SIM115
-    return xopen(nameless, "rb", threads=0)  # With threads, it would start other programs.
+    reader = open(file.fileno(), "rb", closefd=False)  # noqa: SIM115
+    start = reader.peek()
+    for magic, opener in OPENERS.items():
+        if start.startswith(magic):
+            return opener(reader)
+    return reader

@@ -9,7 +9,6 @@ collects the data, and profile.html draws it.
 import json
 import os
 import platform
-import tempfile
 import time
 from pathlib import Path
 from typing import Annotated, Any
@@ -25,7 +24,7 @@ from ...runtime.replica.topology import CONSENSUS, GATEWAY, PROCESSES
 from ...shm import HistogramSnapshot
 from ..metrics.diagnosis import UNSEEN, diagnosis
 from ..metrics.durations import NOTICEABLE_NS, SLOW_NS
-from ..metrics.flame_graph import IDLE, MISSING, Flame, Flames, find
+from ..metrics.flame_graph import IDLE, Flame, sampled
 from ..metrics.handler_times import measure_logic
 from ..metrics.sample import END_TO_END, HOPS, Reading, Window, summarize, take_reading
 from ..replicas.find_cluster import find_cluster
@@ -35,6 +34,7 @@ PAGE = Path(__file__).with_name("parts") / "profile.html"
 PLACEHOLDER = '{"data": null}'
 """The text in the page that is replaced by the data."""
 STEPS = 80
+OMITTED = Flame(None, "Omitted because of --no-flames.")
 
 
 def profile(
@@ -56,7 +56,7 @@ def profile(
     output
         The file to write.
     no_flames
-        Omit the flame graphs. They come from py-spy, which uses some CPU time.
+        Omit the flame graphs. Sampling them uses some CPU time.
     """
     directory = find_cluster(directory).replica()
     first = take_reading(directory)
@@ -112,10 +112,8 @@ def observe(first: Reading, seconds: float, *, flames: bool) -> dict[str, Any]:
     """Observe a running replica for `seconds`, and return the data for the page."""
     status = first.status
     pids = {name: status["pids"][name] for name in PROCESSES}
-    with tempfile.TemporaryDirectory(prefix="leftfold-profile-") as scratch:
-        samplers = Flames.start(pids if flames else {}, seconds, Path(scratch))
+    with sampled(pids if flames else {}) as stacks:
         first, series, last = _watch(take_reading(first.directory), seconds)
-        stacks = samplers.collect()
     window = Window(first, last)
     return {
         "app": status.get("app"),
@@ -139,7 +137,7 @@ def observe(first: Reading, seconds: float, *, flames: bool) -> dict[str, Any]:
             for event in slow_events(last.status)
             if event not in slow_events(first.status)
         ],
-        "flames": {name: asdict(_flame(stacks, name, flames=flames)) for name in PROCESSES},
+        "flames": {name: asdict(stacks.get(name, OMITTED)) for name in PROCESSES},
     }
 
 
@@ -157,12 +155,6 @@ def _watch(first: Reading, seconds: float) -> tuple[Reading, Series, Reading]:
         series.add(Window(before, after), (after.at_ns - first.at_ns) / 1e9)
         before = after
     return first, series, before
-
-
-def _flame(stacks: dict[str, Flame], name: str, *, flames: bool) -> Flame:
-    if name in stacks:
-        return stacks[name]
-    return Flame(None, MISSING if flames and find() is None else "Omitted because of --no-flames.")
 
 
 def _process(window: Window, name: str) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The lines of a text file. xopen decompresses it, and the caller names its encoding.
+"""The lines of a text file, which may be compressed. The caller names its encoding.
 
 Unix, Windows and classic Mac line endings all work. Lines are read lazily, and none is kept.
 """

@@ -13,5 +13,5 @@ prometheus.py         the metrics in Prometheus's format
 backlogs.py           those of what waits or expires
 alerts.yml            Prometheus alert rules, explained in docs/operations/monitoring.md
 dashboard.json        a dashboard for Grafana
-flame_graph.py        the processes' stacks, sampled by py-spy
+flame_graph.py        the processes' sampled stacks
 """

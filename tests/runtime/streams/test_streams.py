@@ -10,7 +10,6 @@ import json
 import os
 import shutil
 import subprocess
-import sys
 import time
 from datetime import timedelta
 from importlib import import_module
@@ -37,7 +36,7 @@ from leftfold.tools.commands import streams as command
 from leftfold.tools.replicas.local_cluster import free_ports
 
 FEW = Limits(events_kept_max=5, events_kept_bytes_max=2_048, message_bytes_max=512)
-ZSTD = "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
+ZSTD = "compression.zstd"
 BROKERS = ("nats", "redis")
 
 

@@ -28,7 +28,6 @@ FOR_TESTS = (
     "mpmath",
     "colorama",
     "annotated-types",
-    "xopen",
 )
 
 

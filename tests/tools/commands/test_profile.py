@@ -3,23 +3,24 @@ for its flame graphs.
 """
 
 import json
+import os
 import re
 import shutil
 import subprocess
+import sys
 from html.parser import HTMLParser
 from pathlib import Path
 from typing import Any
 
 import pytest
-from processes.replica import replica
+from processes.replica import read_metric, replica, wait_until
 from test_top import LEDGER, under_load
 
 from leftfold.runtime.replica.topology import PROCESSES
-from leftfold.tools.benchmarks.load import frames_load as load
 from leftfold.tools.cli import call
 from leftfold.tools.commands.profile import page_of
 from leftfold.tools.metrics import flame_graph as flames
-from leftfold.tools.metrics.flame_graph import Flames, tree_of
+from leftfold.tools.metrics.flame_graph import Frame, sampled, tree_of
 
 CHROMIUM = shutil.which("chromium") or shutil.which("chromium-browser")
 OPTIONS = (
@@ -98,7 +99,7 @@ def test_the_page_of_a_replica_under_load_draws_everything_in_a_browser(
 
     output = capsys.readouterr()
     assert str(page) in output.out
-    assert code == 0 or "py-spy is not" in output.err  # It may be missing, or not allowed.
+    assert code == 0 or flames.FORBIDDEN in output.err
     assert elements.root.get("data-drawn") == "all"
     assert elements.count("waterfall", "g", "hop") == len(content["hops"]) == 6
     assert elements.count("percentiles", "path", "curve") == 4
@@ -121,7 +122,7 @@ def test_the_page_of_a_replica_under_load_draws_everything_in_a_browser(
         flame = content["flames"][name]
         assert (flame["tree"] is None) == bool(flame["reason"])
     if content["flames"]["logic"]["tree"] is None:
-        assert "py-spy" in elements.text["flames"]
+        assert "ptrace" in elements.text["flames"]
     else:
         assert "Machine.apply" in json.dumps(content["flames"]["logic"]["tree"]) or (
             "apply" in json.dumps(content["flames"]["logic"]["tree"])
@@ -141,55 +142,95 @@ def test_the_page_loads_nothing_external_and_escapes_its_data(tmp_path: Path) ->
     assert content_of(path) == {"app": "</script><script>alert(1)</script>"}
 
 
-@pytest.mark.sampled
-def test_without_py_spy_the_page_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(flames, "find", lambda: None)
-    monkeypatch.setattr("leftfold.tools.commands.profile.find", lambda: None)
+SLOW_APP = """
+from leftfold import Actor, App, command
+
+class Sieve(Actor[str]):
+    @command
+    def count(self) -> int:
+        total = 0
+        for number in range(300_000): total += number % 7
+        return total
+
+app = App(actors=[Sieve])
+"""
+CALLS = """
+import sys, leftfold, sieve
+with leftfold.BlockingClient.connect(sys.argv[1]) as client:
+    while True:
+        client.at(sieve.Sieve, "a").count()
+"""
+
+
+@pytest.mark.campaign
+def test_the_flame_graph_of_logic_shows_the_line_of_a_handler(tmp_path, capsys):
+    (tmp_path / "sieve.py").write_text(SLOW_APP)
     page = tmp_path / "report.html"
-    with replica(tmp_path / "replica", LEDGER) as running:
-        load.throughput("127.0.0.1", running.port, commands=1_000, sessions=2)
-        command = ["profile", str(running.directory), "--seconds", "1", "-o", str(page)]
-        assert (call([*command, "--no-flames"]), call(command)) == (0, 1)
-    elements = render(page, tmp_path / "chromium")
+    with replica(tmp_path / "replica", "sieve:app", app_directory=str(tmp_path)) as running:
+        command = [sys.executable, "-c", CALLS, f"127.0.0.1:{running.port}"]
+        with subprocess.Popen(command, cwd=tmp_path) as client:
+            try:
+                wait_until(lambda: read_metric(running.directory, "consensus", "commands"), "calls")
+                code = call(["profile", str(running.directory), "--seconds", "1", "-o", str(page)])
+            finally:
+                client.kill()
+    output = capsys.readouterr()
+    if flames.FORBIDDEN in output.err:
+        pytest.skip("ptrace is not allowed")
 
-    assert elements.root.get("data-drawn") == "all"
-    assert "py-spy is not installed" in elements.text["flames"]
-    assert elements.count("flames", "g", "frame") == 0
+    assert code == 0 and "Captured" not in output.out
+    assert "Sieve.count (sieve.py:8)" in json.dumps(content_of(page)["flames"]["logic"])
 
 
-def test_a_py_spy_permission_error_is_explained(tmp_path: Path) -> None:
-    refusing = tmp_path / "py-spy"
-    refusing.write_text(
-        "#!/bin/sh\necho 'Error: Permission Denied: Try running again' >&2\nexit 1\n"
-    )
-    refusing.chmod(0o755)
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(flames, "find", lambda: str(refusing))
-        graphs = Flames.start({"logic": 1}, 1, tmp_path).collect()
+def test_a_permission_error_is_explained(monkeypatch):
+    def refuse(*arguments, **options):
+        raise PermissionError
+
+    monkeypatch.setattr(flames.sampling, "SampleProfiler", refuse)
+    with sampled({"logic": os.getpid()}) as graphs:
+        pass
 
     assert graphs["logic"].tree is None
     assert "SYS_PTRACE" in graphs["logic"].reason
 
 
+def test_a_process_of_another_python_is_explained():
+    other = subprocess.Popen(["cat"], stdin=subprocess.PIPE)
+    with other, sampled({"logic": other.pid}) as graphs:
+        pass
+
+    assert graphs["logic"].reason == flames.FORBIDDEN or "same Python" in graphs["logic"].reason
+
+
 def test_one_frame_of_leftfold_stays_below_those_of_the_app() -> None:
-    own = ";".join(f"{name} ({flames.__file__}:1)" for name in ("run", "work", "apply"))
-    node = tree_of(f"{own};checkout (/srv/shop.py:7);dumps ({json.__file__}:2) 1")
+    own = (Frame(flames.__file__, 1, name) for name in ("run", "work", "apply"))
+    stack = (*own, Frame("/srv/shop.py", 7, "checkout"), Frame(json.__file__, 2, "dumps"))
+    node = tree_of({stack: 1})
 
     frames = []
     while node["children"]:
         (node,) = node["children"]
-        frames.append((node["name"].split()[0], node["owner"]))
-    assert frames == [("apply", "leftfold"), ("checkout", "app"), ("dumps", "library")]
+        frames.append((node["name"], node["owner"]))
+    assert frames == [
+        ("apply (flame_graph.py)", "leftfold"),
+        ("checkout (shop.py:7)", "app"),
+        ("dumps (__init__.py)", "library"),
+    ]
 
 
 def test_stacks_become_a_tree_whose_parts_add_up() -> None:
-    tree = tree_of("a;b;c 3\na;b 2\na;d 4\nnonsense\n\ne 1\n")
+    def children(node):
+        return [(child["name"][0], child["value"]) for child in node["children"]]
+
+    counts = {"abc": 3, "ab": 2, "ad": 4, "e": 1}
+    stacks = {names: tuple(Frame("/srv/shop.py", 1, name) for name in names) for names in counts}
+    tree = tree_of({stacks[names]: count for names, count in counts.items()})
 
     assert tree["value"] == 10
-    assert [(child["name"], child["value"]) for child in tree["children"]] == [("a", 9), ("e", 1)]
+    assert children(tree) == [("a", 9), ("e", 1)]
     a = tree["children"][0]
-    assert [(child["name"], child["value"]) for child in a["children"]] == [("b", 5), ("d", 4)]
-    assert a["children"][0]["children"][0]["value"] == 3
+    assert children(a) == [("b", 5), ("d", 4)]
+    assert children(a["children"][0]) == [("c", 3)]
 
 
 @pytest.mark.campaign

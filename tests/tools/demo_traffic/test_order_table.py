@@ -5,8 +5,7 @@ fix.
 import bz2
 import gzip
 import lzma
-import sys
-from importlib import import_module
+from compression import zstd
 from pathlib import Path
 
 import pytest
@@ -17,7 +16,6 @@ from leftfold.tools.demo_traffic.order_flow import Action, generate, write_csv
 from leftfold.tools.demo_traffic.order_table import COLUMNS_TEXT, EXAMPLE, parse_csv
 from leftfold.tools.input_files.text_file import TableError
 
-zstd = import_module("compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd")
 HEADER = "time_ns,symbol,order_id,action,side,price,quantity"
 SAVED = f"""\
 {HEADER}

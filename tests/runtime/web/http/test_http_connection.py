@@ -4,11 +4,10 @@ import asyncio
 import contextvars
 import gc
 import gzip
-import importlib
 import random
-import sys
 import time
 import weakref
+from compression import zstd
 from contextlib import ExitStack, closing
 from functools import partial
 from http import HTTPStatus
@@ -23,10 +22,6 @@ from leftfold.runtime.web.http.http_connection import HttpConnection, HttpServer
 from leftfold.runtime.web.http.json_requests import body_of
 from leftfold.runtime.web.http.proxies import TrustedProxies
 from leftfold.runtime.web.wire.http_messages import Problem, Response
-
-zstd = importlib.import_module(
-    "compression.zstd" if sys.version_info >= (3, 14) else "backports.zstd"
-)
 
 CHUNKED = "Transfer-Encoding: chunked"
 HTTP2_OFFER = "Connection: Upgrade, HTTP2-Settings", "Upgrade: h2c", "HTTP2-Settings: AAMAAABk"
