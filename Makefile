@@ -11,6 +11,8 @@ TESTS :=
 WORKERS ?= $(shell expr 2 '*' $$(nproc))
 # Without cached bytecode, every process that a test starts would compile leftfold again.
 unexport PYTHONDONTWRITEBYTECODE
+IS_SUPPORTED := import sys, sysconfig; sys.exit(sys.version_info < (3, 15) or bool(sysconfig.get_config_var("Py_GIL_DISABLED")))
+GET_PYTHON := leftfold needs Python 3.15 with the GIL: get it with 'uv python install 3.15' or from python.org, remove any older $(VENV), and run make with PYTHON=python3.15.
 HEADERS := $(addprefix -I,$(sort $(dir $(shell find shm runtime actors -name '*.h'))))
 
 .PHONY: build
@@ -20,7 +22,7 @@ build: $(VENV)/.built
 $(VENV)/.installed: pyproject.toml shm/build_extensions.py $(shell find shm runtime actors -name '*.[ch]')
 	@test "$$(uname)" = Linux || { echo "Developing leftfold needs Linux: elsewhere, build the image of tools/deployment/Containerfile." >&2; exit 1; }
 	@command -v cc >/dev/null || { echo "leftfold needs a C compiler: apt install gcc (or clang)." >&2; exit 1; }
-	@test -x $(BIN)/python || $(PYTHON) -c 'import sys, sysconfig; sys.exit(None if sys.version_info >= (3, 11) and not sysconfig.get_config_var("Py_GIL_DISABLED") else "leftfold needs Python 3.11 or later, and not a free-threaded build: run make with PYTHON=path/to/python.")'
+	@$(if $(wildcard $(BIN)/python),$(BIN)/python,$(PYTHON)) -c '$(IS_SUPPORTED)' || { echo "$(GET_PYTHON)" >&2; exit 1; }
 	@echo "Building leftfold in $(VENV), which takes up to a minute."
 	@test -x $(BIN)/python || $(PYTHON) -m venv $(VENV)
 	@$(PIP) --no-compile --editable .
@@ -28,7 +30,6 @@ $(VENV)/.installed: pyproject.toml shm/build_extensions.py $(shell find shm runt
 
 $(VENV)/.dev: pyproject.toml | $(VENV)/.installed
 	@echo "Installing the packages for development."
-	@$(PIP) 'pip>=25.1'
 	@$(PIP) --no-compile --group dev
 	@for group in lua age faster-fifo iceoryx2; do \
 		$(PIP) --no-compile --only-binary=:all: --group $$group 2>/dev/null || \
@@ -41,6 +42,7 @@ $(VENV)/.built: $(VENV)/.installed $(VENV)/.dev
 
 .PHONY: wheel
 wheel:
+	@$(PYTHON) -c '$(IS_SUPPORTED)' || { echo "$(GET_PYTHON)" >&2; exit 1; }
 	$(PYTHON) -m tools.deployment.wheels $(DIST)
 
 # Caches the bytecode. Otherwise all workers would compile the same tests and libraries at once.
@@ -56,10 +58,6 @@ bytecode: build $(VENV)/.compiled
 .PHONY: test
 test: bytecode
 	$(BIN)/pytest -p run_report -n $(WORKERS) --dist worksteal -q $(TESTS)
-
-.PHONY: pythons
-pythons:
-	$(PYTHON) -m tools.deployment.pythons
 
 .PHONY: check
 check: build
@@ -98,8 +96,10 @@ long: bytecode
 	@$(PIP) --no-compile --group frameworks
 	$(BIN)/pytest -p run_report -p long_run -m long -n $(WORKERS) --dist loadgroup --no-loadscope-reorder \
 		-v --tb=short -rsfE --durations=50 $(TESTS)
+	$(if $(TESTS),,$(MAKE) sanitize SANITIZE=--mutations)
 
-# SANITIZE=--short runs the part that CI runs, and SANITIZE=PATH only those tests.
+# SANITIZE=--short runs the part that CI runs, SANITIZE=--mutations only the fuzzers' targets, and
+# SANITIZE=PATH only those tests.
 .PHONY: sanitize
 sanitize: build
 	PYTHONPATH=tests/support $(BIN)/python -m sanitized $(SANITIZE)
@@ -107,7 +107,8 @@ sanitize: build
 # FUZZ="resp --seconds 600" chooses fuzzers, and the CPU time of each.
 .PHONY: fuzz
 fuzz: build
-	@$(PIP) --group fuzz
+	@$(PIP) --only-binary=:all: --group fuzz 2>/dev/null || \
+		{ echo "The fuzzers need atheris, which has no build for this Python yet. Meanwhile, run: make sanitize SANITIZE=--mutations" >&2; exit 1; }
 	PYTHONPATH=tests/support $(BIN)/python -m fuzzers $(FUZZ)
 
 .PHONY: bench

@@ -8,8 +8,8 @@ a header between `#ifndef CFFI_CDEF` and its `#endif`. Generated C goes to the b
 into the source tree.
 
 For macOS and Windows, only the portable extension is built. A wheel is for the platform that
-`--plat-name` names, if that is given; the caller then provides the cross compiler. A wheel has no
-debug information unless CFLAGS asks for it; an editable installation has.
+`--plat-name` names, if that is given; the caller then provides the cross compiler and the modules'
+suffix. A wheel has no debug information unless CFLAGS asks for it; an editable installation has.
 """
 
 import os
@@ -131,12 +131,6 @@ class build_ext(setuptools_build_ext.build_ext):
             for ext in self.extensions:
                 ext.extra_compile_args.append("-g0")
         super().run()
-
-    def get_ext_filename(self, fullname: str) -> str:
-        """setuptools would choose the suffix of the system that builds."""
-        if self.is_for("win"):
-            return os.path.join(*fullname.split(".")) + ".pyd"
-        return super().get_ext_filename(fullname)
 
     def build_extensions(self) -> None:
         """Compile all extension modules, if there are a compiler and headers."""

@@ -19,7 +19,6 @@ from paths import DATA, SUPPORT
 from processes.turns import CLUSTER_TURNS, LOCK_VARIABLE, in_starting_order, starts_a_cluster
 
 from leftfold.actors import App  # noqa: F401 - or a test might be the first to import it, and unload it
-from leftfold.actors._native import PYTHON_MINOR_MIN
 from leftfold.actors.codec import set_order
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY, EntryRules
 from leftfold.runtime.start_time import shorten_start
@@ -27,8 +26,7 @@ from leftfold.runtime.trackers.outlets import muted_outlets
 
 TEST_APPS = {file.stem for file in (SUPPORT / "apps").glob("*.py")}
 MAY_SKIP_ON_CI = {
-    "test_a_rolling_restart_to_another_python_quarantines_nothing": "needs a second Python",
-    "test_the_check_under_another_python_finds_an_error_that_it_words_differently": "the same",
+    "test_the_check_on_this_python_finds_an_error_that_it_words_differently": "the same",
     "test_no_acknowledged_command_is_lost_in_a_power_cut": "needs loop devices and permission to mount",
     "test_a_write_that_was_only_in_the_page_cache_is_synced_before_its_answer": "the same, and strace",
     "test_a_failed_sync_stops_the_replica_and_loses_no_acknowledged_command": "needs permission to trace",
@@ -64,10 +62,10 @@ MAY_SKIP_ON_CI = {
     "test_a_web_server_a_replacement_and_quorum_loss": "the same",
     "test_all_machines_get_new_addresses": "the same",
     "test_jspurefix_logs_on_and_trades": "needs the npm registry",
-    "test_a_react_app_is_checked_built_and_run": "needs the npm registry, and Node.js 18",
+    "test_a_react_app_is_checked_built_and_run": "needs the npm registry",
     "test_the_react_project_passes_its_tests_and_its_type_check": "the same",
     "test_the_react_page_survives_every_failure": "the same",
-    "test_a_monitoring_callback_may_read_the_clock": "needs Python 3.12; CI runs it on the newest",
+    "test_rolling_restarts_to_this_python_and_this_code_fail_no_request": "needs Python 3.11",
     "test_alerts_fire_when_they_should": "needs promtool, whose package would start a server",
     "test_the_manuals_config_is_valid": "the same",
     "test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later": "needs permission to mount",
@@ -223,8 +221,8 @@ def pytest_runtest_makereport(
     report = yield
     name = item.name.partition("[")[0]
     skipped = report.skipped and not hasattr(report, "wasxfail")
-    # Every package has a wheel for the oldest Python, so there the skip would hide a failed install.
-    lacks_wheel = sys.version_info.minor > PYTHON_MINOR_MIN and missing_modules(item)
+    # The other optional packages have wheels, so there a skip would hide a failed install.
+    lacks_wheel = missing_modules(item) == ["faster_fifo"]
     # The outside data is not in the repository, so a public forge does not have it.
     lacks_data = skipped and "LEFTFOLD_DATA" in str(report.longrepr) and not DATA.exists()
     may_skip = name in MAY_SKIP_ON_CI or lacks_wheel or lacks_data

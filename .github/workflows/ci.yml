@@ -14,16 +14,19 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        stages: [checks cross, sanitizers, newest, suite]
+        stages: [checks cross, sanitizers, suite]
     runs-on: ubuntu-24.04
     # Debian has every program that the tests use. --init collects the orphans of killed replicas.
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --init --shm-size=2g
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - run: git config --global --add safe.directory "$PWD"
       - run: .ci/run ${{ matrix.stages }}

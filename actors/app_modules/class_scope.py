@@ -1,8 +1,7 @@
-"""Reads the annotations of classes and methods alike on every version of Python.
+"""Reads the annotations of classes and methods.
 
-Up to Python 3.13, an annotation is evaluated where it stands, unless it is a string. From 3.14 on, it
-is evaluated on demand, in the finished class. It may then name a class that is defined later, but a
-member hides the type of the same name, as the method does here:
+An annotation is evaluated on demand, in the finished class. It may name a class that is defined
+later, but a member hides the type of the same name, as the method does here:
 
     class Shop(Actor[str]):
         offers: list[str] = []
@@ -20,9 +19,6 @@ import typing
 from collections.abc import Callable, Mapping
 from types import ModuleType
 from typing import Any, ForwardRef, cast, get_origin
-
-PLACEHOLDER: Any = getattr(types, "LazyImportType", None)
-"""The type of a lazily imported name, from Python 3.15 on."""
 
 
 def own_annotations(cls: type) -> dict[str, Any]:
@@ -86,7 +82,7 @@ def hiding_members(members: Mapping[str, Any], module: Mapping[str, Any]) -> set
 
 def _may_be_type(value: object) -> bool:
     kind = type(value)
-    is_special = kind is PLACEHOLDER or kind.__module__ == "typing"
+    is_special = kind is types.LazyImportType or kind.__module__ == "typing"
     return is_special or issubclass(kind, type | ModuleType) or get_origin(value) is not None
 
 

@@ -1,4 +1,4 @@
-"""Carries out the lazy imports of Python 3.15 that an application's definition depends on.
+"""Carries out the lazy imports that an application's definition depends on.
 
 Until it is first used, a lazily imported name holds a placeholder. But events, functions and
 invariants are found among a module's globals, and every replica must find the same ones, whatever it
@@ -16,7 +16,6 @@ from typing import Any, cast
 from ..errors import DefinitionError
 from ..protocol.file_paths import is_installed
 from ..protocol.rules import Definitions
-from .class_scope import PLACEHOLDER
 from .own_packages import is_declared_own
 
 OWN = __name__.partition(".")[0]
@@ -25,8 +24,6 @@ OWN = __name__.partition(".")[0]
 def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
     """Import what these modules lazily import from the application, and so on from there. A name
     that cannot be imported yet stays lazy."""
-    if PLACEHOLDER is None:
-        return
     waiting = list(namespaces)
     packages = {_top(namespace.get("__name__")) for namespace in waiting}
     seen = set(map(id, waiting))
@@ -35,7 +32,7 @@ def import_own_modules(namespaces: Iterable[dict[str, Any]]) -> None:
         for name, value in list(namespace.items()):
             kind: Any = type(cast(object, value))  # `isinstance` would run the code of a proxy.
             modules: list[Any]
-            if kind is PLACEHOLDER:
+            if kind is types.LazyImportType:
                 modules = [_target(value), _target(value).rpartition(".")[0]]
                 if not is_own_module(modules[0], packages):
                     continue
@@ -58,9 +55,9 @@ def import_libraries(namespace: dict[str, Any], names: Iterable[str]) -> None:
     """Import those of these names that come from libraries. Unlike the application's modules, they
     cannot depend on a class that is still being defined. A library that is missing stays lazy."""
     packages = {_top(namespace.get("__name__"))}
-    for name in names if PLACEHOLDER is not None else ():
+    for name in names:
         value: Any = namespace.get(name)
-        if type(value) is PLACEHOLDER and not is_own_module(_target(value), packages):
+        if type(value) is types.LazyImportType and not is_own_module(_target(value), packages):
             with suppress(ImportError):
                 namespace[name] = value.resolve()
 
@@ -69,10 +66,10 @@ def values_named(namespace: dict[str, Any], names: list[str], where: str) -> lis
     """The values that these names have in a module, imported if they are lazy. `where` is the code
     that names them, for the error message."""
     module = namespace.get("__name__")
-    for name in names if PLACEHOLDER is not None else ():
+    for name in names:
         value: Any = namespace.get(name)
         try:
-            if type(value) is PLACEHOLDER:
+            if type(value) is types.LazyImportType:
                 namespace[name] = value.resolve()
             elif value is None and f"{module}.{name}" in vars(sys)["lazy_modules"]:
                 getattr(sys.modules.get(str(module)), name, None)  # `lazy import package.name`

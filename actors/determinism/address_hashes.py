@@ -12,7 +12,6 @@ from .. import _native
 from ..checks.notices.app_warnings import running_line
 from ..codec.records import field_names, is_record
 from ..codec.set_order import in_order
-from .python_versions import RUNNING
 
 
 class ReversedSets:
@@ -55,7 +54,7 @@ def _first_hashed_by_address(values: Iterable[Any]) -> str:
     for value in values:
         cls = cast(type[Any], type(value))
         if value is None:
-            kind = "None" if RUNNING < 12 else ""
+            kind = ""
         elif cls.__hash__ is object.__hash__:
             kind = f"a {cls.__name__} object"
         elif is_record(cls):

@@ -7,11 +7,10 @@ entries keep the results of the Python that wrote them. Versions are minor numbe
 import sys
 
 from .. import _native
-from .._native import PYTHON_MINOR_MAX, PYTHON_MINOR_MIN
+from .._native import PYTHON_MINOR
 from ..protocol.rules import Rules
 
 RUNNING = sys.version_info.minor
-SUPPORTED = f"3.{PYTHON_MINOR_MIN} to 3.{PYTHON_MINOR_MAX}"
 READS_SET_TABLES = 13
 """From this version on, CPython makes a list of a set without its iterator."""
 
@@ -31,15 +30,15 @@ def call_mode(rules: Rules, writer: int | None) -> int:
     else:
         writer = writer or RUNNING
         wanted, sets = sum_of(writer), _native.TABLE_ORDER if writer >= READS_SET_TABLES else 0
-    is_built_in = wanted == sum_of(RUNNING) and RUNNING <= PYTHON_MINOR_MAX
+    is_built_in = wanted == sum_of(RUNNING) and RUNNING <= PYTHON_MINOR
     return sets | (0 if is_built_in else wanted)
 
 
 def untested() -> str:
-    """A warning if this Python is newer than any that leftfold was tested on; otherwise empty."""
-    if RUNNING <= PYTHON_MINOR_MAX:
+    """A warning if this Python is newer than the one that leftfold was tested on; otherwise empty."""
+    if RUNNING <= PYTHON_MINOR:
         return ""
     return (
-        f"Python 3.{RUNNING} is newer than those that this release of leftfold was tested on "
-        f"({SUPPORTED}), and may compute different results: use one of those, or upgrade leftfold."
+        f"Python 3.{RUNNING} is newer than the one that this release of leftfold was tested on "
+        f"(3.{PYTHON_MINOR}), and may compute different results: use that one, or upgrade leftfold."
     )

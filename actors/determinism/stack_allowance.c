@@ -2,7 +2,7 @@
  * handlers from different depths. So the limit is moved while handlers run: once for an entry or a batch of queries,
  * and again wherever Python code of ours comes between that and the handler.
  *
- * The stable ABI can set the limit, but does not tell the depth. That is read from the thread's state, where the number
+ * The public API can set the limit, but does not tell the depth. That is read from the thread's state, where the number
  * of remaining calls precedes the limit. The pair is found by changing the limit, and is never written directly.
  */
 #include "stack_allowance.h"

@@ -1,4 +1,4 @@
-"""The aliases that a `type` statement makes, from Python 3.12 on, and what they stand for."""
+"""The aliases that a `type` statement makes, and what they stand for."""
 
 import sys
 import typing

@@ -119,10 +119,7 @@ class Hook:
 
     def values(self, instance: object) -> dict[str, Any]:
         """The fields of an instance."""
-        values: dict[str, Any] = {}
-        for name in self.names:  # On Python 3.11, a comprehension would cost a call.
-            values[name] = getattr(instance, name, UNSET)
-        return values
+        return {name: getattr(instance, name, UNSET) for name in self.names}
 
     def run(self, instance: object, is_kept: Callable[[str], bool]) -> dict[str, Any]:
         """Run it, and undo its initialization of the fields that are to be kept. Returns the former

@@ -3,8 +3,8 @@
 
 int refuse_python(const char *reason)
 {
-    PyErr_Format(PyExc_RuntimeError, "leftfold cannot run on this Python (3.%d): %s. Use CPython 3.%d to 3.%d.", python_minor(),
-                 reason, PYTHON_MINOR_MIN, PYTHON_MINOR_MAX);
+    PyErr_Format(PyExc_RuntimeError, "leftfold cannot run on this Python (3.%d): %s. Use CPython 3.%d.", PY_MINOR_VERSION, reason,
+                 PYTHON_MINOR);
     return 0;
 }
 
@@ -64,9 +64,8 @@ static PyObject *refuse_for_python(PyObject *module, PyObject *reason)
 int add_python_versions(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"refuse_python", refuse_for_python, METH_O, "(reason): raise the RuntimeError that names the supported versions."},
+        {"refuse_python", refuse_for_python, METH_O, "(reason): raise the RuntimeError that names the supported version."},
         {NULL, NULL, 0, NULL},
     };
-    return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, PYTHON_MINOR_MIN) == 0 &&
-           PyModule_AddIntMacro(module, PYTHON_MINOR_MAX) == 0;
+    return PyModule_AddFunctions(module, functions) == 0 && PyModule_AddIntMacro(module, PYTHON_MINOR) == 0;
 }

@@ -1,6 +1,6 @@
 /* The private layouts of CPython on which this module relies; ARCHITECTURE.md lists what it does with them.
  *
- * The stable ABI can read most of these fields, and can write none. Code that uses one calls `require_known_layouts`
+ * The public API can read most of these fields, and can write none. Code that uses one calls `require_known_layouts`
  * first, unless an earlier step has.
  */
 #pragma once
@@ -8,10 +8,8 @@
 
 #include <structmember.h>
 
-/* The minor versions of Python 3 on which the test suite has passed. */
-enum { PYTHON_MINOR_MIN = 11, PYTHON_MINOR_MAX = 15 };
-
-static inline int python_minor(void) { return (int)(Py_Version >> 16 & 0xff); }
+/* The minor version of Python 3 on which the test suite has passed. */
+enum { PYTHON_MINOR = 15 };
 
 struct function_object {
     PyObject_HEAD
@@ -82,8 +80,8 @@ static inline struct type_object *layout_of(PyTypeObject *type)
     return hidden;
 }
 
-/* Compare these layouts with what the stable ABI reports. 0 with RuntimeError: this Python differs. */
+/* Compare these layouts with what the public API reports. 0 with RuntimeError: this Python differs. */
 int require_known_layouts(void);
-/* Raise the RuntimeError that names the supported versions, and return 0. */
+/* Raise the RuntimeError that names the supported version, and return 0. */
 int refuse_python(const char *reason);
 int add_python_versions(PyObject *module);

@@ -5,6 +5,7 @@
 #include "operating_system.h"
 
 #define WIN32_LEAN_AND_MEAN
+#include <stdint.h>
 #include <windows.h>
 
 int fill_randomly(void *destination, size_t bytes)

@@ -106,7 +106,7 @@ def _refuse_attribute(self: Any, name: str, _value: object) -> None:
 
 
 class DefaultDict(defaultdict[Any, Any]):
-    """From Python 3.13 on, the original `__missing__` may write to the dict directly."""
+    """The original `__missing__` may write to the dict directly."""
 
     __setattr__ = _refuse_attribute
 

@@ -37,7 +37,7 @@ class ClusterPosition(tuple[int, int, int]):
         return position_in(bytes.fromhex(match[1]), (index, ordinal, number))
 
     def __hash__(self) -> int:
-        # From Python 3.14 on a tuple caches its hash, and in one that C allocates the cache is 0.
+        # A tuple caches its hash, and in one that C allocates the cache is 0.
         return hash((*self,))
 
     def __reduce__(self) -> tuple[object, ...]:

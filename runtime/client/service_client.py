@@ -59,8 +59,7 @@ def _ignore_report(level: str, message: str) -> None:
 
 
 def _raise_if_cancelled() -> None:
-    """Before Python 3.12, `wait_for` swallows a cancellation that comes together with its result. The
-    streams' libraries use it, and the process would then ignore SIGTERM."""
+    """If a stream's library swallowed a cancellation, the process would ignore SIGTERM."""
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError

@@ -9,21 +9,29 @@ testing.py, fix.py, webhook.py and sql.py are the other public modules.
 
 import sys
 from importlib import import_module
+from types import FrameType
 
 from .names import SOURCE_MODULES, names_of
 
 __all__ = [*names_of("leftfold")]  # noqa: PLE0604  # pyright: ignore[reportUnsupportedDunderAll]
 
 
+def _is_marked_lazy(frame: FrameType) -> bool:
+    """Whether the import that this frame runs has `lazy`, which sets its argument's lowest bit."""
+    return bool(frame.f_code.co_code[frame.f_lasti + 1] & 1)
+
+
 def _import_own_modules_eagerly() -> None:
     """Under `-X lazy_imports=all`, a submodule such as `effect` would replace the function of that
-    name in its package, and the rest of leftfold would be imported in the middle of a command."""
-    if sys.version_info >= (3, 15) and sys.get_lazy_imports() == "all":
+    name in its package, and the rest of leftfold would be imported in the middle of a command. Only
+    the imports that leftfold itself marks as lazy stay so."""
+    if sys.get_lazy_imports() == "all":
         previous = sys.get_lazy_imports_filter()
 
-        def may_be_lazy(importer: str, *imported: object) -> bool:
-            is_own = str(importer).partition(".")[0] == __name__
-            return not is_own and (previous is None or previous(importer, *imported))
+        def may_be_lazy(importer: str | None, name: str, names: tuple[str, ...] | None) -> bool:
+            if str(importer).partition(".")[0] == __name__:
+                return _is_marked_lazy(sys._getframe(1))  # pyright: ignore[reportPrivateUsage]
+            return previous is None or previous(importer, name, names)
 
         sys.set_lazy_imports_filter(may_be_lazy)
 

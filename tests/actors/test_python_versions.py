@@ -194,7 +194,7 @@ def test_each_term_has_its_own_writer():
 
 
 def test_a_term_that_names_no_python_gets_the_running_one_and_not_that_of_the_build():
-    other = "3.11" if python_versions.RUNNING > 11 else "3.14"
+    other = "3.11"
     sources = SourceArchive("shop:app", extras=Extras(libraries={"Python": other})).pack()
     own = written_by(python_versions.RUNNING, rules=6).at(Room, "a").total()
     fold = Folded(app, rules=6)
@@ -218,7 +218,7 @@ def test_after_a_restore_a_sole_writer_is_in_the_header_or_else_among_the_librar
 def test_a_module_that_a_handler_imports_gets_the_sum_of_any_other_import(tmp_path, monkeypatch):
     (tmp_path / "late_total.py").write_text("TOTAL = sum([0.1, 0.2, 0.3])")
     monkeypatch.syspath_prepend(tmp_path)
-    other = 11 if python_versions.RUNNING > 11 else 14
+    other = 11
     assert written_by(other, 6).at(Room, "a").import_total("late_total") == sum([0.1, 0.2, 0.3])
 
 
@@ -248,7 +248,6 @@ def test_our_sum_for_this_python_equals_the_built_in_one():
         assert outcome(functools.partial(_native.create_in_mode, mode, call)) == outcome(call), call
 
 
-@pytest.mark.skipif(sys.version_info < (3, 12), reason="sys.monitoring is new in Python 3.12")
 @pytest.mark.parametrize("parameters", ["code, offset", "*details"])
 def test_a_monitoring_callback_may_read_the_clock(parameters):
     fold, monitoring, times = Folded(app), sys.monitoring, []
@@ -281,12 +280,12 @@ def test_each_check_fails_where_its_patch_has_no_effect(name, monkeypatch, unche
     monkeypatch.setattr(_native, "create_in_mode", lambda mode, call: call())
     monkeypatch.setattr(_native, "trial_rollback", lambda value, call, _: call())
     monkeypatch.setattr(_native, "set_by_position", lambda cls, names: None)
-    with pytest.raises(RuntimeError, match=r"cannot run on this Python.*Use CPython 3.11 to 3.15"):
+    with pytest.raises(RuntimeError, match=r"cannot run on this Python.*Use CPython 3.15"):
         Folded(App(actors=[Player]))
 
 
 def test_only_a_newer_python_is_reported_as_untested(monkeypatch):
-    monkeypatch.setattr(python_versions, "RUNNING", _native.PYTHON_MINOR_MAX)
+    monkeypatch.setattr(python_versions, "RUNNING", _native.PYTHON_MINOR)
     assert not python_versions.untested()
     monkeypatch.setattr(python_versions, "RUNNING", 99)
     assert "Python 3.99 is newer" in python_versions.untested()

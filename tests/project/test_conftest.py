@@ -44,29 +44,19 @@ def collected(nodeid, sampled):
 
 def test_the_first_case_can_be_exempt_from_the_sample(monkeypatch):
     monkeypatch.setattr(commit_sample, "SEED", None)
-    monkeypatch.setattr(commit_sample, "IS_SECOND_PYTHON", False)
     mark = pytest.mark.sampled(but_first=True)
     cases = [collected(f"a.py::test[{number}]", mark) for number in range(3)]
 
     assert [*map(commit_sample.is_left_out, cases)] == [False, True, True]
 
 
-@pytest.mark.parametrize(
-    ("path", "is_sampled", "is_second_python", "runs"),
-    [
-        ("tests/actors/test_app.py", False, False, "always"),
-        ("tests/actors/test_app.py", True, False, "sometimes"),
-        ("tests/actors/test_app.py", False, True, "sometimes"),
-        ("tests/actors/test_python_versions.py", False, True, "always"),
-    ],
-)
-def test_which_tests_depend_on_the_commit(path, is_sampled, is_second_python, runs, monkeypatch):
+@pytest.mark.parametrize(("is_sampled", "runs"), [(False, "always"), (True, "sometimes")])
+def test_which_tests_depend_on_the_commit(is_sampled, runs, monkeypatch):
     def is_left_out(seed):
         monkeypatch.setattr(commit_sample, "SEED", seed)
         return commit_sample.is_left_out(item)
 
-    item = collected(f"{path}::test", pytest.mark.sampled if is_sampled else None)
-    monkeypatch.setattr(commit_sample, "IS_SECOND_PYTHON", is_second_python)
+    item = collected("a.py::test", pytest.mark.sampled if is_sampled else None)
 
     outcomes = {is_left_out(str(commit)) for commit in range(200)}
     assert outcomes == {"always": {False}, "sometimes": {False, True}}[runs]

@@ -16,7 +16,7 @@ MYPY = (
 )
 PYRIGHT = (
     '{{"include": ["{samples}"], "extraPaths": ["{root}/tools/typing"], '
-    '"typeCheckingMode": "strict", "pythonVersion": "3.11", '
+    '"typeCheckingMode": "strict", "pythonVersion": "3.15", '
     '"enableTypeIgnoreComments": false, "reportUnnecessaryTypeIgnoreComment": "error"}}'
 )
 

@@ -2,13 +2,19 @@
 error says why."""
 
 import json
+import os
 import re
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
+from zipfile import ZipFile
 
 import pytest
 from paths import ROOT
+
+from leftfold.actors._native import PYTHON_MINOR
+from leftfold.tools.deployment import cross, wheels
 
 FOLDERS = ("actors", "raft", "runtime", "shm", "tools")
 SHIPPED = (
@@ -97,19 +103,55 @@ def test_an_unsupported_system_gets_a_one_line_error(
     assert "tools/deployment/Containerfile" in message
 
 
-@pytest.mark.sampled
-def test_a_wheel_is_not_tagged_for_an_older_python_than_its_builder(tmp_path: Path) -> None:
-    later = """
-wheel = distribution.get_command_obj("bdist_wheel")
-from types import SimpleNamespace
-wheel.finalize_options.__globals__["sys"] = SimpleNamespace(version_info=SimpleNamespace(minor=13), exit=sys.exit)
-wheel.ensure_finalized()
-sys.exit(wheel.py_limited_api)
+MODULE_NAME = """
+command = distribution.get_command_obj("build_ext")
+command.ensure_finalized()
+sys.exit(command.get_ext_filename("leftfold.actors._native"))
 """
-    command = [sys.executable, "-W", "ignore", "-c", BUILD_SCRIPT, later, tmp_path]
-    result = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
 
-    assert result.stderr == "cp313\n"
+
+@pytest.mark.campaign
+@pytest.mark.parametrize(
+    ("target", "name"),
+    [
+        (cross.LINUX_ARM, "_native.cpython-315-aarch64-linux-gnu.so"),
+        (cross.MACOS_ARM, "_native.cpython-315-darwin.so"),
+        (cross.WINDOWS, "_native.cp315-win_amd64.pyd"),
+    ],
+)
+def test_a_cross_built_module_has_the_name_that_its_platform_imports(
+    target, name, tmp_path, monkeypatch
+):
+    monkeypatch.setattr(cross, "compiler", lambda *_: ["cc"])
+    variables = os.environ | cross.build_variables(target, tmp_path, tmp_path)
+    command = [sys.executable, "-W", "ignore", "-c", BUILD_SCRIPT, MODULE_NAME, tmp_path]
+    result = subprocess.run(
+        command, cwd=ROOT, env=variables, capture_output=True, text=True, check=False
+    )
+
+    assert result.stderr == f"leftfold/actors/{name}\n"
+
+
+def test_a_module_that_is_named_for_the_building_machine_is_found(tmp_path):
+    stray = f"leftfold/shm/_native{cross.LINUX.suffix}"
+    with ZipFile(wheel := tmp_path / "leftfold.whl", "w") as archive:
+        for name in (stray, f"leftfold/actors/_native{cross.LINUX_ARM.suffix}", "leftfold/a.py"):
+            archive.writestr(name, "")
+
+    assert wheels.foreign_modules(wheel, cross.LINUX_ARM) == [stray]
+
+
+def test_every_file_names_the_same_python():
+    version = f"3.{PYTHON_MINOR}"
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    assert project["requires-python"] == f">={version}"
+    assert (ROOT / ".python-version").read_text() == f"{version}\n"
+    for name in (
+        ".github/workflows/ci.yml",
+        "tools/deployment/Containerfile",
+        "tools/commands/new_project/compose.yaml.in",
+    ):
+        assert {*re.findall(r"python:(3\.\d+)", (ROOT / name).read_text())} == {version}
 
 
 EXAMPLE_PATHS = """

@@ -41,7 +41,7 @@ class Site:
         self._server = self._start_web_server(release)
         urls = ",".join(f"ws://127.0.0.1:{port}/leftfold" for port in self._ports)
         scripts = release / "leftfold/runtime/web/script/leftfold.js", FOLDER / "leftfold.js"
-        node = "node", "--experimental-websocket", "--no-warnings", HERE / "open_pages.mjs"
+        node = "node", "--no-warnings", HERE / "open_pages.mjs"
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "text": True}
         self._pages = cleanup.enter_context(subprocess.Popen([*node, urls, *scripts], **pipes))
         cleanup.callback(self._pages.kill)

@@ -278,7 +278,7 @@ def kubernetes(rig: Rig, project: Path) -> Iterator[Site]:
     clients = {
         "client": f"python {PROJECT}/count.py client {replicas}",
         "http": f"python {PROJECT}/count.py http http://{WEB}",
-        "page": f"node --experimental-websocket {PROJECT}/page.mjs {script} ws://{WEB}/leftfold",
+        "page": f"node {PROJECT}/page.mjs {script} ws://{WEB}/leftfold",
     }
     yield Site("Kubernetes", rig, Load(rig, clients))
     logs = "kubectl logs --prefix --tail -1 -l app.kubernetes.io/name"

@@ -8,7 +8,6 @@ In each system a room counts a click and sends it to all who are in it. The play
 own JavaScript client in Node.js, so the time ends at the page's callback: painting is left out.
 Measured are a room of two while all other players are connected and idle, and a room of all. The
 systems take turns within a run. leftfold syncs each click to disk first; the others keep nothing.
-Colyseus needs Node.js 22.
 """
 
 import contextlib
@@ -59,8 +58,7 @@ class Node:
     @contextlib.contextmanager
     def running(self, *words: object) -> Generator[str]:
         """The first line that a program prints; it is ended with the block."""
-        # The option gives Node.js 20 its WebSocket.
-        command = [self.program, "--experimental-websocket", *map(str, words)]
+        command = [self.program, *map(str, words)]
         environment = os.environ | {"NODE_PATH": str(self.modules), "NODE_ENV": "production"}
         with subprocess.Popen(
             tied_to_parent(command), stdout=subprocess.PIPE, text=True, env=environment

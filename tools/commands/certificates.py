@@ -1,6 +1,6 @@
 """`leftfold certificates`: a private CA, and a certificate for each replica of a cluster.
 
-The openssl program creates them. They pass the strict checks of Python 3.13 and later, and identify
+The openssl program creates them. They pass the strict checks of Python's `ssl`, and identify
 a replica to both clients and peers.
 
     DIRECTORY/ca.pem, ca.key        the CA's public certificate, and its private key

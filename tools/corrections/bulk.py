@@ -51,9 +51,7 @@ PROBLEMS_MAX = 10
 ROW_BYTES_MAX = 56 * 1024
 """With its attribution, it fits in one request."""
 ADVANCE_EVERY = 1_000
-SET, NO_ACTOR = CellOutcome.SET, CellOutcome.NO_ACTOR
-"""Each row needs them, and Python 3.11 is slow to look up an enum's member."""
-SKIPPED = frozenset((CellOutcome.LEFT_ALONE, NO_ACTOR))
+SKIPPED = frozenset((CellOutcome.LEFT_ALONE, CellOutcome.NO_ACTOR))
 NO_CHANGES = msgspec.Raw(msgspec.msgpack.encode([]))
 
 _Progress = tuple[str, str, str, int, int, int, int]
@@ -121,7 +119,7 @@ class BulkCorrection:
     @property
     def may_lack_zeros(self) -> bool:
         """Whether keys that name no actor look as if a spreadsheet had made numbers of them."""
-        keys = (example["key"] for example in self.examples[NO_ACTOR])
+        keys = (example["key"] for example in self.examples[CellOutcome.NO_ACTOR])
         return not self.file.is_json and any(re.fullmatch(r"[1-9]\d*", key) for key in keys)
 
     # Planning
@@ -200,8 +198,11 @@ class BulkCorrection:
             all_outcomes += outcomes
             for place, _, _ in cells:
                 given.append((key, place))
-            if NO_ACTOR in outcomes and len(self.examples[NO_ACTOR]) < EXAMPLES_MAX:
-                self.examples[NO_ACTOR].append({"key": key_text})
+            if (
+                CellOutcome.NO_ACTOR in outcomes
+                and len(self.examples[CellOutcome.NO_ACTOR]) < EXAMPLES_MAX
+            ):
+                self.examples[CellOutcome.NO_ACTOR].append({"key": key_text})
         self.planned.update(all_outcomes)
         places.add(given)
 
@@ -232,7 +233,7 @@ class BulkCorrection:
         the cluster cannot take them."""
         if self._known is None:
             return
-        if not self.planned[SET] and any(self.planned[each] for each in SKIPPED):
+        if not self.planned[CellOutcome.SET] and any(self.planned[each] for each in SKIPPED):
             # The cluster is not told, so the same file can be tried again with other options.
             for planned in map(_decode_planned, self._planned_rows):
                 self._skip(planned, SKIPPED)
@@ -242,7 +243,7 @@ class BulkCorrection:
         position = before.position
         self._progress = self._known.claim(self.client), position, position, 0, digest, 0, 0
         encoded_why = msgspec.Raw(_encode(why))
-        with progress("setting", self.planned[SET], "values") as advance:
+        with progress("setting", self.planned[CellOutcome.SET], "values") as advance:
             for encoded in paced(self._planned_rows, len):
                 self._send([*map(_decode_planned, encoded)], encoded_why)
                 advance(self.values_set + self.values_failed)
@@ -280,7 +281,7 @@ class BulkCorrection:
         """Note the replies, and raise the first error that is not about its own row."""
         errors: list[Exception] = []
         for planned, reply in zip(sent, replies, strict=True):
-            values = planned.outcomes.count(SET)
+            values = planned.outcomes.count(CellOutcome.SET)
             if not isinstance(reply, Exception):
                 self.values_set += values
             elif isinstance(reply, Rejected) and reply.reason == OUT_OF_TURN:
@@ -288,7 +289,7 @@ class BulkCorrection:
             elif isinstance(reply, Rejected | ActorFailed | NoSuchActor | Quarantined):
                 self.values_failed += values
                 self._note_problem(planned.row.number, str(reply))
-                self._skip(planned, {SET})
+                self._skip(planned, {CellOutcome.SET})
             else:
                 errors.append(reply)
         if errors:

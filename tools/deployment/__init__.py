@@ -14,6 +14,5 @@ Containerfile   the image; it needs no filling in, so it also builds from a clon
 image_contents.py   chooses the files of a project that go into its image
 install_project.py  installs the project's libraries and packages in the image
 cross.py        compiles for macOS, Windows and other processors
-pythons.py      `make pythons`: finds the supported Pythons, and runs tests on them
 wheels.py       `make wheel`: builds the wheels, and tests them
 """

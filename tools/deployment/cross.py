@@ -8,15 +8,18 @@ It uses only the standard library, since wheels.py runs before leftfold is insta
 
 import os
 import shlex
+import shutil
 import subprocess
 import sys
+import sysconfig
 import tomllib
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
-from .pythons import ROOT, create_environment, supported_versions
-
+ROOT = Path(__file__).resolve().parents[2]
+PYTHON = sysconfig.get_python_version()
+"""A module is built for one version of Python, which is the one that runs this program."""
 ZIG = "ziglang>=0.17,<0.18"
 
 
@@ -26,6 +29,8 @@ class Target(NamedTuple):
     tag: str
     triple: str
     conda: str
+    suffix: str
+    """How the file of an extension module ends there."""
 
     @property
     def is_linux(self) -> bool:
@@ -33,32 +38,71 @@ class Target(NamedTuple):
         return self.tag.startswith("linux")
 
 
-LINUX = Target("linux_x86_64", "x86_64-linux-gnu.2.26", "linux-64")
-LINUX_ARM = Target("linux_aarch64", "aarch64-linux-gnu.2.26", "linux-aarch64")
-MACOS = Target("macosx_11_0_x86_64", "x86_64-macos.11.0", "osx-64")
-MACOS_ARM = Target("macosx_11_0_arm64", "aarch64-macos.11.0", "osx-arm64")
-WINDOWS = Target("win_amd64", "x86_64-windows-gnu", "win-64")
+ABI = PYTHON.replace(".", "")
+LINUX = Target(
+    "linux_x86_64", "x86_64-linux-gnu.2.26", "linux-64", f".cpython-{ABI}-x86_64-linux-gnu.so"
+)
+LINUX_ARM = Target(
+    "linux_aarch64",
+    "aarch64-linux-gnu.2.26",
+    "linux-aarch64",
+    f".cpython-{ABI}-aarch64-linux-gnu.so",
+)
+MACOS = Target("macosx_11_0_x86_64", "x86_64-macos.11.0", "osx-64", f".cpython-{ABI}-darwin.so")
+MACOS_ARM = Target(
+    "macosx_11_0_arm64", "aarch64-macos.11.0", "osx-arm64", f".cpython-{ABI}-darwin.so"
+)
+WINDOWS = Target("win_amd64", "x86_64-windows-gnu", "win-64", f".cp{ABI}-win_amd64.pyd")
 TARGETS = (LINUX, LINUX_ARM, MACOS, MACOS_ARM, WINDOWS)
 UNAVAILABLE = "that needs micromamba, and Python for that platform from conda-forge"
 
 
-def fetch_python(target: Target, folder: Path, *, runnable: bool = False) -> Path | None:
-    """Unpack the target's oldest supported Python below `folder`; None if it is unavailable.
-    Compiling needs none of the libraries that it takes to run it."""
+def create_environment(folder: Path, *arguments: str, **variables: str) -> bool:
+    """Install packages from conda-forge; False without micromamba, or if that fails."""
+    if shutil.which("micromamba") is None:
+        return False
+    channel = ["--override-channels", "--channel", "conda-forge"]
+    command = ["micromamba", "create", "--yes", "--prefix", folder, *channel, *arguments]
+    environment = os.environ | variables
+    result = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
+    if result.returncode:
+        print(result.stdout + result.stderr, file=sys.stderr)
+    return result.returncode == 0
+
+
+def fetch_python(
+    target: Target, folder: Path, *, runnable: bool = False, version: str = f"={PYTHON}"
+) -> Path | None:
+    """Unpack the target's Python below `folder`; None if it is unavailable. Compiling needs none of
+    the libraries that it takes to run it."""
     prefix = folder / target.conda
     options = ["--platform", target.conda, "--no-pyc", *([] if runnable else ["--no-deps"])]
     # micromamba cannot detect the version of another system.
     systems = {"CONDA_OVERRIDE_WIN": "10", "CONDA_OVERRIDE_OSX": "11"}
     systems["CONDA_OVERRIDE_GLIBC"] = "2.28"
-    python = f"python={supported_versions()[0]}"
-    return prefix if create_environment(prefix, *options, python, **systems) else None
+    is_created = create_environment(prefix, *options, f"python{version}", **systems)
+    return prefix if is_created else None
+
+
+def headers_of(python: Path) -> Path:
+    """The folder of Python.h in an unpacked Python."""
+    return next(python.glob("include/**/Python.h")).parent
+
+
+def fetch_headers(target: Target, folder: Path) -> Path | None:
+    """Like `fetch_python`, for a check that links nothing. Only pyconfig.h differs by platform, so
+    it may come from an older Python, while conda-forge lacks this one there."""
+    python = fetch_python(target, folder, version=f"<={PYTHON}.999")
+    if python is not None:
+        own, others = sysconfig.get_path("include"), shutil.ignore_patterns("pyconfig.h")
+        shutil.copytree(own, headers_of(python), ignore=others, dirs_exist_ok=True)
+    return python
 
 
 def compiler(target: Target, tools: Path, python: Path) -> list[str]:
     """The command that compiles for a target. `tools` has the programs of an environment with ZIG."""
     zig = next(tools.parent.glob("lib/python*/site-packages/ziglang/zig"))
-    headers = next(python.glob("include/**/Python.h")).parent
-    return [str(zig), "cc", "-target", target.triple, f"-I{headers}"]
+    return [str(zig), "cc", "-target", target.triple, f"-I{headers_of(python)}"]
 
 
 def build_variables(target: Target, tools: Path, python: Path) -> dict[str, str]:
@@ -66,7 +110,7 @@ def build_variables(target: Target, tools: Path, python: Path) -> dict[str, str]
     command = compiler(target, tools, python)
     libraries: list[str] = []
     if target is WINDOWS:
-        libraries = [f"-L{python / 'libs'}", "-lpython3"]
+        libraries = [f"-L{python / 'libs'}", f"-lpython{ABI}"]
     elif not target.is_linux:
         libraries = ["-undefined", "dynamic_lookup"]
     return {
@@ -74,6 +118,7 @@ def build_variables(target: Target, tools: Path, python: Path) -> dict[str, str]
         # These replace the flags that Python was built with, which are for this machine.
         "CFLAGS": "-DNDEBUG -fwrapv -g0 -Wno-unused-command-line-argument",
         "LDSHARED": shlex.join([*command, "-shared", "-s", *libraries]),
+        "SETUPTOOLS_EXT_SUFFIX": target.suffix,
     }
 
 
@@ -113,7 +158,7 @@ def check(folder: Path) -> bool:
     subprocess.run([tools / "pip", "install", "--quiet", "--no-compile", ZIG], check=True)
     results: list[bool] = []
     for target in (MACOS_ARM, WINDOWS):
-        if (python := fetch_python(target, folder)) is None:
+        if (python := fetch_headers(target, folder)) is None:
             print(f"NOT COMPILED for {target.tag}: {UNAVAILABLE}.", file=sys.stderr)
             continue
         results.append(compiles(target, tools, python))

@@ -16,6 +16,7 @@ from typing import Any, cast
 
 from attrs import field, frozen
 
+from ...actors._native import PYTHON_MINOR
 from ...runtime.errors import OperatorError
 from ...runtime.replica.host_address import NAME, address_text, host_and_port
 from ..replicas.own_routes import OwnRoutes
@@ -25,7 +26,7 @@ from .worker import WorkerService
 
 HERE = Path(__file__).parent
 IMAGE_USER = 10001
-IMAGE_PYTHON = "3.13"
+IMAGE_PYTHON = f"3.{PYTHON_MINOR}"
 RELEASE_SCRIPT = "release.sh"
 WHEELS = "dist"
 EXTRAS = "age,s3,prometheus"
@@ -209,7 +210,12 @@ def _project_python() -> str:
     """The version in the project's .python-version, if it has one."""
     file = Path(".python-version")
     text = file.read_text(errors="replace") if file.is_file() else ""
-    pinned = re.search(r"^3\.\d+", text, re.MULTILINE)
+    pinned = re.search(r"^3\.(\d+)", text, re.MULTILINE)
+    if pinned and int(pinned[1]) < PYTHON_MINOR:
+        raise OperatorError(
+            f"{file} names Python {pinned[0]}, on which the image could not install leftfold: "
+            f"change it to {IMAGE_PYTHON}."
+        )
     return pinned[0] if pinned else IMAGE_PYTHON
 
 

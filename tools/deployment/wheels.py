@@ -2,12 +2,11 @@
 
     python3 -m tools.deployment.wheels FOLDER
 
-The oldest supported Python builds them from the source archive, since later ones share its stable
-ABI; auditwheel tags those for Linux with the oldest glibc that they run on. Those for other
-platforms are cross-compiled (cross.py). Dependencies are downloaded for Linux only. Each Python
-that is found installs this machine's wheel from the folder alone, and runs the README's bank.
-Anything that cannot be built or tested is reported. This program uses only the standard library,
-since it runs before leftfold is installed.
+They are built from the source archive, for the version of Python that runs this program; auditwheel
+tags those for Linux with the oldest glibc that they run on. Those for other platforms are
+cross-compiled (cross.py). Dependencies are downloaded for Linux only. This machine's wheel is then
+installed from the folder alone, and runs the README's bank. Anything that cannot be built or tested
+is reported. This program uses only the standard library, since it runs before leftfold is installed.
 """
 
 import json
@@ -20,15 +19,14 @@ import sys
 import tempfile
 import tomllib
 from pathlib import Path
+from zipfile import ZipFile
 
 from . import cross
-from .pythons import ROOT, find_python, supported_versions
+from .cross import PYTHON, ROOT
 
 EXTRAS = ("age", "s3", "prometheus", "web", "webhooks")
 COMPILED = "posix-ipc"
-"""The dependency that publishes no wheels for the newest Pythons."""
-WITH_MARKER, ITS_DEPENDENCIES = "xopen", ("isal", "zlib-ng")
-"""It also needs backports.zstd before 3.14. pip would look for that on every version, and fail."""
+"""The dependency that publishes no wheels for this Python."""
 
 
 def main(folder: Path) -> None:
@@ -37,15 +35,10 @@ def main(folder: Path) -> None:
         sys.exit(
             "leftfold's wheels are built on Linux: elsewhere, use tools/deployment/Containerfile."
         )
-    versions = supported_versions()
-    pythons = {version: find_python(version) for version in versions}
-    oldest = pythons[versions[0]]
-    if oldest is None:
-        sys.exit(f"Wheels are built by the oldest Python: put python{versions[0]} on the PATH.")
     folder.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="leftfold-wheels-") as scratch_name:
         scratch = Path(scratch_name)
-        tools, source = prepare(oldest, scratch)
+        tools, source = prepare(scratch)
         shutil.copy(source, folder)
         own_tag = f"linux_{platform.machine()}"
         native = publish(tools, build(tools, source, own_tag), folder)
@@ -53,22 +46,17 @@ def main(folder: Path) -> None:
             if (python := cross.fetch_python(target, scratch)) is None:
                 print(f"No wheel for {target.tag}: {cross.UNAVAILABLE}.")
                 continue
-            variables = cross.build_variables(target, tools, python)
-            publish(tools, build(tools, source, target.tag, **variables), folder)
-        for version, python in pythons.items():
-            if python is None:
-                print(f"Not tested on Python {version}: there is no python{version} on the PATH.")
-                continue
-            smoke_test(python, native, scratch / version)
-            print(f"The README's bank runs on Python {version}.", flush=True)
+            publish(tools, cross_build(tools, source, target, python), folder)
+        smoke_test(native, scratch / "installed")
+        print("The README's bank runs.", flush=True)
 
 
-def prepare(python: Path, scratch: Path) -> tuple[Path, Path]:
+def prepare(scratch: Path) -> tuple[Path, Path]:
     """Install the build tools, and build the source archive. Returns the folder of their programs,
     and the archive."""
     tools = scratch / "tools/bin"
-    run(python, "-m", "venv", tools.parent)
-    run(tools / "pip", "install", "--no-compile", "build", "auditwheel>=6.4", "patchelf", cross.ZIG)
+    run(sys.executable, "-m", "venv", tools.parent)
+    run(tools / "pip", "install", "--no-compile", "build", "auditwheel>=6.8", "patchelf", cross.ZIG)
     run(tools / "pyproject-build", "--sdist", "--outdir", scratch, ROOT)
     (source,) = scratch.glob("*.tar.gz")
     return tools, source
@@ -81,6 +69,21 @@ def build(tools: Path, source: Path, tag: str, **variables: str) -> Path:
     run(tools / "pip", "wheel", *options, "--wheel-dir", raw, source, **variables)
     (wheel,) = raw.iterdir()
     return wheel
+
+
+def cross_build(tools: Path, source: Path, target: cross.Target, python: Path) -> Path:
+    """Build the wheel for another platform, whose Python is unpacked in `python`."""
+    wheel = build(tools, source, target.tag, **cross.build_variables(target, tools, python))
+    if strays := foreign_modules(wheel, target):
+        sys.exit(f"Python on {target.tag} would not find {', '.join(strays)} in {wheel.name}.")
+    return wheel
+
+
+def foreign_modules(wheel: Path, target: cross.Target) -> list[str]:
+    """The wheel's compiled modules that are not named as the target's Python expects."""
+    with ZipFile(wheel) as archive:
+        modules = [name for name in archive.namelist() if name.endswith((".so", ".pyd"))]
+    return [name for name in modules if not name.endswith(target.suffix)]
 
 
 def publish(tools: Path, wheel: Path, folder: Path) -> Path:
@@ -113,59 +116,41 @@ def fetch_dependencies(tools: Path, wheel: Path, machine: str) -> None:
     if glibc := re.search(r"manylinux_2_(\d+)", wheel.name):
         tags += [f"manylinux_2_{minor}_{machine}" for minor in range(int(glibc[1]), 16, -1)]
         tags.append(f"manylinux2014_{machine}")
-    for version in supported_versions():
-        download = [
-            *(tools / "pip", "download", "--only-binary=:all:", "--dest", wheel.parent),
-            *(f"--platform={tag}" for tag in tags),
-            *("--python-version", version),
-        ]
-        needed = requirements(version)
-        (compiled,) = (line for line in needed if line.startswith(COMPILED))
-        (with_marker,) = (line for line in needed if line.startswith(WITH_MARKER))
-        others = (line for line in needed if line not in (compiled, with_marker))
-        run(*download, *others, *ITS_DEPENDENCIES)
-        run(*download, "--no-deps", with_marker)
-        if subprocess.run([*download, compiled], capture_output=True, check=False).returncode:
-            compile_dependency(tools, compiled, version, machine, wheel.parent)
+    download = [
+        *(tools / "pip", "download", "--only-binary=:all:", "--dest", wheel.parent),
+        *(f"--platform={tag}" for tag in tags),
+    ]
+    needed = requirements()
+    (compiled,) = (line for line in needed if line.startswith(COMPILED))
+    run(*download, *(line for line in needed if line != compiled))
+    if subprocess.run([*download, compiled], capture_output=True, check=False).returncode:
+        compile_dependency(tools, compiled, machine, wheel.parent)
 
 
-def compile_dependency(
-    tools: Path, requirement: str, version: str, machine: str, folder: Path
-) -> None:
-    """Build a dependency's wheel, which takes that version of Python on that processor family."""
-    python = find_python(version) if machine == platform.machine() else None
-    if python is None:
+def compile_dependency(tools: Path, requirement: str, machine: str, folder: Path) -> None:
+    """Build a dependency's wheel. Its build runs programs, so it cannot be cross-compiled."""
+    if machine != platform.machine():
         print(
-            f"No wheel of {COMPILED} for Python {version} on {machine}: none is published, and "
-            f"building one needs python{version} on such a machine."
+            f"No wheel of {COMPILED} for Python {PYTHON} on {machine}: none is published, so run "
+            "`make wheel` on such a machine, or install there with a C compiler and an index."
         )
         return
-    raw = tools.parents[1] / f"{COMPILED}-{version}"
-    venv = raw.with_name(f"{raw.name}-venv")
-    run(python, "-m", "venv", venv)
-    run(venv / "bin/pip", "wheel", "--no-deps", "--wheel-dir", raw, requirement)
+    raw = tools.parents[1] / COMPILED
+    run(tools / "pip", "wheel", "--no-deps", "--wheel-dir", raw, requirement)
     print(f"Built {shutil.copy(repair(tools, raw), folder)}.", flush=True)
 
 
-def requirements(version: str) -> list[str]:
-    """The packages that leftfold and EXTRAS need on Linux and this version of Python. pip would
-    evaluate their markers for the Python that runs it, whichever version it downloads for."""
+def requirements() -> list[str]:
+    """The packages that leftfold and EXTRAS need on Linux."""
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     extras = (line for extra in EXTRAS for line in project["optional-dependencies"][extra])
-    needed: list[str] = []
-    for line in (*project["dependencies"], *extras):
-        line = line.removesuffix("; sys_platform == 'linux'")
-        parts = re.fullmatch(r"([^;]+)(?:; python_version < '3\.(\d+)')?", line)
-        assert parts, f"an unknown kind of marker: {line}"
-        if parts[2] is None or int(version.removeprefix("3.")) < int(parts[2]):
-            needed.append(parts[1])
-    return needed
+    return [*project["dependencies"], *extras]
 
 
-def smoke_test(python: Path, wheel: Path, directory: Path) -> None:
+def smoke_test(wheel: Path, directory: Path) -> None:
     """Install the wheel in an empty folder, with no index or compiler, and run the bank."""
     programs = directory / "venv/bin"
-    run(python, "-m", "venv", programs.parent)
+    run(sys.executable, "-m", "venv", programs.parent)
     run(
         programs / "pip",
         "install",
@@ -194,13 +179,13 @@ def smoke_test(python: Path, wheel: Path, directory: Path) -> None:
                 (event["address"][1] for event in events if event["event"] == "ready"), None
             )
             if port is None:
-                sys.exit(f"The bank does not start with {python}: see above.")
+                sys.exit("The bank does not start: see above.")
             (directory / "client.py").write_text(files["client.py"].replace("7700", str(port)))
             printed = run(programs / "python", "-E", directory / "client.py")
         finally:
             replica.terminate()
     if f"$ python client.py\n{printed}```" not in readme:
-        sys.exit(f"With {python} the bank does not reply as the README shows:\n{printed}")
+        sys.exit(f"The bank does not reply as the README shows:\n{printed}")
 
 
 def run(*command: str | Path, **variables: str) -> str:

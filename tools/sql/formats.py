@@ -108,7 +108,7 @@ def write_csv(
     """RFC 4180 in UTF-8, with a header. NULL is an empty field, and the empty string is quoted.
     Raises OperatorError at a formula if `escapes_formulas` is None.
 
-    The csv module can tell these two apart only from Python 3.12 on, by quoting every string.
+    The csv module can tell these two apart only by quoting every string.
     """
 
     def escape(name: str, cell: str) -> str:

@@ -85,7 +85,7 @@ class Gate:
 
     @cached_property
     def _clock(self) -> Callable[[], float]:
-        """Under Python 3.11, each `get_running_loop` makes a system call."""
+        """The time of the running loop."""
         return asyncio.get_running_loop().time
 
     # Waiting

@@ -113,7 +113,6 @@ class ClusterCalls:
 
     @cached_property
     def _loop(self) -> asyncio.AbstractEventLoop:
-        """Under Python 3.11, each `get_running_loop` makes a system call."""
         return asyncio.get_running_loop()
 
     def __len__(self) -> int:

@@ -52,8 +52,6 @@ OVERLOADED = Problem(
     {"Retry-After": "1"},
 ).response()
 
-SUCCESS, HTTP_SUCCESS = Status.OK, HTTPStatus.OK
-"""Under Python 3.11, each lookup of an enum's member costs as much as a call."""
 STATUSES: dict[int, HTTPStatus] = {
     Status.REJECTED: HTTPStatus.CONFLICT,
     Status.FORBIDDEN: HTTPStatus.FORBIDDEN,
@@ -158,7 +156,7 @@ class HttpApi:
         if status == KEY_REUSED:
             detail = "This Idempotency-Key was used for another request: choose a new one."
             raise Problem(HTTPStatus.UNPROCESSABLE_ENTITY, "IdempotencyKeyReused", detail)
-        if status != SUCCESS:
+        if status != Status.OK:
             detail = replies.reason(status, outcome.body).decode(errors="replace")
             if lacks_verdict(outcome):
                 raise busy(f"Try again later: {detail}.")
@@ -179,7 +177,7 @@ class HttpApi:
             except Unreadable:
                 await replies.check_build(index)
                 text = gate.exposure.json_of(*reply)
-            return Response(HTTP_SUCCESS, text, JSON)
+            return Response(HTTPStatus.OK, text, JSON)
         except Unreadable as error:
             replies.may_skip(index, error)
             detail = "The request was executed, but the web server cannot decode the reply."

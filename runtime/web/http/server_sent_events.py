@@ -181,7 +181,6 @@ class ServerSentEvents:
                     text += self._id(position) + b"\n"
                 wakeup.is_progress_due = False
                 if text:
-                    # Under Python 3.11, `wait_for` could swallow the cancellation that ends a stream.
                     async with asyncio.timeout(self.gate.limits.slow_s_max):
                         await request.connection.stream(text)
                     text = b""

@@ -139,7 +139,7 @@ class Overload:
 
     @cached_property
     def _clock(self) -> Callable[[], float]:
-        """Under Python 3.11, each `get_running_loop` makes a system call."""
+        """The time of the running loop."""
         return asyncio.get_running_loop().time
 
     def take(self, notice: frames.Frame) -> None:

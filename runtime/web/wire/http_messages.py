@@ -65,8 +65,7 @@ class Request(msgspec.Struct, eq=False):
 
 
 def _unquoted(cookie: str) -> str:
-    """Undo `SimpleCookie`'s quoting. Its own decoder takes quadratic time before Python 3.11.10 and
-    3.12.6, so one request could stall the server."""
+    """Undo `SimpleCookie`'s quoting. Its own decoder is private."""
     is_quoted = len(cookie) > 1 and cookie[0] == cookie[-1] == '"'
     return COOKIE_ESCAPE.sub(_unescaped, cookie[1:-1]) if is_quoted else cookie
 

@@ -137,7 +137,7 @@ def test_the_limit_in_the_log_takes_precedence() -> None:
 
 
 def test_older_entries_get_the_room_that_a_live_replica_gave_them() -> None:
-    expected = 987 if sys.version_info < (3, 12) else 989
+    expected = 989
     assert Folded(app, rules=6).at(Probe, "a").measure() == expected
 
 

@@ -31,13 +31,8 @@ from leftfold import *
 FUTURE = "from __future__ import annotations\n"
 
 
-def since(cases: dict[str, tuple]) -> list:
-    """The cases for this Python. Each begins with the first minor version that has its syntax."""
-    return [
-        pytest.param(*rest, id=name)
-        for name, (minor, *rest) in cases.items()
-        if sys.version_info >= (3, minor)
-    ]
+def named(cases: dict[str, tuple]) -> list:
+    return [pytest.param(*case, id=name) for name, case in cases.items()]
 
 
 @pytest.fixture
@@ -85,28 +80,28 @@ class Shop(Actor[str]):
 """
 NOON = "datetime.fromisoformat('2026-01-01T12:00+00:00')"
 ALIASES = {
-    "none": (11, "X = int | None", "X", "Optional[int]", "None", "1"),
-    "scalar": (12, "type X = int", "X", "int", "0", "1"),
-    "float": (12, "type X = float", "X", "float", "0", "1.5"),
-    "limit": (12, "type X = Annotated[int, Meta(ge=0)]", "X", "Annotated[int, Meta(ge=0)]", "0", "1"),
-    "literal": (12, "type X = Literal['a']", "X | None", "Literal['a'] | None", "None", "'a'"),
-    "union": (12, "type X = Cash | Card", "X | None", "Cash | Card | None", "None", "Card('1')"),
-    "member": (12, "type X = Cash", "X | Card", "Cash | Card", "Cash(0)", "Card('1')"),
-    "quoted": (12, "type X = list['Cash']", "X", "list[Cash]", "[]", "[Cash(1)]"),
-    "of another": (12, "type X = list[Y]\ntype Y = datetime", "X", "list[datetime]", "[]", f"[{NOON}]"),
-    "generic": (12, "type X[T] = set[T]", "X[str]", "set[str]", "set()", "{'b', 'a'}"),
-    "identity": (12, "type X[T] = T", "X[int]", "int", "0", "1"),
-    "order": (12, "type X[V, K] = dict[K, V]", "X[int, str]", "dict[str, int]", "{}", "{'a': 1}"),
-    "twice": (12, "type X[T] = list[T]", "X[X[int]]", "list[list[int]]", "[]", "[[1]]"),
-    "generic union": (12, "type X[T] = T | Card", "X[Cash]", "Cash | Card", "Cash(0)", "Cash(1)"),
-    "variadic": (12, "type X[*T] = tuple[*T]", "X[int, str]", "tuple[int, str]", "0, ''", "(1, 'a')"),
-    "default": (13, "type X[T = int] = list[T]", "X", "list[int]", "[]", "[1]"),
-    "one default": (13, "type X[K, V = int] = dict[K, V]", "X[str]", "dict[str, int]", "{}", "{'a': 1}"),
+    "none": ("X = int | None", "X", "Optional[int]", "None", "1"),
+    "scalar": ("type X = int", "X", "int", "0", "1"),
+    "float": ("type X = float", "X", "float", "0", "1.5"),
+    "limit": ("type X = Annotated[int, Meta(ge=0)]", "X", "Annotated[int, Meta(ge=0)]", "0", "1"),
+    "literal": ("type X = Literal['a']", "X | None", "Literal['a'] | None", "None", "'a'"),
+    "union": ("type X = Cash | Card", "X | None", "Cash | Card | None", "None", "Card('1')"),
+    "member": ("type X = Cash", "X | Card", "Cash | Card", "Cash(0)", "Card('1')"),
+    "quoted": ("type X = list['Cash']", "X", "list[Cash]", "[]", "[Cash(1)]"),
+    "of another": ("type X = list[Y]\ntype Y = datetime", "X", "list[datetime]", "[]", f"[{NOON}]"),
+    "generic": ("type X[T] = set[T]", "X[str]", "set[str]", "set()", "{'b', 'a'}"),
+    "identity": ("type X[T] = T", "X[int]", "int", "0", "1"),
+    "order": ("type X[V, K] = dict[K, V]", "X[int, str]", "dict[str, int]", "{}", "{'a': 1}"),
+    "twice": ("type X[T] = list[T]", "X[X[int]]", "list[list[int]]", "[]", "[[1]]"),
+    "generic union": ("type X[T] = T | Card", "X[Cash]", "Cash | Card", "Cash(0)", "Cash(1)"),
+    "variadic": ("type X[*T] = tuple[*T]", "X[int, str]", "tuple[int, str]", "0, ''", "(1, 'a')"),
+    "default": ("type X[T = int] = list[T]", "X", "list[int]", "[]", "[1]"),
+    "one default": ("type X[K, V = int] = dict[K, V]", "X[str]", "dict[str, int]", "{}", "{'a': 1}"),
 }  # fmt: skip
 
 
 @pytest.mark.parametrize("first", ["", FUTURE], ids=["objects", "strings"])
-@pytest.mark.parametrize(("alias", "hint", "plain", "default", "value"), since(ALIASES))
+@pytest.mark.parametrize(("alias", "hint", "plain", "default", "value"), named(ALIASES))
 def test_an_alias_is_the_type_that_it_stands_for(load, first, alias, hint, plain, default, value):
     def outcome(definition: str, hint: str) -> tuple:
         holder = HOLDER.format(hint=hint, argument=hint, default=default, stored="value")
@@ -120,14 +115,14 @@ def test_an_alias_is_the_type_that_it_stands_for(load, first, alias, hint, plain
 
 
 SHOPS = {
-    "table": (11, "Prices = Table[str, int]", "Actor[str]", "Prices"),
-    "table alias": (12, "type Prices = Table[str, int]", "Actor[str]", "Prices"),
-    "generic table": (12, "type ByName[V] = Table[str, V]", "Actor[str]", "ByName[int]"),
-    "key alias": (12, "type Name = str", "Actor[Name]", "Table[str, int]"),
-    "key parameter": (11, "T, K = TypeVar('T'), TypeVar('K')\nclass Base(Actor[K], Generic[T, K]): ...", "Base[bytes, str]", "Table[str, int]"),
-    "generic base": (12, "class Base[K](Actor[K]): ...", "Base[str]", "Table[str, int]"),
-    "other parameter": (12, "class Base[T](Actor[str]): ...", "Base[int]", "Table[str, int]"),
-    "default key": (13, "class Base[K = str](Actor[K]): ...", "Base", "Table[str, int]"),
+    "table": ("Prices = Table[str, int]", "Actor[str]", "Prices"),
+    "table alias": ("type Prices = Table[str, int]", "Actor[str]", "Prices"),
+    "generic table": ("type ByName[V] = Table[str, V]", "Actor[str]", "ByName[int]"),
+    "key alias": ("type Name = str", "Actor[Name]", "Table[str, int]"),
+    "key parameter": ("T, K = TypeVar('T'), TypeVar('K')\nclass Base(Actor[K], Generic[T, K]): ...", "Base[bytes, str]", "Table[str, int]"),
+    "generic base": ("class Base[K](Actor[K]): ...", "Base[str]", "Table[str, int]"),
+    "other parameter": ("class Base[T](Actor[str]): ...", "Base[int]", "Table[str, int]"),
+    "default key": ("class Base[K = str](Actor[K]): ...", "Base", "Table[str, int]"),
 }  # fmt: skip
 SHOP = """
 class Shop({}):
@@ -139,7 +134,7 @@ class Shop({}):
 """
 
 
-@pytest.mark.parametrize(("definition", "base", "hint"), since(SHOPS))
+@pytest.mark.parametrize(("definition", "base", "hint"), named(SHOPS))
 def test_keys_and_tables_may_be_declared_indirectly(load, definition, base, hint):
     expected = load(SHOP.format("Actor[str]", "Table[str, int]")).app.schema()
     shop = load(definition + SHOP.format(base, hint))
@@ -174,16 +169,16 @@ class Shop:
 PLAINLY = {"before": "", "reply": "Paid | None", "key": "str", "command": "Pay"}
 PLAINLY |= {"context": "Context", "result": "Paid", "readers": "list[str]"}
 HANDLERS = {
-    "quoted": (11, {"reply": "'Paid | None'", "command": "'Pay'"}),
-    "reply": (12, {"before": "type R = Paid | None", "reply": "R"}),
-    "part of a reply": (12, {"before": "type R = Paid", "reply": "R | None"}),
-    "command": (12, {"before": "type C = Pay", "command": "C"}),
-    "key": (12, {"before": "type K = str", "key": "K"}),
-    "only for type checkers": (14, {"context": "Ctx", "result": "Result", "readers": "Names"}),
+    "quoted": {"reply": "'Paid | None'", "command": "'Pay'"},
+    "reply": {"before": "type R = Paid | None", "reply": "R"},
+    "part of a reply": {"before": "type R = Paid", "reply": "R | None"},
+    "command": {"before": "type C = Pay", "command": "C"},
+    "key": {"before": "type K = str", "key": "K"},
+    "only for type checkers": {"context": "Ctx", "result": "Result", "readers": "Names"},
 }
 
 
-@pytest.mark.parametrize("changes", since(HANDLERS))
+@pytest.mark.parametrize("changes", HANDLERS.values(), ids=HANDLERS)
 def test_message_classes_may_be_named_indirectly(load, changes):
     expected = load(MESSAGES.format(**PLAINLY)).app.schema()
     shop = load(MESSAGES.format(**PLAINLY | changes))
@@ -286,7 +281,7 @@ class Notify(Effect["Line"]):
 """
 
 
-@pytest.mark.parametrize("first", since({"strings": (11, FUTURE), "deferred": (14, "")}))
+@pytest.mark.parametrize("first", [FUTURE, ""], ids=["strings", "deferred"])
 def test_an_annotation_may_name_a_class_that_is_defined_later(load, first):
     expected = load(RECORDS + EARLIER + LATER, FUTURE).app.schema()
     shop = load(RECORDS + EARLIER + LATER, first)
@@ -340,13 +335,13 @@ BOUND = "type Some[T: int] = T | None\n" + HOLDER.format(
     hint="Some", argument="Some", default="None", stored="value"
 )
 OLD_BUILDS = {
-    "the first argument is the key": (11, KEYED, 1, "0"),
-    "a parameter stands for its bound": (12, BOUND, "a", "1"),
-    "an annotation leads to an event": (14, EMITTER, "a", "Door()"),
+    "the first argument is the key": (KEYED, 1, "0"),
+    "a parameter stands for its bound": (BOUND, "a", "1"),
+    "an annotation leads to an event": (EMITTER, "a", "Door()"),
 }
 
 
-@pytest.mark.parametrize(("source", "key", "argument"), since(OLD_BUILDS))
+@pytest.mark.parametrize(("source", "key", "argument"), named(OLD_BUILDS))
 def test_a_build_of_cluster_version_6_keeps_its_meaning(load, source, key, argument):
     shop = load(METHOD.format("(self)"))
     loader = BuildLoader.of(shop.app, "shop:app", Path(shop.__file__).parent, tried=False)
@@ -376,14 +371,14 @@ class Shop(Actor[str]):
         return list({{1, 8}})
 """
 SETS = {
-    "no alias": (11, "", "set[int]", [1, 8]),
-    "in a plain alias": (12, "type Tags = set[int]", "Tags", [1, 8]),
-    "in a generic alias": (12, "type Tags[T] = set[T]", "Tags[int]", [8, 1]),
-    "in its argument": (12, "type Many[T] = list[T]", "Many[set[int]]", [1, 8]),
+    "no alias": ("", "set[int]", [1, 8]),
+    "in a plain alias": ("type Tags = set[int]", "Tags", [1, 8]),
+    "in a generic alias": ("type Tags[T] = set[T]", "Tags[int]", [8, 1]),
+    "in its argument": ("type Many[T] = list[T]", "Many[set[int]]", [1, 8]),
 }
 
 
-@pytest.mark.parametrize(("alias", "hint", "before"), since(SETS))
+@pytest.mark.parametrize(("alias", "hint", "before"), named(SETS))
 def test_a_set_in_a_generic_alias_counts_from_cluster_version_7(load, alias, hint, before):
     shop = load(TAGGED.format(alias, hint))
 
@@ -395,32 +390,32 @@ def test_a_set_in_a_generic_alias_counts_from_cluster_version_7(load, alias, hin
 FIELD = "class Shop(Actor[str]):\n    held: {} | None = None\n"
 METHOD = "class Shop(Actor[str]):\n    @command\n    def put{}: ...\n"
 REFUSALS = {
-    "undefined": (11, FIELD.format("list['Missing']"), "Shop: a field's type is not defined .*'Missing'"),
-    "recursive": (12, "type J = int | list[J]\n" + FIELD.format("J"), "Shop.held: recursive aliases such as J "),
-    "mutually recursive": (12, "type A[T] = list[B[T]]\ntype B[T] = T | A[T]\n" + FIELD.format("A[int]"), "Shop.held: recursive aliases such as A "),
-    "too many arguments": (12, "type A[T] = list[T]\n" + FIELD.format("A[int, str]"), r"Shop.held: give one type for each parameter of A\[T\]"),
-    "no arguments": (12, "type A[T] = list[T]\n" + FIELD.format("A"), "Shop.held: give one type for each"),
-    "undefined in an alias": (12, "type A = list[Missing]\n" + FIELD.format("A"), "Shop: a field's type is not defined"),
-    "generic state": (12, "@state\nclass Box[T]:\n    item: T\n", "Box.item: generic classes"),
-    "generic event": (12, "@event\nclass Box[T]:\n    item: T\n", "Box.item: generic classes"),
-    "generic record": (12, "@dataclass\nclass Box[T]:\n    item: T\n" + FIELD.format("Box[int]"), "Shop.held: generic classes"),
-    "generic record in an alias": (12, "@dataclass\nclass Box[T]:\n    item: T\ntype B = Box[int]\n" + FIELD.format("B"), "Shop.held: generic classes"),
-    "generic actor": (12, "class Shop[T](Actor[str]):\n    items: list[T] = []\n", "Shop.items: generic classes"),
-    "generic method": (12, METHOD.format("[T](self, item: T) -> None"), "Shop.put.item: generic classes and methods"),
-    "generic reply": (12, METHOD.format("[T](self) -> list[T]"), "Shop.put:reply.value: generic classes and methods"),
-    "default parameter": (13, "@state\nclass Box[T = int]:\n    item: T\n", "Box.item: generic classes"),
-    "undefined argument": (14, METHOD.format("(self, item: Missing) -> None"), "Shop.put: a field's type is not defined"),
-    "undefined reply": (14, METHOD.format("(self) -> Missing"), "Shop.put: the reply Missing is not defined"),
-    "later message": (14, "@actor(id=1, key=str)\nclass Shop:\n    @handler\n    def put(self, command: Put, context): ...", "Put is not defined yet"),
-    "t-string": (14, "from string.templatelib import Template\n" + FIELD.format("Template"), "Shop.held: Template is refused: .*use a str"),
-    "frozendict": (15, FIELD.format("frozendict[str, int]"), "Shop.held: .* is refused: use a dict"),
-    "lazy clock": (15, "lazy from time import time\n" + METHOD.format("(self) -> float: return time()#"), "uses time.time"),
-    "lazy module": (15, "lazy import random\n" + METHOD.format("(self) -> float: return random.random()#"), "uses random.random"),
+    "undefined": (FIELD.format("list['Missing']"), "Shop: a field's type is not defined .*'Missing'"),
+    "recursive": ("type J = int | list[J]\n" + FIELD.format("J"), "Shop.held: recursive aliases such as J "),
+    "mutually recursive": ("type A[T] = list[B[T]]\ntype B[T] = T | A[T]\n" + FIELD.format("A[int]"), "Shop.held: recursive aliases such as A "),
+    "too many arguments": ("type A[T] = list[T]\n" + FIELD.format("A[int, str]"), r"Shop.held: give one type for each parameter of A\[T\]"),
+    "no arguments": ("type A[T] = list[T]\n" + FIELD.format("A"), "Shop.held: give one type for each"),
+    "undefined in an alias": ("type A = list[Missing]\n" + FIELD.format("A"), "Shop: a field's type is not defined"),
+    "generic state": ("@state\nclass Box[T]:\n    item: T\n", "Box.item: generic classes"),
+    "generic event": ("@event\nclass Box[T]:\n    item: T\n", "Box.item: generic classes"),
+    "generic record": ("@dataclass\nclass Box[T]:\n    item: T\n" + FIELD.format("Box[int]"), "Shop.held: generic classes"),
+    "generic record in an alias": ("@dataclass\nclass Box[T]:\n    item: T\ntype B = Box[int]\n" + FIELD.format("B"), "Shop.held: generic classes"),
+    "generic actor": ("class Shop[T](Actor[str]):\n    items: list[T] = []\n", "Shop.items: generic classes"),
+    "generic method": (METHOD.format("[T](self, item: T) -> None"), "Shop.put.item: generic classes and methods"),
+    "generic reply": (METHOD.format("[T](self) -> list[T]"), "Shop.put:reply.value: generic classes and methods"),
+    "default parameter": ("@state\nclass Box[T = int]:\n    item: T\n", "Box.item: generic classes"),
+    "undefined argument": (METHOD.format("(self, item: Missing) -> None"), "Shop.put: a field's type is not defined"),
+    "undefined reply": (METHOD.format("(self) -> Missing"), "Shop.put: the reply Missing is not defined"),
+    "later message": ("@actor(id=1, key=str)\nclass Shop:\n    @handler\n    def put(self, command: Put, context): ...", "Put is not defined yet"),
+    "t-string": ("from string.templatelib import Template\n" + FIELD.format("Template"), "Shop.held: Template is refused: .*use a str"),
+    "frozendict": (FIELD.format("frozendict[str, int]"), "Shop.held: .* is refused: use a dict"),
+    "lazy clock": ("lazy from time import time\n" + METHOD.format("(self) -> float: return time()#"), "uses time.time"),
+    "lazy module": ("lazy import random\n" + METHOD.format("(self) -> float: return random.random()#"), "uses random.random"),
 }  # fmt: skip
 
 
 @pytest.mark.parametrize("first", ["", FUTURE], ids=["objects", "strings"])
-@pytest.mark.parametrize(("source", "error"), since(REFUSALS))
+@pytest.mark.parametrize(("source", "error"), named(REFUSALS))
 def test_what_cannot_work_is_refused_with_its_place(load, first, source, error):
     with pytest.raises(DefinitionError, match=error):
         load(source, first)
@@ -456,18 +451,18 @@ OTHERS = {
 }
 TILLS = "from tills import Till, version"
 IMPORTS = {
-    "eager": (11, f"from parts.events import Sold\n{TILLS}", "Sold"),
-    "listed": (11, f"__lazy_modules__ = ['parts.events', 'tills']\nfrom parts.events import Sold\n{TILLS}", "Sold"),
-    "name": (15, f"lazy from parts.events import Sold\nlazy {TILLS}", "Sold"),
-    "module": (15, f"lazy from parts import events\nlazy {TILLS}", "events.Sold"),
-    "dotted": (15, f"lazy import parts.events\nlazy {TILLS}", "parts.events.Sold"),
-    "two dotted": (15, f"lazy import parts.events\nlazy import parts.more\n{TILLS}", "parts.events.Sold"),
-    "handed on": (15, f"lazy from parts.more import Sold\n{TILLS}", "Sold"),
-    "frozendict": (15, f"from parts import events\nBY = frozendict(a=events.Sold)\n{TILLS}", "BY['a']"),
+    "eager": (f"from parts.events import Sold\n{TILLS}", "Sold"),
+    "listed": (f"__lazy_modules__ = ['parts.events', 'tills']\nfrom parts.events import Sold\n{TILLS}", "Sold"),
+    "name": (f"lazy from parts.events import Sold\nlazy {TILLS}", "Sold"),
+    "module": (f"lazy from parts import events\nlazy {TILLS}", "events.Sold"),
+    "dotted": (f"lazy import parts.events\nlazy {TILLS}", "parts.events.Sold"),
+    "two dotted": (f"lazy import parts.events\nlazy import parts.more\n{TILLS}", "parts.events.Sold"),
+    "handed on": (f"lazy from parts.more import Sold\n{TILLS}", "Sold"),
+    "frozendict": (f"from parts import events\nBY = frozendict(a=events.Sold)\n{TILLS}", "BY['a']"),
 }  # fmt: skip
 
 
-@pytest.mark.parametrize(("imports", "sold"), since(IMPORTS))
+@pytest.mark.parametrize(("imports", "sold"), named(IMPORTS))
 def test_what_is_imported_lazily_belongs_to_the_app_and_to_its_build(load, imports, sold):
     source = SELLER.format(imports=imports, sold=sold) + "\nfull = App(actors=[Shop, Till])"
     shop = load(source, **OTHERS, parts_more="lazy from .events import Sold")
@@ -497,15 +492,15 @@ MUTUAL = """
         text: str = ""
 """
 CYCLES = {
-    "eager": (11, FUTURE, "import {0}", "{0}.{1}"),
-    "module, strings": (15, FUTURE, "lazy import {0}", "{0}.{1}"),
-    "module": (15, "", "lazy import {0}", "{0}.{1}"),
-    "name, strings": (15, FUTURE, "lazy from {0} import {1}", "{1}"),
-    "name": (15, "", "lazy from {0} import {1}", "{1}"),
+    "eager": (FUTURE, "import {0}", "{0}.{1}"),
+    "module, strings": (FUTURE, "lazy import {0}", "{0}.{1}"),
+    "module": ("", "lazy import {0}", "{0}.{1}"),
+    "name, strings": (FUTURE, "lazy from {0} import {1}", "{1}"),
+    "name": ("", "lazy from {0} import {1}", "{1}"),
 }
 
 
-@pytest.mark.parametrize(("first", "imports", "note"), since(CYCLES))
+@pytest.mark.parametrize(("first", "imports", "note"), named(CYCLES))
 def test_modules_may_name_each_others_types(load, first, imports, note):
     def module(name: str, *other: str) -> str:
         return MUTUAL.format(name=name, imports=imports.format(*other), note=note.format(*other))

@@ -21,7 +21,7 @@ globalThis.reportError = error => { console.error(error); process.exit(1); };
 def run_in_node(server: RunningWebServer, body: str) -> Any:
     """The result of an async function, which may use `connect(token)`, `until` and `outcome`."""
     program = f"{PRELUDE} console.log(JSON.stringify(await (async () => {{ {body} }})())); process.exit();"
-    options = "--experimental-websocket", "--no-warnings", "--input-type=module"
+    options = "--no-warnings", "--input-type=module"
     command = ["node", *options, "-e", program, FOLDER / "leftfold.js", server.socket_url]
     done = subprocess.run(command, capture_output=True, text=True, timeout=DEADLINE_S, check=False)
     assert done.returncode == 0, done.stderr

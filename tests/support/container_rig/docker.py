@@ -38,16 +38,16 @@ def start_docker(rig: Rig) -> None:
         echo root:x:0:0::/root:/bin/sh >etc/passwd
     """)
     rig.wait_for("docker version")
-    _import(rig, "python:3.13-slim")
-    rig.shell("docker tag python:3.13-slim python:3.13")
+    _import(rig, "python:3.15-slim")
+    rig.shell("docker tag python:3.15-slim python:3.15")
 
 
 def add_compiler(rig: Rig, wheels: Path) -> None:
-    """Let python:3.13 build leftfold from its sources, with these wheels as its index."""
+    """Let python:3.15 build leftfold from its sources, with these wheels as its index."""
     root = rig.directory / "image"
     rig.shell(f"cp -a {COMPILER}/. {root}; cp -r {wheels} {root}/wheels")
     download_wheels(root / "wheels", ["setuptools"])
-    _import(rig, "python:3.13", "PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels")
+    _import(rig, "python:3.15", "PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels")
 
 
 def download_wheels(folder: Path, requirements: list[str]) -> None:

@@ -26,7 +26,7 @@ DEBIAN = {
 CONDA_FORGE = {
     # Later versions of Compose need buildx, which Debian 12 lacks.
     TOOLS: "kubernetes-server=1.34 kubernetes-client=1.34 coredns docker-compose=2.33",
-    PYTHON: "python=3.13 pip",
+    PYTHON: "python=3.15 pip",
 }
 
 

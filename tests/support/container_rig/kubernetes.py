@@ -41,7 +41,7 @@ def start_kubernetes(rig: Rig) -> None:
     """Start a cluster in a rig that has Docker, and point kubectl at it."""
     rig.shell(f"ip route add {SERVICES} dev pods; iptables --policy FORWARD ACCEPT")
     pause = """
-        FROM python:3.13-slim
+        FROM python:3.15-slim
         COPY tini-static /
         USER 65535
         ENTRYPOINT ["/tini-static", "--", "sleep", "infinity"]

@@ -2,6 +2,7 @@
 
     __main__.py     builds leftfold, runs each target in turn, and prints the results
     engine.py       runs one target under libFuzzer
+    mutations.py    runs all targets on random changes of their seeds, without an engine
     sample_app.py   the app whose messages and state are the seeds
 
 Each other file is a target, which has two functions. `seeds()` returns valid inputs that leftfold
@@ -10,6 +11,9 @@ exception only for a bug. Targets do not need the engine, so ordinary tests can 
 """
 
 from attrs import frozen
+
+INPUTS_PER_CHECKER = 500
+"""A gateway or a machine takes too long to make for each input, and would grow if it were kept."""
 
 
 @frozen

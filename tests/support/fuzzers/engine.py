@@ -12,30 +12,23 @@ import time
 import traceback
 import warnings
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from hashlib import sha1
 from importlib import import_module
 from importlib.machinery import SourceFileLoader
 from pathlib import Path
 
 import atheris
-import msgspec
 
-from fuzzers import TARGETS, Target
+from fuzzers import INPUTS_PER_CHECKER, TARGETS, Target
+from fuzzers.mutations import with_changed_value
 
-INPUTS_PER_CHECKER = 500
-"""A gateway or a machine takes too long to make for each input, and would grow if it were kept."""
 OPTIONS = [
     "-timeout=30",
     "-malloc_limit_mb=256",
     "-print_final_stats=1",
     "-keep_seed=1",
     "-detect_leaks=0",
-]
-ODD_VALUES = [
-    *(None, True, 0, 1, -1, 255, 65535, 65536, 2**31, 2**32, 2**63 - 1, -(2**63), 2**64 - 1),
-    *(0.5, float("nan"), "", "a" * 300, "\0", "é", "1E+999999999", "-0", "NaN"),
-    *(b"", b"\xff" * 9, [], {}, [[]]),
 ]
 
 
@@ -49,36 +42,6 @@ def instrument(modules: tuple[str, ...]) -> None:
         return atheris.patch_code(code, True) if name.startswith(prefixes) else code
 
     SourceFileLoader.get_code = get_counting_code
-
-
-def changed(value, rng: random.Random):
-    """The value, with one part of it replaced, removed or repeated."""
-    if type(value) is int and rng.random() < 0.4:
-        return value + rng.choice((-1, 1))
-    if not isinstance(value, list | dict) or not value or rng.random() < 0.1:
-        return rng.choice(ODD_VALUES)
-    at = rng.choice(list(value) if isinstance(value, dict) else range(len(value)))
-    if rng.random() < 0.1:
-        del value[at]
-    elif rng.random() < 0.1 and isinstance(value, list):
-        value.append(value[at])
-    else:
-        value[at] = changed(value[at], rng)
-    return value
-
-
-def variants(data: bytes, msgpack_at: int | None) -> list[bytes]:
-    """The input, and if it has valid msgpack, a change of it that keeps that valid.
-
-    libFuzzer's own changes rarely do, and it finds no custom mutator when it is preloaded.
-    """
-    if msgpack_at is not None:
-        with suppress(msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError):
-            # Only a raw value is checked without allocating what its lengths claim.
-            packed = msgspec.msgpack.decode(data[msgpack_at:], type=msgspec.Raw)
-            value = changed(msgspec.msgpack.decode(packed), random.Random(data))
-            return [data, data[:msgpack_at] + msgspec.msgpack.encode(value)]
-    return [data]
 
 
 class Search:
@@ -96,7 +59,9 @@ class Search:
     def try_input(self, data: bytes) -> None:
         if time.process_time() > self._end_s:
             os.kill(os.getpid(), signal.SIGUSR1)  # libFuzzer prints its totals, and exits.
-        for variant in variants(data, self._target.msgpack_at):
+        self._try(data)
+        # libFuzzer's changes rarely keep msgpack valid, and it finds no custom mutator if preloaded.
+        if variant := with_changed_value(data, self._target.msgpack_at, random.Random(data)):
             self._try(variant)
 
     def _try(self, data: bytes) -> None:

@@ -89,7 +89,7 @@ class Page:
             (directory / name).write_text(text)
             imported = re.findall(r'^import .* from "\./(.*)";', text, re.MULTILINE)
             scripts += set(imported) - set(scripts)
-        command = ["node", "--experimental-websocket", "--no-warnings"]
+        command = ["node", "--no-warnings"]
         command += [Path(__file__).with_name("page.mjs"), (directory / scripts[0]).absolute()]
         command += [f"ws://127.0.0.1:{web.port}/leftfold", USER, str(DEADLINE_S)]
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}

@@ -101,7 +101,7 @@ class Machine:
 
     def node(self, name, *arguments):
         def launch(streams):
-            command = "node", "--experimental-websocket", "--no-warnings", *arguments
+            command = "node", "--no-warnings", *arguments
             files = dict(zip(("stdin", "stdout", "stderr"), streams, strict=True))
             return subprocess.Popen(command, env=self._environment, **files)
 

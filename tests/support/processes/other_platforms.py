@@ -16,9 +16,7 @@ from attrs import frozen
 from paths import ROOT
 
 from leftfold.tools.deployment import cross, wheels
-from leftfold.tools.deployment.pythons import find_python, supported_versions
 
-OLDEST = supported_versions()[0]
 ARM_LIBRARIES = Path("/usr/aarch64-linux-gnu")
 FOR_TESTS = (
     "pytest",
@@ -61,17 +59,16 @@ class OtherPython:
 
 def build_wheel(target: cross.Target, folder: Path) -> tuple[Path, Path]:
     """The wheel of the working tree, and the folder of the target's Python."""
-    builder, python = find_python(OLDEST), cross.fetch_python(target, folder, runnable=True)
-    if builder is None or python is None:
-        pytest.skip(f"this needs python{OLDEST}, micromamba and conda-forge")
-    tools, source = wheels.prepare(builder, folder)
-    variables = cross.build_variables(target, tools, python)
-    return wheels.build(tools, source, target.tag, **variables), python
+    python = cross.fetch_python(target, folder, runnable=True)
+    if python is None:
+        pytest.skip(cross.UNAVAILABLE)
+    tools, source = wheels.prepare(folder)
+    return wheels.cross_build(tools, source, target, python), python
 
 
 def pip_for(action: str, tags: list[str], *arguments: str | Path) -> None:
     """Run this machine's pip for another platform. It evaluates markers as on this one."""
-    options = [f"--python-version={OLDEST}", *(f"--platform={tag}" for tag in tags)]
+    options = [f"--python-version={cross.PYTHON}", *(f"--platform={tag}" for tag in tags)]
     wheels.run(sys.executable, "-m", "pip", action, "--only-binary=:all:", *options, *arguments)
 
 
@@ -117,10 +114,10 @@ def on_arm(folder: Path) -> OtherPython:
     wheel, python = build_wheel(cross.LINUX_ARM, folder)
     tags = [cross.LINUX_ARM.tag, "manylinux2014_aarch64"]
     tags += [f"manylinux_2_{minor}_aarch64" for minor in range(17, 35)]
-    packages = python / f"lib/python{OLDEST}/site-packages"
+    packages = python / f"lib/python{cross.PYTHON}/site-packages"
     pip_for("install", tags, "--no-compile", "--target", packages, wheel)
     script = python / "bin/emulated-python"
     emulator = shlex.join([qemu, "-L", str(ARM_LIBRARIES), "-0", str(script)])
-    script.write_text(f'#!/bin/sh\nexec {emulator} "$(dirname "$0")/python{OLDEST}" "$@"\n')
+    script.write_text(f'#!/bin/sh\nexec {emulator} "$(dirname "$0")/python{cross.PYTHON}" "$@"\n')
     script.chmod(0o755)
     return OtherPython([str(script)], clean_variables())

@@ -17,6 +17,12 @@ SHORT_STEPS = {
         f"{PYTEST} -m 'not long' tests/actors/machine/test_command_loop.py "
         "tests/runtime/gateway/test_back_pressure.py tests/system/protocols/test_redis_bursts.py"
     ),
+    "a few mutations for each fuzzer": "-m fuzzers.mutations 100 0",
+}
+MUTATION_STEPS = {
+    "fresh mutations for each fuzzer": (
+        f"-m fuzzers.mutations 5000 {os.environ.get('LEFTFOLD_SEED', '')}"
+    ),
 }
 STEPS = {
     **SHORT_STEPS,
@@ -68,9 +74,12 @@ def passes(build: SanitizedBuild, name: str, arguments: str) -> bool:
 def main() -> None:
     parser = argparse.ArgumentParser(description="Test leftfold's C under the sanitizers.")
     parser.add_argument("--short", action="store_true", help="run only the part that CI runs")
+    parser.add_argument("--mutations", action="store_true", help="run only the fuzzers' targets")
     parser.add_argument("tests", nargs="*", help="run pytest with these arguments instead")
     options = parser.parse_args()
     steps = SHORT_STEPS if options.short else STEPS
+    if options.mutations:
+        steps = MUTATION_STEPS
     if options.tests:
         steps = {"the chosen tests": f"{PYTEST} {shlex.join(options.tests)}"}
     # Python is several times slower here, so randomized tests try fewer cases.

@@ -17,9 +17,7 @@ from pathlib import Path
 from typing import IO
 
 from attrs import frozen
-from paths import DATA
-
-from leftfold.tools.deployment.pythons import copy_tree
+from paths import DATA, ROOT
 
 FLAGS = [
     "-fsanitize=address,undefined",
@@ -37,6 +35,17 @@ ADDRESS_OPTIONS = [
     "handle_sigbus=0",  # A full disk raises it, and shm/mapped_file.c has its own handler.
 ]
 NO_CLANG = "This needs clang and its sanitizers: apt install clang libclang-rt-dev llvm"
+
+
+def copy_tree(copy: Path) -> None:
+    """Copy the files that git does not ignore into a new repository: a test lists them with git."""
+    listing = ["git", "ls-files", "-z", "--cached", "--others", "--exclude-standard"]
+    for name in os.fsdecode(subprocess.check_output(listing, cwd=ROOT)).split("\0"):
+        if name and os.path.lexists(ROOT / name):
+            (copy / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, copy / name, follow_symlinks=False)
+    for arguments in (["init", "--quiet"], ["add", "--all"]):
+        subprocess.run(["git", *arguments], cwd=copy, check=True)
 
 
 def runtime_library() -> Path:

@@ -76,7 +76,6 @@ class Visitors:
             "env",
             "NODE_EXTRA_CA_CERTS=/ca.pem",
             "node",
-            "--experimental-websocket",
             "--no-warnings",
         ]
         command = [

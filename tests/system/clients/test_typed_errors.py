@@ -100,7 +100,7 @@ def test_http_has_the_name_and_the_fields_that_openapi_describes(server, headers
 @pytest.mark.skipif(not shutil.which("node"), reason="needs node")
 def test_a_page_gets_the_name_and_the_fields(server):
     script = (FOLDER / "leftfold.js").as_uri()
-    node = ["node", "--experimental-websocket", "--input-type=module", "-e", PAGE]
+    node = ["node", "--input-type=module", "-e", PAGE]
     output = subprocess.check_output([*node, script, server.socket_url], timeout=DEADLINE_S)
     assert json.loads(output) == [["Rejected", "over budget", OVER_BUDGET], "0.10", "OverBudget"]
 

@@ -5,7 +5,6 @@ import http.client
 import json
 import os
 import signal
-import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
@@ -22,8 +21,8 @@ from whispers import CountOf, Say
 
 from leftfold import BlockingClient
 
-TOO_DEEP = "nested" if sys.version_info < (3, 12) else "missing required field"
-"""The error for 5,000 levels of JSON. From Python 3.12 on, C code may recurse that deep."""
+TOO_DEEP = "missing required field"
+"""The error for 5,000 levels of JSON. C code may recurse that deep."""
 APP, ORIGIN = "whispers:app", "capacitor://localhost"
 PAGE = """<!doctype html><title>whispers</title><script type="module">
 import { connect } from "./leftfold.js";

@@ -359,7 +359,7 @@ def test_a_project_with_npm_keeps_its_wheels_where_no_build_removes_them(capsys)
     assert "LEFTFOLD=wheels\n" in generated(capsys, "compose bank:app")["files"]["Containerfile"]
 
 
-@pytest.mark.parametrize(("pinned", "python"), [("# Ours\n3.12.4\n", "3.12"), ("system", "3.13")])
+@pytest.mark.parametrize(("pinned", "python"), [("# Ours\n3.16.4\n", "3.16"), ("system", "3.15")])
 def test_each_stage_of_an_image_has_the_python_of_the_project(capsys, pinned, python):
     Path(".python-version").write_text(pinned)
     assert (
@@ -368,6 +368,13 @@ def test_each_stage_of_an_image_has_the_python_of_the_project(capsys, pinned, py
         )
         == 3
     )
+
+
+def test_a_project_that_names_an_older_python_gets_no_image(capsys):
+    Path(".python-version").write_text("3.13\n")
+
+    assert call(["deploy", "compose", "bank:app", "--backup", "s3://bank/backups"]) == 1
+    assert "change it to 3.15" in capsys.readouterr().err
 
 
 LETTERS = """

@@ -31,7 +31,7 @@ def test_it_warns_of_a_python_that_is_newer_than_the_tested_ones(tmp_path, capsy
     monkeypatch.setattr("leftfold.actors.determinism.python_versions.RUNNING", 99)
     doctor(tmp_path, json=True)
     python = json.loads(capsys.readouterr().out)["findings"][0]
-    assert not python["ok"] and "tested on (3.11 to 3.15)" in python["remedy"]
+    assert not python["ok"] and "tested on (3.15)" in python["remedy"]
 
 
 def test_the_table_says_the_same_as_the_json(

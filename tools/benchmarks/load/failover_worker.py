@@ -77,10 +77,8 @@ def start_servers(stack: ExitStack, cluster: Cluster, node: str) -> Callers:
         return callers
     script = next(Path(leftfold.runtime.web.__file__).parent.rglob("leftfold.js"))
     port = port_of("web", "--caller=click_room:who", "--rate=1000")
-    # The option gives Node.js 20 its WebSocket.
     command = [
         node,
-        "--experimental-websocket",
         "--no-warnings",
         LOAD / "failover_page.js",
         str(port),

@@ -20,8 +20,8 @@ from leftfold.runtime.web.script.npm_package import write_package
 from leftfold.tools.cli import call
 
 PACKAGES = (
-    *("vite@6.4.6", "typescript@5.9.3", "react@19.3.1", "react-dom@19.3.1"),
-    *("@types/react@19.3.4", "@types/react-dom@19.3.0"),
+    *("vite@8.4.6", "typescript@7.1.2", "react@19.3.1", "react-dom@19.3.1"),
+    *("@types/react@19.3.5", "@types/react-dom@19.3.0"),
 )
 MAIN = """
 import { StrictMode, useState } from "react";
@@ -159,8 +159,8 @@ def succeed(directory: Path, *command: str) -> None:
 def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """A directory in which the package, React and Vite are installed."""
     directory = tmp_path_factory.mktemp("react")
-    if not shutil.which("npm") or run(directory, "node", "--version").stdout < "v18":
-        pytest.skip("needs npm, and Node.js 18")
+    if not shutil.which("npm") or run(directory, "node", "--version").stdout < "v26":
+        pytest.skip("needs npm, and Node.js 26")
     (directory / "package.json").write_text('{"type": "module"}')
     write_package(archive := directory / "leftfold.tgz")
     npm_flags = (
