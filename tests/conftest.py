@@ -26,7 +26,6 @@ from leftfold.runtime.trackers.outlets import muted_outlets
 
 TEST_APPS = {file.stem for file in (SUPPORT / "apps").glob("*.py")}
 MAY_SKIP_ON_CI = {
-    "test_the_check_on_this_python_finds_an_error_that_it_words_differently": "the same",
     "test_no_acknowledged_command_is_lost_in_a_power_cut": "needs loop devices and permission to mount",
     "test_a_write_that_was_only_in_the_page_cache_is_synced_before_its_answer": "the same, and strace",
     "test_a_failed_sync_stops_the_replica_and_loses_no_acknowledged_command": "needs permission to trace",
@@ -66,6 +65,7 @@ MAY_SKIP_ON_CI = {
     "test_the_react_project_passes_its_tests_and_its_type_check": "the same",
     "test_the_react_page_survives_every_failure": "the same",
     "test_rolling_restarts_to_this_python_and_this_code_fail_no_request": "needs Python 3.11",
+    "test_the_check_on_this_python_finds_an_error_that_it_words_differently": "the same",
     "test_alerts_fire_when_they_should": "needs promtool, whose package would start a server",
     "test_the_manuals_config_is_valid": "the same",
     "test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later": "needs permission to mount",

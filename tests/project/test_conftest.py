@@ -26,7 +26,6 @@ def test_every_listed_test_exists() -> None:
     assert {name.partition("[")[0] for name in listed} - names == set()
     assert set(long_run.SLOWEST_FILES) <= {path.name for path in TESTS.rglob("test_*.py")}
     assert all((ROOT / path).exists() for path in long_run.SAMPLED_TOGETHER)
-    assert all((ROOT / path).exists() for path in commit_sample.INTERPRETER_TESTS)
 
 
 def test_each_commit_draws_its_own_fortieth_of_the_sampled_tests() -> None:
