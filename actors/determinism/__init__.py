@@ -3,6 +3,8 @@
 advice.py          the sources of nondeterminism, and what to use in place of each
 handler_code.py    checks a handler's bytecode when its class is defined
 handler_calls.py   checks the calls that a handler makes while it runs; with handler_calls.c
+logged_sources.py  answers those of the clock and of randomness from the log; with logged_sources.c
+stack_frames.py    whose code a frame runs
 caching.py         recognizes the functions that fill a cache, which that check leaves alone
 breakpoints.py     what `breakpoint()` does in a handler
 address_hashes.py  finds results that depend on a set whose order differs in each process

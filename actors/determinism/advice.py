@@ -22,6 +22,13 @@ RANDOMNESS = Hazard(
     "randomness", "use context.uuid() or context.secure_rng, or context.rng if it is no secret"
 )
 RANDOMNESS_BEFORE_13 = RANDOMNESS._replace(remedy="use context.rng or context.uuid()")
+SHARED_GENERATOR = Hazard(
+    "the state of the module `random`", "for repeatable numbers, create a random.Random(seed)"
+)
+UNSEEDED_GENERATOR = Hazard(
+    "a generator that outlives its commands",
+    "use the functions of `random`, or seed the generator in each command",
+)
 THREADS = Hazard("a thread", "for later work use context.set_timer")
 OUTSIDE = Hazard("I/O", "start an effect, or send the data in the command")
 READING = OUTSIDE._replace(may_be_cached=True)

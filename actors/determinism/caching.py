@@ -7,6 +7,7 @@ what the function calls. The answer depends only on the code, and is the same on
 
 import dis
 import inspect
+from collections.abc import Iterator
 from functools import cached_property, lru_cache
 from types import CodeType, FrameType
 from typing import Any
@@ -21,7 +22,23 @@ def fills_cache(frame: FrameType) -> bool:
     caller = frame.f_back
     if caller is not None and _is_caching_wrapper(caller, frame):
         return True
-    return _is_memoized(frame) or _initializes_global(frame.f_code)
+    return _is_memoized(frame) or initializes_global(frame.f_code)
+
+
+def may_fill_cache(frame: FrameType) -> bool:
+    """The part of `fills_cache` that is the same for each call of the frame's function. It also finds
+    a cache under another name, as after `rates = cache(load)`."""
+    caches = filter(_is_cache, list(frame.f_globals.values()))
+    is_wrapped = any(_code_of(each.__wrapped__) is frame.f_code for each in caches)
+    return is_wrapped or _is_memoized(frame) or initializes_global(frame.f_code)
+
+
+def _is_cache(value: object) -> bool:
+    return hasattr(type(value), "cache_info") and hasattr(value, "__wrapped__")
+
+
+def _code_of(function: object) -> object:
+    return getattr(function, "__code__", None)
 
 
 def _is_caching_wrapper(caller: FrameType, frame: FrameType) -> bool:
@@ -34,21 +51,32 @@ def _is_caching_wrapper(caller: FrameType, frame: FrameType) -> bool:
 
 def _is_memoized(frame: FrameType) -> bool:
     """`functools.cache` is written in C, so it has no frame. Its wrapper is found by name."""
+    return any(
+        inspect.getattr_static(layer, "cache_info", None) is not None for layer in _layers(frame)
+    )
+
+
+def is_decorated(frame: FrameType) -> bool:
+    """Whether the name of this frame's function stands for a wrapper around it."""
+    codes = filter(None, map(_code_of, _layers(frame)))
+    return any(code is not frame.f_code for code in codes)
+
+
+def _layers(frame: FrameType) -> Iterator[object]:
+    """What the name of this frame's function stands for, and then whatever that wraps."""
     first, *rest = frame.f_code.co_qualname.split(".")
     value: Any = frame.f_globals.get(first)
     for name in rest:
         value = inspect.getattr_static(value, name, None)
     seen: list[object] = []
     while value is not None and not any(value is other for other in seen):
-        if inspect.getattr_static(value, "cache_info", None) is not None:
-            return True
+        yield value
         seen.append(value)
         value = value.fget if isinstance(value, property) else getattr(value, "__wrapped__", None)
-    return False
 
 
 @lru_cache(256)
-def _initializes_global(code: CodeType) -> bool:
+def initializes_global(code: CodeType) -> bool:
     """Whether the code tests a global and assigns it, or reads a global and stores an item in it."""
     instructions = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
     assigned = {step.argval for step in instructions if step.opname == "STORE_GLOBAL"}

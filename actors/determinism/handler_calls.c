@@ -8,6 +8,7 @@
  * Both places are private to CPython (type_object.h).
  */
 #include "handler_calls.h"
+#include "logged_sources.h"
 #include "nearest_float.h"
 #include "type_object.h"
 
@@ -17,6 +18,8 @@ struct intercepted {
     PyObject *substitute; /* is called with the original and its arguments */
     PyObject *only_self;  /* the one object whose method is meant; NULL: any */
     const struct float_function *float_function;
+    PyObject *answer; /* in LOGGED_SOURCES, it is called with `self` and the arguments; NULL: the log has none */
+    int is_draw;      /* of random numbers, and no reading of the clock */
 };
 
 enum { INTERCEPTED_MAX = 100 };
@@ -132,9 +135,67 @@ static PyObject *try_simple_math(const struct intercepted *function, PyObject *s
                                                  : NULL;
 }
 
+/* The clock and randomness */
+
+/* What becomes of a call that the log could answer. */
+enum source_use { SOURCE_FAILED, SOURCE_ORIGINAL, SOURCE_SUBSTITUTED, SOURCE_ANSWERED };
+
+static int is_logged(const struct intercepted *function) { return function->answer && running.mode & LOGGED_SOURCES; }
+
+static enum source_use use_of_source(const struct intercepted *function, PyObject *self)
+{
+    enum drawing drawing = drawing_now();
+    if (function->is_draw && drawing == DRAWS_FREELY)
+        return SOURCE_ORIGINAL;
+    if (function->only_self && function->only_self != self) { /* a generator of the app's own */
+        int is_fresh = is_seeded(self);
+        if (is_fresh < 0)
+            return SOURCE_FAILED;
+        return is_fresh ? SOURCE_ORIGINAL : SOURCE_SUBSTITUTED;
+    }
+    if (function->is_draw && drawing == DRAWS_NOTHING)
+        return SOURCE_SUBSTITUTED;
+    int is_own = is_called_by_app();
+    if (is_own)
+        return is_own < 0 ? SOURCE_FAILED : SOURCE_ANSWERED;
+    return running.mode & CHECKED_CALLS ? SOURCE_SUBSTITUTED : SOURCE_ORIGINAL;
+}
+
+static PyObject *call_answer(struct intercepted *function, PyObject *self, PyObject *const *arguments, Py_ssize_t count,
+                             PyObject *names)
+{
+    enum { ARGUMENTS_MAX = 1 };
+    Py_ssize_t total = count + (names ? Py_SIZE(names) : 0);
+    if (total > ARGUMENTS_MAX)
+        return PyErr_Format(PyExc_TypeError, "%s() takes at most 1 argument (%zd given)", function->original.ml_name, total);
+    PyObject *all[1 + ARGUMENTS_MAX] = {self, total ? arguments[0] : NULL};
+    PyObject *new_answer = PyObject_Vectorcall(function->answer, all, 1 + (size_t)count, names);
+    if (new_answer != Py_NotImplemented)
+        return new_answer;
+    Py_DECREF(new_answer);
+    return substitute(function, self, arguments, count, names);
+}
+
+/* `use` is anything but SOURCE_ORIGINAL. */
+static PyObject *divert_source(enum source_use use, struct intercepted *function, PyObject *self, PyObject *const *arguments,
+                               Py_ssize_t count, PyObject *names)
+{
+    if (use == SOURCE_FAILED)
+        return NULL;
+    if (use == SOURCE_ANSWERED)
+        return call_answer(function, self, arguments, count, names);
+    return substitute(function, self, arguments, count, names);
+}
+
 /* METH_NOARGS, METH_O and METH_VARARGS */
 __attribute__((noinline)) static PyObject *call_simple(struct intercepted *function, PyObject *self, PyObject *argument)
 {
+    if (is_logged(function)) {
+        enum source_use use = use_of_source(function, self);
+        if (use == SOURCE_ORIGINAL)
+            return function->original.ml_meth(self, argument);
+        return divert_source(use, function, self, &argument, argument != NULL, NULL);
+    }
     /* The methods with an argument that are intercepted for sets are list.extend, and `join`, which has no substitute. */
     if (!applies(function, self) || (function->mode == SORTED_SETS && argument && !PyAnySet_Check(argument)))
         return function->original.ml_meth(self, argument);
@@ -207,6 +268,12 @@ static PyObject *call_breakpoint(struct intercepted *function, PyObject *self, P
 __attribute__((noinline)) static PyObject *call_fast(struct intercepted *function, PyObject *self,
                                                      PyObject *const *arguments, Py_ssize_t count, PyObject *names)
 {
+    if (is_logged(function)) {
+        enum source_use use = use_of_source(function, self);
+        if (use == SOURCE_ORIGINAL)
+            return call_original(function, self, arguments, count, names);
+        return divert_source(use, function, self, arguments, count, names);
+    }
     if (!applies(function, self))
         return call_original(function, self, arguments, count, names);
     if (function->mode == ANY_SUM)
@@ -316,8 +383,24 @@ static PyObject *intercept(PyObject *module, PyObject *arguments)
     }
     const struct float_function *float_function = mode == PORTABLE_FLOATS ? float_function_named(definition->ml_name) : NULL;
     functions[functions_count++] =
-        (struct intercepted){definition, *definition, mode, Py_NewRef(instead), Py_XNewRef(only_self), float_function};
+        (struct intercepted){definition, *definition, mode, Py_NewRef(instead), Py_XNewRef(only_self), float_function, NULL, 0};
     definition->ml_meth = entry;
+    Py_RETURN_NONE;
+}
+
+static PyObject *answer_from_log(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *object, *answer;
+    int is_draw;
+    if (!PyArg_ParseTuple(arguments, "O!Op", &PyCFunction_Type, &object, &answer, &is_draw))
+        return NULL;
+    struct intercepted *function = find(((struct function_object *)object)->definition);
+    if (!function || function->original.ml_flags & METH_VARARGS) {
+        refuse_python("a built-in function cannot be answered");
+        return NULL;
+    }
+    Py_XSETREF(function->answer, Py_NewRef(answer));
+    function->is_draw = is_draw;
     Py_RETURN_NONE;
 }
 
@@ -406,6 +489,8 @@ static PyObject *create_in_mode(PyObject *module, PyObject *arguments)
 static PyMethodDef methods[] = {
     {"intercept", intercept, METH_VARARGS,
      "(built-in function, mode, substitute[, the only self]): in this mode, substitute(original, ...) is called."},
+    {"answer_from_log", answer_from_log, METH_VARARGS,
+     "(intercepted function, answer, whether it draws): in LOGGED_SOURCES, the app's calls get answer(self, ...)."},
     {"intercept_power", intercept_power, METH_O, "(substitute): it computes `**` of two floats, in PORTABLE_FLOATS."},
     {"with_sorted_sets", CAST(PyCFunction, with_sorted_sets), METH_FASTCALL, "(function, value): call it in SORTED_SETS."},
     {"if_checked", CAST(PyCFunction, if_checked), METH_FASTCALL,
@@ -418,11 +503,11 @@ static PyMethodDef methods[] = {
 
 int add_handler_calls(PyObject *module)
 {
-    return add_nearest_float(module) && PyModule_AddFunctions(module, methods) == 0 &&
+    return add_nearest_float(module) && add_logged_sources(module) && PyModule_AddFunctions(module, methods) == 0 &&
            PyModule_AddIntMacro(module, PORTABLE_FLOATS) == 0 &&
            PyModule_AddIntMacro(module, CHECKED_CALLS) == 0 && PyModule_AddIntMacro(module, TRACKED_WRITES) == 0 &&
            PyModule_AddIntMacro(module, SORTED_SETS) == 0 && PyModule_AddIntMacro(module, TABLE_ORDER) == 0 &&
            PyModule_AddIntMacro(module, SUM_3_11) == 0 && PyModule_AddIntMacro(module, SUM_3_12) == 0 &&
            PyModule_AddIntMacro(module, SUM_3_14) == 0 && PyModule_AddIntMacro(module, ANY_SUM) == 0 &&
-           PyModule_AddIntMacro(module, BREAKPOINTS) == 0;
+           PyModule_AddIntMacro(module, BREAKPOINTS) == 0 && PyModule_AddIntMacro(module, LOGGED_SOURCES) == 0;
 }

@@ -28,6 +28,7 @@ enum {
     SUM_3_14 = 256,
     ANY_SUM = SUM_3_11 | SUM_3_12 | SUM_3_14,
     BREAKPOINTS = 512,
+    LOGGED_SOURCES = 1024, /* see logged_sources.py */
 };
 
 /* The mode of this thread's handler; 0 without one. */

@@ -1,6 +1,6 @@
 """Fails a command whose handler reaches the clock, randomness, threads, I/O or the environment,
 through any module, and routes its float functions to portable_math.py. handler_calls.c and an audit
-hook divert those calls here.
+hook divert those calls here, apart from those that the log answers (logged_sources.py).
 
 The verdict is replicated state, so changing the lists here requires a new rule (rules.py). It must
 not depend on a process's history, or on who is observing it. Imports, logging, debuggers, signal
@@ -27,17 +27,14 @@ import uuid
 from collections.abc import Callable, Iterable, Iterator
 from datetime import date, datetime
 from functools import cache, partial, wraps
-from inspect import CO_VARARGS
 from types import BuiltinFunctionType, CodeType, FrameType
 from typing import Any
 
 from .. import _native
 from .._native import CHECKED_CALLS, PORTABLE_FLOATS
-from ..app_modules.own_packages import is_declared_own
 from ..checks.notices.app_warnings import Place, running_line, warn
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
-from ..protocol.file_paths import is_installed
 from .advice import (
     CLOCK,
     ENVIRONMENT,
@@ -45,13 +42,24 @@ from .advice import (
     RANDOMNESS,
     RANDOMNESS_BEFORE_13,
     READING,
+    SHARED_GENERATOR,
     THREADS,
+    UNSEEDED_GENERATOR,
     Hazard,
 )
 from .breakpoints import BREAKPOINTS
 from .caching import fills_cache
 from .handler_code import STORE_GLOBAL
+from .logged_sources import DRAWS, READINGS, SEEDED, note_seeded, role_of
 from .python_versions import RUNNING, sum_of
+from .stack_frames import (
+    EXEMPT,
+    is_bystander,
+    is_import,
+    is_of_library,
+    note_app_packages,
+    package_of,
+)
 lazy from .portable_math import call, tables  # Few applications need it.
 
 FUNCTIONS: tuple[tuple[object, str, Hazard], ...] = (
@@ -63,13 +71,12 @@ FUNCTIONS: tuple[tuple[object, str, Hazard], ...] = (
     (os, "times", CLOCK),
     (vars(uuid).get("_uuid"), "generate_time_safe", CLOCK),
     (os, "urandom getrandom", RANDOMNESS),
-    (_random.Random(0), "seed", RANDOMNESS),
     (_thread, "start_new_thread", THREADS),
     (os, "stat lstat access readlink statvfs", READING),
     (os, "getpid getppid getuid getlogin getcwd uname cpu_count getloadavg", ENVIRONMENT),
 )
 """Built-in functions that raise no audit event."""
-PURE_WITH = {"localtime": 1, "gmtime": 1, "ctime": 1, "asctime": 1, "strftime": 2, "seed": 1}
+PURE_WITH = {"localtime": 1, "gmtime": 1, "ctime": 1, "asctime": 1, "strftime": 2}
 """These are pure when given this many arguments. All replicas have the same time zone."""
 EVENTS = (
     ("Thread.start", THREADS),
@@ -87,40 +94,40 @@ FLOAT_FUNCTIONS = (
     "sinh cosh tanh asinh acosh atanh erf erfc gamma lgamma"
 )
 
-EXEMPT = frozenset({
-    # They only report, as each replica is configured, and return nothing.
-    "logging", "warnings", "_py_warnings", "traceback", "linecache", "structlog", "loguru", "rich",
-    "sentry_sdk", "opentelemetry", "prometheus_client",
-    # They load tables on first use.
-    "zoneinfo", "encodings", "_strptime", "gettext", "mimetypes", "sysconfig", "platform",
-    # Debuggers, and finalizers.
-    "bdb", "pdb", "pydevd", "_pydevd_bundle", "_pydevd_sys_monitoring", "coverage", "weakref",
-})  # fmt: skip
-"""The packages that are exempt from the check."""
 CACHED_FUNCTIONS = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
 """Functions that are also exempt, because the process caches their first result."""
 IO_PACKAGES = frozenset({"tempfile", "subprocess", "urllib"})
 """These packages make different calls on first use than later, so all of them count as I/O."""
+MODULE_GENERATOR = vars(random)["_inst"]
+"""The functions of `random` are its methods."""
 ACTORS = __name__.removesuffix("determinism.handler_calls")
 MACHINE = f"{ACTORS}machine.", f"{ACTORS}releases.", f"{ACTORS}checks.warnings."
 """The packages whose frames are below those of the app's code."""
 
-_application_packages: set[str] = set()
-"""The packages that define actors."""
 _import_locks: object = getattr(sys.modules["_frozen_importlib"], "_module_locks", True)
 """Empty unless a module is being imported, which saves most sums a walk over the stack."""
 
 
 def install(actors: Iterable[type]) -> None:
     """Prepare for these classes' handlers. Calls outside of handlers are unaffected."""
-    _application_packages.update(cls.__module__.partition(".")[0] for cls in actors)
+    note_app_packages(actors)
     patch_interpreter()
 
 
 def patch_interpreter() -> None:
     """Divert the calls, in the modes that ask for it."""
-    _intercept_functions()
     _add_hooks()
+    _intercept_functions()
+
+
+def is_nondeterministic(function: Callable[[], object]) -> bool:
+    """Call a function, and tell whether it uses the clock, randomness or the like."""
+    patch_interpreter()
+    try:
+        _native.create_in_mode(CHECKED_CALLS, function)
+    except RefusedCall:
+        return True
+    return False
 
 
 def _intercept_functions() -> None:
@@ -131,10 +138,10 @@ def _intercept_functions() -> None:
     for owner, names, source in FUNCTIONS:
         for name in () if is_travelling and source is CLOCK else names.split():
             _intercept(owner, name, CHECKED_CALLS, partial(_checked, source))
-    for name in ("random", "getrandbits"):  # All of the module's functions use these.
-        _intercept(
-            random, name, CHECKED_CALLS, partial(_checked, RANDOMNESS), vars(random)["_inst"]
-        )
+    for name in ("random", "getrandbits"):  # All other methods of a generator use these.
+        _intercept(MODULE_GENERATOR, name, CHECKED_CALLS, _draw, MODULE_GENERATOR)
+    for name in ("seed", "setstate"):
+        _intercept(_random.Random(0), name, CHECKED_CALLS, _seed)
     for name in FLOAT_FUNCTIONS.split():
         _intercept(math, name, PORTABLE_FLOATS, _portable)
     _intercept(builtins, "breakpoint", _native.BREAKPOINTS, BREAKPOINTS.reach)
@@ -144,12 +151,16 @@ def _intercept(
     owner: object, name: str, mode: int, substitute: Callable[..., Any], *only: object
 ) -> None:
     function = getattr(owner, name, None)
-    if isinstance(function, BuiltinFunctionType) and function.__name__ == name:
-        _native.intercept(function, mode, substitute, *only)
+    if not isinstance(function, BuiltinFunctionType) or function.__name__ != name:
+        return
+    _native.intercept(function, mode, substitute, *only)
+    if answer := READINGS.get(name) or DRAWS.get(name):
+        _native.answer_from_log(function, answer, name in DRAWS)
 
 
 @cache
 def _add_hooks() -> None:
+    _native.prepare_sources(role_of, SEEDED)
     _native.intercept_power(partial(_portable, math.pow))
     _native.intercept(sum, _native.ANY_SUM, _version_of_sum)
     checks = {name: partial(_audited, source) for names, source in EVENTS for name in names.split()}
@@ -173,14 +184,14 @@ def _with_event(
 
 
 def _portable(original: Callable[..., float], /, *arguments: Any) -> float:
-    if any(map(_is_import, _frames())):  # Another process may import it outside of any handler.
+    if any(map(is_import, _frames())):  # Another process may import it outside of any handler.
         return original(*arguments)
     return _portable_call()(original, arguments)
 
 
 def _version_of_sum(wanted: int) -> int:
     """Like `_portable`, `sum` leaves imports alone."""
-    return sum_of(RUNNING) if _import_locks and any(map(_is_import, _frames())) else wanted
+    return sum_of(RUNNING) if _import_locks and any(map(is_import, _frames())) else wanted
 
 
 @cache
@@ -196,6 +207,31 @@ def _checked(
     if len(arguments) != PURE_WITH.get(name) or arguments[-1] is None:
         _check(source, f"{name}()")
     return original(*arguments, **keywords)
+
+
+def _draw(original: Any, /, *arguments: Any) -> Any:
+    """For the module's generator, and for one that the running command has not seeded."""
+    call = f"{original.__name__}()"
+    if original.__self__ is MODULE_GENERATOR:
+        _check(RANDOMNESS, call)
+    elif not _is_ours(sys._getframe(1)):  # pyright: ignore[reportPrivateUsage]
+        _check(UNSEEDED_GENERATOR, call)
+    return original(*arguments)
+
+
+def _is_ours(frame: FrameType) -> bool:
+    return package_of(frame) == __name__.partition(".")[0]
+
+
+def _seed(original: Any, /, *arguments: Any) -> Any:
+    generator, call = original.__self__, f"{original.__name__}()"
+    if call == "seed()" and (len(arguments) != 1 or arguments[0] is None):
+        _check(RANDOMNESS, call)
+    elif RUNNING_ENTRY.rules.sources_logged and generator is MODULE_GENERATOR:
+        _check(SHARED_GENERATOR, call)
+    elif RUNNING_ENTRY.rules.sources_logged and _native.fails_lost_calls():  # In a transaction.
+        note_seeded(generator)
+    return original(*arguments)
 
 
 def _audited(source: Hazard, event: str, details: tuple[Any, ...]) -> None:
@@ -221,19 +257,20 @@ def _check(source: Hazard, call: str) -> None:
     """Fail the running handler, unless the caller is exempt."""
     frames: list[FrameType] = []
     for frame in _frames():
-        if _package(frame) in EXEMPT or _is_import(frame) or frame.f_code.co_name == "__del__":
+        if package_of(frame) in EXEMPT or is_import(frame) or frame.f_code.co_name == "__del__":
             return
-        if (_package(frame), frame.f_code.co_name) in CACHED_FUNCTIONS:
+        if (package_of(frame), frame.f_code.co_name) in CACHED_FUNCTIONS:
             return
-        if _package(frame) in IO_PACKAGES:
+        if package_of(frame) in IO_PACKAGES:
             source = OUTSIDE
         frames.append(frame)
-    if call == "seed()" and any(_package(frame) == "copy" for frame in frames):
+    if call == "seed()" and any(package_of(frame) == "copy" for frame in frames):
         return  # A copied generator has its state set right afterwards.
-    app_frames = [frame for frame in frames if _package(frame) not in sys.stdlib_module_names]
-    if source.may_be_cached and (_is_library(app_frames) or any(map(_may_cache, app_frames))):
+    app_frames = [frame for frame in frames if package_of(frame) not in sys.stdlib_module_names]
+    is_library = any(map(is_of_library, app_frames[:1]))
+    if source.may_be_cached and (is_library or any(map(_may_cache, app_frames))):
         return
-    if any(map(_is_bystander, frames)):
+    if any(map(is_bystander, frames)):
         return
     caching = (
         next(filter(fills_cache, app_frames), None)
@@ -261,7 +298,7 @@ def _check(source: Hazard, call: str) -> None:
         f"{source.remedy}"
     )
     refusal.line = f"{call} at {', called from '.join(locations)}"
-    if source is CLOCK and any(_package(frame) == "dateutil" for frame in frames):
+    if source is CLOCK and any(package_of(frame) == "dateutil" for frame in frames):
         refusal.line += "; dateutil's parse asks for today's date: pass default=, or use isoparse"
     _native.fail_handler(refusal)
     raise refusal
@@ -277,24 +314,6 @@ def _frames() -> Iterator[FrameType]:
         if module != __name__:
             yield frame
         frame = frame.f_back
-
-
-def _package(frame: FrameType) -> str:
-    return str(frame.f_globals.get("__name__")).partition(".")[0]
-
-
-def _is_import(frame: FrameType) -> bool:
-    return frame.f_code.co_filename.startswith("<frozen importlib")
-
-
-def _is_library(frames: list[FrameType]) -> bool:
-    """Whether the first frame belongs to an installed package other than the handler's own, which
-    may be installed on one replica and loaded from the log on another.
-    """
-    if not frames or not is_installed(frames[0].f_code.co_filename):
-        return False
-    package = _package(frames[0])
-    return package not in _application_packages and not is_declared_own(package)
 
 
 def _may_cache(frame: FrameType) -> bool:
@@ -317,22 +336,3 @@ def _names(code: CodeType) -> Iterator[str]:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             yield from _names(constant)
-
-
-def _is_bystander(frame: FrameType) -> bool:
-    """Whether this is a signal handler or a trace function, which receive the frame that they
-    interrupt, a callback of `sys.monitoring`, which receives that frame's code, or a method of the
-    stream that `print` writes to.
-    """
-    code, values, caller = frame.f_code, frame.f_locals, frame.f_back
-    arguments: list[object] = [
-        values.get(name, ()) for name in code.co_varnames[: code.co_argcount]
-    ]
-    if any(value is sys.stdout or value is sys.stderr for value in arguments[:1]):
-        return True
-    if code.co_flags & CO_VARARGS:
-        rest: Any = values.get(code.co_varnames[code.co_argcount + code.co_kwonlyargcount])
-        arguments += rest if type(rest) is tuple else ()
-    return caller is not None and any(
-        value is caller or value is caller.f_code for value in arguments
-    )

@@ -1,5 +1,6 @@
-"""Refuses handlers whose code is nondeterministic: it uses the clock, randomness, the environment,
-files, other processes or addresses, or assigns to globals. The error names the line and a remedy.
+"""Refuses handlers whose code is nondeterministic: it uses the environment, files, other processes,
+addresses, or a clock or randomness that the log does not answer, or assigns to globals. The error names
+the line and a remedy.
 
 The check reads the bytecode of handlers and timer methods, and of the functions of the same module
 and the methods of the same class that they refer to. It does not see what libraries do, or values
@@ -25,7 +26,16 @@ from ..app_modules.lazy_imports import import_libraries, names_in
 from ..errors import DefinitionError
 from ..protocol.file_paths import file_name
 from ..protocol.rules import Definitions
-from .advice import CALENDAR_REMEDY, CLOCK, ENVIRONMENT, OUTSIDE, RANDOMNESS, THREADS
+from .advice import (
+    CALENDAR_REMEDY,
+    CLOCK,
+    ENVIRONMENT,
+    OUTSIDE,
+    RANDOMNESS,
+    SHARED_GENERATOR,
+    THREADS,
+)
+from .caching import initializes_global
 
 STATE = "keep it in a field of an actor"
 
@@ -35,8 +45,10 @@ _NAMES = (
     ("os", "urandom getrandom", RANDOMNESS),
     ("os", "environ getenv getpid", ENVIRONMENT),
     ("os", "system popen listdir", OUTSIDE),
-    ("random", "choice choices gauss getrandbits randbytes randint random randrange", RANDOMNESS),
-    ("random", "sample seed shuffle uniform", RANDOMNESS),
+    ("random", "choice choices getrandbits randbytes randint random randrange", RANDOMNESS),
+    ("random", "sample shuffle uniform", RANDOMNESS),
+    ("random", "gauss", RANDOMNESS._replace(remedy="use context.rng.gauss")),
+    ("random", "seed", SHARED_GENERATOR),
     ("requests", "get post put patch delete request Session", OUTSIDE),
     ("secrets", "choice randbelow randbits token_bytes token_hex token_urlsafe", RANDOMNESS),
     ("secrets", "SystemRandom", RANDOMNESS),
@@ -53,6 +65,14 @@ REFUSED: dict[str, dict[str, str]] = {}
 """The remedy for each name that handlers may not use, by module."""
 for _module, _names, _source in _NAMES:
     REFUSED.setdefault(_module, {}).update(dict.fromkeys(_names.split(), _source.remedy))
+
+LOGGED = frozenset({
+    *(f"random.{name}" for name in REFUSED["random"].keys() - {"gauss", "seed"}),
+    *("time.time", "time.time_ns", "time.monotonic", "time.monotonic_ns", "uuid.uuid4"),
+    *("datetime.now", "datetime.utcnow", "datetime.today"),
+})  # fmt: skip
+"""Those that the log answers, except in a function that fills a cache (logged_sources.py)."""
+CACHE_REMEDY = "only some replicas fill this cache, so pass the value in, or keep it in a field"
 
 STORE_GLOBAL = dis.opmap["STORE_GLOBAL"]
 UNKNOWN = object()
@@ -78,7 +98,7 @@ def unchecked() -> Generator[None]:
                 print(name, file=file)
     """
     mode = _native.swap_call_mode(0)
-    _native.swap_call_mode(mode & ~_native.CHECKED_CALLS)
+    _native.swap_call_mode(mode & ~(_native.CHECKED_CALLS | _native.LOGGED_SOURCES))
     try:
         yield
     finally:
@@ -99,14 +119,22 @@ def check_factories(cls: type) -> None:
         factory = getattr(field.default, "factory", None)
         where = f"{cls.__qualname__}.{field.name}"
         refusal = refused(factory)
-        if refusal is not None:
+        if refusal is not None and refusal[0] not in LOGGED:
             raise DefinitionError(_refusal_message(where, *refusal))
-        if isinstance(factory, FunctionType):
+        if refusal is None and isinstance(factory, FunctionType):
             _check_function(cls, factory, where, set())
 
 
-def _check_function(cls: type, function: FunctionType, where: str, seen: set[CodeType]) -> None:
-    """Check a function, and the functions of its module and class that it refers to."""
+def _check_function(
+    cls: type,
+    function: FunctionType,
+    where: str,
+    seen: set[tuple[CodeType, bool]],
+    *,
+    fills_cache: bool = False,
+) -> None:
+    """Check a function, and the functions of its module and class that it refers to. `fills_cache`:
+    one of its callers does."""
     import_libraries(function.__globals__, names_in(function.__code__))
     captured: dict[str, Any] = {}
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
@@ -119,9 +147,9 @@ def _check_function(cls: type, function: FunctionType, where: str, seen: set[Cod
     codes = [function.__code__]
     while codes:
         code = codes.pop()
-        if code in seen:
+        if (code, fills_cache) in seen:
             continue
-        seen.add(code)
+        seen.add((code, fills_cache))
         codes += [constant for constant in code.co_consts if isinstance(constant, CodeType)]
         for name, line in _assigned_globals(code):
             location = f"{where} ({code.co_filename}:{line})"
@@ -137,11 +165,15 @@ def _check_function(cls: type, function: FunctionType, where: str, seen: set[Cod
         local = dict.fromkeys(own, cls) if code is function.__code__ else {}
         for value, line in _referenced(code, names, captured, local, cls):
             refusal = refused(value)
+            if refusal is not None and refusal[0] in LOGGED:
+                is_cached = fills_cache or initializes_global(function.__code__)
+                refusal = (refusal[0], CACHE_REMEDY) if is_cached else None
             if refusal is not None:
                 location = f"{where} ({code.co_filename}:{line})"
                 raise DefinitionError(_refusal_message(location, *refusal))
             if isinstance(value, FunctionType) and value.__module__ == function.__module__:
-                _check_function(cls, value, where, seen)
+                is_cached = fills_cache or initializes_global(function.__code__)
+                _check_function(cls, value, where, seen, fills_cache=is_cached)
 
 
 def _assigned_globals(code: CodeType) -> Iterator[tuple[str, int | None]]:

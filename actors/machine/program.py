@@ -70,7 +70,7 @@ class Program:
             is_watched=strict,
             checks_calls=checks_calls,
             entry_rules=EntryRules(rules, sorts_sets, encodes_deques, rules.object_keys_encoded),
-            query_mode=_query_mode(state, rules, sorts_sets),
+            query_mode=_query_mode(state, rules, sorts_sets, checks_calls),
             calls_max=stack_allowance.calls_max(recursion_limit, state.writer_python, rules),
         )
 
@@ -80,9 +80,10 @@ class Program:
         return self.query_mode | (_native.CHECKED_CALLS if self.checks_calls else 0)
 
 
-def _query_mode(state: State, rules: Rules, sorts_sets: bool) -> int:
+def _query_mode(state: State, rules: Rules, sorts_sets: bool, checks_calls: bool) -> int:
     mode = _native.PORTABLE_FLOATS if rules.floats_portable else 0
     mode |= _native.TRACKED_WRITES if rules.transactions else 0
     mode |= _native.SORTED_SETS if sorts_sets else address_hashes.call_mode()
     mode |= _native.BREAKPOINTS if rules.breakpoints_skipped else 0
+    mode |= _native.LOGGED_SOURCES if rules.sources_logged and checks_calls else 0
     return mode | python_versions.call_mode(rules, state.writer_python)

@@ -97,6 +97,8 @@ class State:
     resumed_ns: int = field(default=0, repr=False, kw_only=True)
     # The time of the last entry for timers, if it had no room for some (machine/due_timers.py).
     overrun_ns: int = field(default=0, repr=False, kw_only=True)
+    # What a command has last read from the clock (determinism/logged_sources.py).
+    reading_ns: int = field(default=0, repr=False, eq=False, kw_only=True)
     # CRC-32 chained over every output slot.
     digest: int = 0
     # The records of the active build and of the previous one (build_record.py); empty in logs
@@ -146,6 +148,11 @@ class State:
     def clock_ns(self) -> int:
         """The session clock."""
         return self.time_ns - self.jumps_ns
+
+    @property
+    def lasting_reading_ns(self) -> int:
+        """The last reading of the clock; 0 once log time has passed it, since it then decides nothing."""
+        return self.reading_ns if self.reading_ns // 1_000 >= self.time_ns // 1_000 else 0
 
     def take_build_entry(self, kind: int, body: bytes) -> build_bodies.BuildBody:
         """Decode an entry that may name a build, which uses up the parts. The first history id is

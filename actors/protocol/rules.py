@@ -534,6 +534,13 @@ class Rules:
     """A reason or a note that is cut ends with its limit, and a refusal for deep nesting or for an
     integer's digits gives the number (codec/parser_limits.py). Before, none of them did."""
 
+    sources_logged = Rule(17)
+    """The log answers the app's calls of the clock, `random` and `uuid4` (determinism/logged_sources.py).
+    Before, they failed a command, and a query read its machine's clock.
+
+    A command fails if it seeds the module `random`, or draws from a generator that it has not seeded. In a
+    release, a default that comes from the clock or from randomness counts as none."""
+
 
 def __getattr__(name: str) -> int:
     """The version that introduced a rule, by its name in capitals: `CALLS_CHECKED` is 5."""

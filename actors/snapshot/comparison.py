@@ -164,6 +164,8 @@ def _table(state: State, group: Group) -> Table:
             rest = crc32(encode_body(item), rest)
         if state.overrun_ns:
             rest = crc32(encode_body(state.overrun_ns), rest)
+        if state.lasting_reading_ns:
+            rest = crc32(encode_body(state.reading_ns), rest)
     if state.resumed_ns:
         rest = crc32(encode_body(state.resumed_ns), rest)
     values[REST] = crc32(jobs.positions(state.jobs), rest)

@@ -193,6 +193,8 @@ class Header:
     resumed_ns: int | msgspec.UnsetType = msgspec.UNSET
     # Likewise, before version 15.
     overrun_ns: int | msgspec.UnsetType = msgspec.UNSET
+    # Likewise, before version 17.
+    reading_ns: int | msgspec.UnsetType = msgspec.UNSET
 
 
 @frozen

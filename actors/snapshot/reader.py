@@ -238,6 +238,7 @@ class Reader:
         state.history = header.history or None
         state.resumed_ns = header.resumed_ns or 0
         state.overrun_ns = header.overrun_ns or 0
+        state.reading_ns = header.reading_ns or 0
         state.timers.next_id = header.next_timer_id
         state.timers.group_effects(self.app.messages)
         state.events.floor = header.events_floor

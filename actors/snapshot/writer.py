@@ -238,6 +238,7 @@ class Writer:
             state.history or UNSET,
             state.resumed_ns or UNSET,
             state.overrun_ns or UNSET,
+            state.lasting_reading_ns or UNSET,
         )
 
     def _items(self, kind: Kind, items: Iterable[Any], decode: Any) -> Iterator[bytes]:

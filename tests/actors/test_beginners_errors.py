@@ -1,6 +1,6 @@
 """The mistakes of a first day get errors that name the real cause."""
 
-import datetime as calendar
+import time as calendar
 from datetime import datetime
 from traceback import extract_tb
 
@@ -41,7 +41,7 @@ class Wallet(Actor[str]):
 
     @command
     def ask_the_time(self, name: str) -> None:
-        getattr(vars(calendar)["datetime"], name)()
+        getattr(calendar, name)()
 
     @command
     def pay_a_throwaway(self) -> None:
@@ -92,7 +92,7 @@ def test_a_method_that_clients_do_not_have(fold, name, advice):
         (Wallet.unannotated_query(), "returned int, but its return annotation is missing"),
         (Wallet.misspell(), "Wallet has no field 'cent': did you mean 'cents'"),
         (Cart.open(), "Cart has no field 'lines': declare it in the class body"),
-        (Wallet.ask_the_time("now"), "uses the clock.*use context.now"),
+        (Wallet.ask_the_time("gmtime"), "uses the clock.*use context.time_ns"),
     ],
 )
 def test_a_failure_is_explained_outside_of_the_log(fold, call, advice):

@@ -13,7 +13,6 @@ from decimal import Decimal
 from enum import Enum
 from functools import partial
 from operator import is_
-from random import Random
 from types import CodeType, ModuleType
 from typing import Any, NamedTuple, cast
 
@@ -102,8 +101,6 @@ class HiddenState:
     def _fingerprint(self, value: Any, depth: int) -> object:
         """A list, if the value is mutable. Objects of libraries, such as loggers, are ignored."""
         cls = cast(type[Any], type(value))
-        if issubclass(cls, Random):
-            return [hash(Random.getstate(value))]
         if cls is itertools.count or cls is bytearray:
             return [repr(value)[:100]]
         if issubclass(cls, dict | Table):

@@ -89,4 +89,5 @@ class BuildPair:
         declared = Declarations.of(self.removed, versions, was.body["version"])
         if table == "messages" and self.rules.all_releases_strict:
             declared = self._unit_changes.applied_to(now, declared)
-        return ClassChange(was, now, declared, by_name=self.compares_values)
+        by_name, refuses_draws = self.compares_values, self.rules.sources_logged
+        return ClassChange(was, now, declared, by_name=by_name, refuses_draws=refuses_draws)

@@ -31,7 +31,7 @@ UNCHECKED = {
     "actors_count index time_ns jumps_ns digest timers.next_id": "they are leftfold's own numbers",
     "history forgetting creations": "they are leftfold's own numbers",
     "timers.throttles": "it holds times, and names that last for minutes",
-    "resumed_ns overrun_ns": "they are times of the log",
+    "resumed_ns overrun_ns reading_ns": "they are times of the log",
     "first_events": "it holds positions in the log",
     "random_key uuid_key": "they are leftfold's own secrets",
 }

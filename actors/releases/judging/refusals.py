@@ -10,7 +10,7 @@ from ...protocol.error_texts import DROPS
 from ...schema.routes import ActorType
 from ..converting.findings import Instances
 from ..report import counted
-from .declarations import BY_POSITION, GONE, LEFT_OUT, REQUIRED, UNKNOWN, UNLISTED, Problem
+from .declarations import BY_POSITION, DRAWN, GONE, LEFT_OUT, REQUIRED, UNKNOWN, UNLISTED, Problem
 from .inventory import Harm
 
 KEYS_SHOWN_MAX = 5
@@ -62,7 +62,7 @@ def holding(problem: Problem, count: int, noun: str) -> str:
     """Say how many things have a problem."""
     if not problem.name:  # It is about a whole message.
         return f"{problem}, and has {counted(count, noun)}"
-    if problem.change in (REQUIRED, UNKNOWN):
+    if problem.change in (REQUIRED, DRAWN, UNKNOWN):
         return f"{problem}, which affects {counted(count, noun)}"
     verb = "holds" if count == 1 else "hold"
     if problem.change in (GONE, LEFT_OUT):
@@ -117,7 +117,7 @@ def declaring(problem: Problem) -> str:
 
 def upcasting(problem: Problem, class_name: str, version: int) -> str:
     """The remedy for a value that a class of this version cannot read as it was meant."""
-    if problem.change == REQUIRED:
+    if problem.change in (REQUIRED, DRAWN):
         return defaulting(problem)
     if problem.change.endswith(UNLISTED):
         return "put that name back in its `Was`"
@@ -165,6 +165,8 @@ def fitting(class_name: str, version: int, *, is_rollback: bool) -> str:
 
 def defaulting(problem: Problem) -> str:
     """The remedy for a field that stored values lack."""
+    if problem.change == DRAWN:
+        return "give it a fixed default such as None, and assign it in commands and in a migration"
     return (
         f'if {problem.name} was renamed, annotate it with Was("its_old_name"); if it is new, give '
         "it a default"

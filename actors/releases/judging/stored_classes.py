@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from enum import Flag
-from functools import cached_property, lru_cache
+from functools import cached_property, lru_cache, partial
 from typing import Any, get_type_hints
 
 import msgspec.inspect
@@ -17,6 +17,7 @@ from attrs import Factory, define
 from ...app import App
 from ...codec.former_names import Was, former_names_of
 from ...codec.integers import decode_any, encode
+from ...determinism.handler_calls import is_nondeterministic
 from ...schema.field_compatibility import Schema, alternatives
 from ...schema.schema import Description, Type, split_type
 from ..converting.lost_fields import ARRAYS, NO_DEFAULT, default_of
@@ -161,6 +162,11 @@ class StoredClass:
         if type(value) in (int, str):
             return value == default
         return value == default or encode(value) == encode(default)  # NaN does not equal itself.
+
+    def draws_default(self, field: str) -> bool:
+        """Whether a field's default differs on each replica, unless a command makes it."""
+        cls = self.build.class_of(self.table, self.key)
+        return cls is not None and is_nondeterministic(partial(default_of, cls, field))
 
     def _plain_default(self, field: str) -> object:
         cls = self.build.class_of(self.table, self.key)

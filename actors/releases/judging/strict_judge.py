@@ -25,7 +25,7 @@ from ..judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
 from ..report import Drop, ReleaseReport, counted
 from .actor_check import ActorCheck
 from .build_pair import BuildPair
-from .declarations import GONE, REQUIRED, Problem, removal_of
+from .declarations import DRAWN, GONE, REQUIRED, Problem, removal_of
 from .drops import drops_of_actors, drops_of_messages
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
@@ -441,7 +441,7 @@ class StrictJudge:
         for problem, count in sorted(counts.items()):
             if self._is_rollback:
                 remedy = part.rollback_remedy or f"wait until no such {part.noun} is left"
-            elif problem.change == REQUIRED:
+            elif problem.change in (REQUIRED, DRAWN):
                 remedy = defaulting(problem)
             elif problem.alternative:
                 remedy = f"{problem.alternative}; otherwise {part.remedy}"

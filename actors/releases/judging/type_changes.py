@@ -43,6 +43,7 @@ from ...schema.field_compatibility import (
 from ...schema.schema import Type, split_type, text_of
 from .declarations import (
     BY_POSITION,
+    DRAWN,
     GONE,
     REQUIRED,
     UNLISTED,
@@ -120,9 +121,16 @@ class TypeChanges:
     """The comparison of one actor or message class in two schemas."""
 
     def __init__(
-        self, old: StoredClass, new: StoredClass, declared: Declarations, *, by_name: bool = False
+        self,
+        old: StoredClass,
+        new: StoredClass,
+        declared: Declarations,
+        *,
+        by_name: bool = False,
+        refuses_draws: bool = False,
     ) -> None:
-        """`by_name`: whether to find the `misplaced` risks, as from cluster version 11 on."""
+        """`by_name`: whether to find the `misplaced` risks, as from cluster version 11 on.
+        `refuses_draws`: whether a default from the clock or from randomness counts as none."""
         self.risks: set[Problem] = set()
         self.misplaced: set[Problem] = set()
         """The risks that an item of a NamedTuple, or a value that is moved, gets another name."""
@@ -133,6 +141,7 @@ class TypeChanges:
         self.retypings: set[Retyping] = set()
         """How the types of numbers change, also from a field that is gone to one that is new."""
         self._by_name = by_name
+        self._refuses_draws = refuses_draws
         self.renames: dict[tuple[str, str], set[str]] = {}
         """By old class and field, the new names that only the old build knows to be the same
         field. That is the case when a rename in an actor is rolled back."""
@@ -184,6 +193,9 @@ class TypeChanges:
     def _note_if_required(self, record: Record, field: Schema) -> None:
         if not field["default"]:
             problem = Problem(record.new.name, field["name"], REQUIRED, Harm.UNREADABLE)
+            record.required.append(self._risk(problem))
+        elif self._refuses_draws and record.new.draws_default(field["name"]):
+            problem = Problem(record.new.name, field["name"], DRAWN, Harm.UNREADABLE)
             record.required.append(self._risk(problem))
 
     def _kept_field(self, was: Schema, now: Schema, where: Place) -> Field:

@@ -207,7 +207,7 @@ def _unnamed_problems(old: Schema, app: App) -> Iterator[tuple[str, int, Problem
         declared = Declarations.of(app.removed, versions, was.body["version"])
         if kind == "message":
             declared = unit_changes.applied_to(now, declared)
-        change = ClassChange(was, now, declared, by_name=True)
+        change = ClassChange(was, now, declared, by_name=True, refuses_draws=True)
         problems = set(change.risks)
         if change.declared.is_upcast:
             for sample, upcast in upcast_samples(old, was.body, versions):

@@ -29,7 +29,7 @@ def work():
 import copy, datetime, functools, io, logging, math, os, random, re, secrets, signal, socket, sqlite3
 import subprocess, tempfile, threading, time, uuid, zoneinfo
 from pathlib import Path
-from time import time as now
+from time import perf_counter as now
 from leftfold import unchecked
 {more}
 """
@@ -111,11 +111,11 @@ def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 REFUSED = {
     "the clock.*context.(time_ns|now)": (
-        *("time.time()", "now()", "time.monotonic_ns()", "time.gmtime()", "time.localtime(None)"),
-        *("time.strftime('%Y')", "datetime.datetime.now(tz=datetime.UTC)", "datetime.date.today()"),
+        *("time.thread_time()", "now()", "time.gmtime()", "time.localtime(None)"),
+        "time.strftime('%Y')",
     ),
     "randomness.*context.rng": (
-        *("random.random()", "random.choice('ab')", "random.Random()", "uuid.uuid4()"),
+        *("random.gauss()", "random.Random()", "os.urandom(16)"),
         *("secrets.token_hex()", "random.SystemRandom().random()"),
     ),
     "a thread.*set_timer": ("threading.Thread(target=int, daemon=True).start()",),
@@ -155,7 +155,7 @@ def test_sends_timers_and_defaults_are_checked_and_queries_are_not() -> None:
     with pytest.raises(CommandFailed, match="uses the clock"):
         fold.ask("a", Begin("send"))
     fold.ask("b", Begin("timer"))
-    with pytest.raises(CommandFailed, match=r"time\(\) at helpers.py:2"):
+    with pytest.raises(CommandFailed, match=r"perf_counter\(\) at helpers.py:2"):
         fold.advance(seconds=1)
 
     @actor(id=1, key=str)
@@ -231,9 +231,9 @@ def test_a_clock_mocked_during_the_first_test_is_checked_in_the_next() -> None:
     program = f"""
 import runpy, time
 globals().update(runpy.run_path({__file__!r}))
-real, time.time = time.time, [1.0].pop
+real, time.perf_counter = time.perf_counter, [1.0].pop
 folded("[0].pop()").ask("a", Work())
-time.time = real
+time.perf_counter = real
 with pytest.raises(CommandFailed, match="uses the clock"):
     folded("now()").ask("a", Work())
 """

@@ -14,8 +14,8 @@ MODULE = """
 import datetime, os, random, secrets, time, uuid
 import datetime as dt, random as aliased
 from datetime import date
-from random import Random, randrange
-from time import time_ns
+from random import Random, gauss
+from time import perf_counter_ns
 import attrs
 from leftfold.actors import *
 
@@ -54,20 +54,17 @@ def make(body: str = "...", before: str = "", methods: str = "", after: str = ""
 @pytest.mark.parametrize(
     ("body", "pattern"),
     [
-        ("self.n = random.randrange(6)", r"\(an_application.py:\d+\) uses random.randrange, .*rng"),
-        ("self.n = aliased.random()", "uses random.random, .*context.rng"),
-        ("self.n = randrange(6)", "uses random.randrange, .*context.rng"),
-        ("import random as r; self.n = r.randrange(6)", "uses random.randrange"),
-        ("from random import randint; self.n = randint(1, 6)", "uses random.randint"),
-        ("self.n = [random.random() for _ in range(3)]", "uses random.random"),
-        ("self.n = max((1, 2), key=lambda n: random.random())", "uses random.random"),
+        ("self.n = random.gauss()", r"\(an_application.py:\d+\) uses random.gauss, .*rng.gauss"),
+        ("self.n = aliased.gauss()", "uses random.gauss, .*context.rng"),
+        ("self.n = gauss()", "uses random.gauss, .*context.rng"),
+        ("import random as r; r.seed(6)", r"uses random.seed, .*random.Random\(seed\)"),
+        ("from random import seed; seed(6)", "uses random.seed"),
+        ("self.n = [random.gauss() for _ in range(3)]", "uses random.gauss"),
+        ("self.n = max((1, 2), key=lambda n: random.gauss())", "uses random.gauss"),
         ("self.n = secrets.token_hex()", "uses secrets.token_hex"),
-        ("self.n = int(time.time())", "uses time.time, .*context.time_ns"),
-        ("self.n = time_ns()", "uses time.time_ns, .*context.time_ns"),
-        ("self.n = datetime.datetime.now().year", "uses datetime.now, .*context.now"),
-        ("self.n = dt.datetime.utcnow().year", "uses datetime.utcnow"),
-        ("self.n = date.today().year", "uses datetime.today"),
-        ("self.n = uuid.uuid4().int", r"uses uuid.uuid4, .*context.uuid\(\)"),
+        ("self.n = int(time.perf_counter())", "uses time.perf_counter, .*context.time_ns"),
+        ("self.n = perf_counter_ns()", "uses time.perf_counter_ns, .*context.time_ns"),
+        ("self.n = uuid.uuid1().int", r"uses uuid.uuid1, .*context.uuid\(\)"),
         ("self.n = os.urandom(1)[0]", "uses os.urandom"),
         ("self.n = int(os.environ['N'])", "uses os.environ"),
         ("self.n = int(os.environ.get('N', 1))", "uses os.environ"),
@@ -112,32 +109,37 @@ def number():
 
 
 def test_functions_and_methods_called_by_a_handler_are_checked() -> None:
-    roll = "def roll(): return random.randrange(6)"
-    with pytest.raises(DefinitionError, match=r"A.add .* uses random.randrange"):
+    roll = "def roll(): return random.gauss()"
+    with pytest.raises(DefinitionError, match=r"A.add .* uses random.gauss"):
         make("self.n = roll()", before=roll)
-    with pytest.raises(DefinitionError, match=r"A.add .* uses random.randrange"):
+    with pytest.raises(DefinitionError, match=r"A.add .* uses random.gauss"):
         make("self.n = roll()", after=roll)
-    with pytest.raises(DefinitionError, match=r"A.add .* uses time.time"):
-        make("self.n = self.now()", methods="def now(self): return time.time()")
-    with pytest.raises(DefinitionError, match=r"A.add .* uses time.time"):
-        make("self.n = max(1, 2, key=lambda n: self.now())", methods="def now(self): time.time()")
-    with pytest.raises(DefinitionError, match=r"A.due .* uses time.time"):
-        make(methods="@on_timer\n    def due(self, due: Due, context: Context): time.time()")
+    with pytest.raises(DefinitionError, match=r"A.add .* uses time.perf_counter"):
+        make("self.n = self.now()", methods="def now(self): return time.perf_counter()")
+    with pytest.raises(DefinitionError, match=r"A.add .* uses time.perf_counter"):
+        make(
+            "self.n = max(1, 2, key=lambda n: self.now())",
+            methods="def now(self): time.perf_counter()",
+        )
+    with pytest.raises(DefinitionError, match=r"A.due .* uses time.perf_counter"):
+        make(
+            methods="@on_timer\n    def due(self, due: Due, context: Context): time.perf_counter()"
+        )
 
 
 def test_what_a_closure_has_captured_is_checked() -> None:
-    before = "def bind(clock): return lambda: sum(clock() for _ in range(3))\nnow = bind(time.time)"
-    with pytest.raises(DefinitionError, match=r"A.add .* uses time.time"):
+    before = "def bind(clock): return lambda: sum(clock() for _ in range(3))\nnow = bind(time.perf_counter)"
+    with pytest.raises(DefinitionError, match=r"A.add .* uses time.perf_counter"):
         make("self.n = now()", before)
 
 
 def test_a_nondeterministic_factory_is_refused() -> None:
-    with pytest.raises(DefinitionError, match=r"A.at_ns uses time.time_ns"):
-        make(methods="at_ns: int = attrs.field(factory=time.time_ns)")
-    with pytest.raises(DefinitionError, match=r"A.at_ns .*uses random.random"):
-        make(methods="at_ns: float = attrs.field(factory=lambda: random.random())")
-    with pytest.raises(DefinitionError, match=r"Part.id uses uuid.uuid4"):
-        make(before="@state\nclass Part:\n    id: uuid.UUID = attrs.field(factory=uuid.uuid4)\n")
+    with pytest.raises(DefinitionError, match=r"A.at_ns uses time.perf_counter_ns"):
+        make(methods="at_ns: int = attrs.field(factory=time.perf_counter_ns)")
+    with pytest.raises(DefinitionError, match=r"A.at_ns .*uses random.gauss"):
+        make(methods="at_ns: float = attrs.field(factory=lambda: random.gauss())")
+    with pytest.raises(DefinitionError, match=r"Part.id uses uuid.uuid1"):
+        make(before="@state\nclass Part:\n    id: uuid.UUID = attrs.field(factory=uuid.uuid1)\n")
 
 
 @pytest.mark.parametrize(
@@ -178,9 +180,9 @@ def test_queries_may_read_the_clock() -> None:
 
 def test_code_loaded_from_a_log_is_accepted() -> None:
     with code_of_a_log():
-        make("self.n = random.randrange(6)")
+        make("self.n = random.gauss()")
     with pytest.raises(DefinitionError):
-        make("self.n = random.randrange(6)")
+        make("self.n = random.gauss()")
 
 
 def test_a_method_may_contain_an_empty_tuple() -> None:

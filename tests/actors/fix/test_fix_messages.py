@@ -174,7 +174,7 @@ def test_a_handler_is_checked_for_determinism():
         class Member(fix.Session):
             @fix.on(Everything)
             def take(self, message: Everything) -> None:
-                time.time()
+                time.perf_counter()
 
 
 def test_handlers_that_conflict_are_refused():

@@ -290,7 +290,10 @@ def test_a_method_also_runs_on_a_standalone_instance():
         ("@command\n    async def pay(self) -> None: ...", "async"),
         ("@command\n    def pay(self) -> object: ...", r"Wrong\.pay:reply.* is refused"),
         ("tags: list[str] = index([])", "a single type that has an order"),
-        ("@command\n    def pay(self) -> None: import time; time.time()", "context.time_ns"),
+        (
+            "@command\n    def pay(self) -> None: import time; time.perf_counter()",
+            "context.time_ns",
+        ),
     ],
 )
 def test_a_mistake_is_refused_with_its_remedy(body, remedy):

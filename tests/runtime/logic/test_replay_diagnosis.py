@@ -51,7 +51,7 @@ def verdict_after(work: str, changes: str = "") -> ReplayVerdict:
     [
         ("work()", "At 3.0, Club.refer for 'a' now raises RecursionError", "use a loop"),
         ("{}[7]", "now raises KeyError: 7 (<string>:2)", "not deterministic"),
-        ("time.time()", "now fails with A110: work uses the clock", "leftfold.unchecked()"),
+        ("time.perf_counter()", "now fails with A110: work uses the clock", "leftfold.unchecked()"),
         ("pass", "test_replay_diagnosis.py:28 makes a set", "not deterministic"),
     ],
 )

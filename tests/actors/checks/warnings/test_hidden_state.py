@@ -46,7 +46,6 @@ HIDDEN = [
     ("W109 .*SEEN of", "", "SEEN: ClassVar[list] = []", "self.SEEN.append(1)  # here"),
     ("W109 .*last of", "", "", "Shop.last = 1  # here"),
     ("W109 .*global hiding_shop.SEEN", "SEEN = {'a': []}", "", "SEEN['a'].append(1)  # here"),
-    ("W109 .*RNG", "RNG = random.Random(1)\ndef draw(rng): rng.random()", "", "draw(RNG)  # here"),
     ("W109 .*BOX", "class Box: pass\nBOX = Box()", "", "BOX.count = 1  # here"),
     ("W109 .*default argument", "def note(seen=[]): seen.append(1)", "", "note()  # here"),
     (

@@ -1,0 +1,177 @@
+/* Decides whether the log answers a call of the clock or of randomness, and keeps the clock's last reading.
+ *
+ * logged_sources.py gives each function on the stack a role, once. This file walks the stack with those roles, since
+ * a walk in Python would cost several times as much as a whole command.
+ */
+#include "logged_sources.h"
+
+#include "tracked.h"
+#include "transaction.h"
+
+#include <datetime.h>
+
+/* As `Role` in logged_sources.py. */
+enum role { ROLE_UNKNOWN, ROLE_APP, ROLE_TRACED_APP, ROLE_SOURCE, ROLE_GLUE, ROLE_TRACER, ROLE_MACHINE, ROLE_OTHER };
+/* The least that a datetime and a float of seconds can both tell apart. */
+enum { STEP_NS = 1000, STEPS_PER_S = 1000000, DAY_S = 86400 };
+
+static PyObject *role_of, *seeded_generators, *time_name;
+static Py_ssize_t role_index; /* among the extras of a code object */
+static size_t reading_at;     /* a slot of the state */
+
+/* ROLE_UNKNOWN: an exception is set. */
+static enum role ask_for_role(PyFrameObject *frame, PyObject *code)
+{
+    PyObject *new_role = call_unintercepted(role_of, PyTuple_Pack(1, frame), NULL);
+    if (!new_role)
+        return ROLE_UNKNOWN;
+    intptr_t role = PyLong_AsLong(new_role);
+    Py_DECREF(new_role);
+    if (PyErr_Occurred() || PyUnstable_Code_SetExtra(code, role_index, (void *)role) < 0)
+        return ROLE_UNKNOWN;
+    return (enum role)role;
+}
+
+static enum role role_of_frame(PyFrameObject *frame)
+{
+    PyObject *new_code = (PyObject *)PyFrame_GetCode(frame);
+    void *known = NULL;
+    enum role role = ROLE_UNKNOWN;
+    if (PyUnstable_Code_GetExtra(new_code, role_index, &known) == 0)
+        role = known ? (enum role)(intptr_t)known : ask_for_role(frame, new_code);
+    Py_DECREF(new_code);
+    return role;
+}
+
+/* Whether a function of this role may be on the stack. `callee` is the nearest function of the app that it has called. */
+static int may_pass(enum role role, enum role callee)
+{
+    switch (role) {
+    case ROLE_APP:
+    case ROLE_TRACED_APP:
+    case ROLE_SOURCE:
+        return 1;
+    case ROLE_GLUE:
+        return callee != ROLE_UNKNOWN;
+    case ROLE_TRACER:
+        return callee == ROLE_TRACED_APP;
+    default:
+        return 0;
+    }
+}
+
+int is_called_by_app(void)
+{
+    enum role callee = ROLE_UNKNOWN, role = ROLE_MACHINE;
+    PyFrameObject *new_frame = PyThreadState_GetFrame(PyThreadState_Get());
+    while (new_frame) {
+        role = role_of_frame(new_frame);
+        if (!may_pass(role, callee))
+            break;
+        if (role == ROLE_APP || role == ROLE_TRACED_APP)
+            callee = role;
+        Py_SETREF(new_frame, PyFrame_GetBack(new_frame));
+    }
+    int has_reached_machine = !new_frame || role == ROLE_MACHINE;
+    Py_XDECREF(new_frame);
+    if (PyErr_Occurred())
+        return -1;
+    return has_reached_machine && callee != ROLE_UNKNOWN;
+}
+
+enum drawing drawing_now(void)
+{
+    if (!active_log)
+        return DRAWS_FREELY;
+    const struct transaction *transaction = active_transaction();
+    if (transaction->is_query || !(running_mode() & CHECKED_CALLS))
+        return DRAWS_FREELY;
+    return transaction->is_read_only ? DRAWS_NOTHING : DRAWS_FROM_LOG;
+}
+
+int is_seeded(PyObject *generator)
+{
+    PyObject *new_address = PyLong_FromVoidPtr(generator);
+    int is_found = new_address ? PySet_Contains(seeded_generators, new_address) : -1;
+    Py_XDECREF(new_address);
+    return is_found;
+}
+
+/* The reading in nanoseconds; -1: an exception is set. */
+static int64_t read_clock(void)
+{
+    struct transaction *transaction = active_transaction();
+    if (!transaction)
+        return -1;
+    /* Through the attribute, which may be hidden from a query (clock/read_time.py). */
+    PyObject *new_time = PyObject_GetAttr(transaction->context, time_name);
+    if (!new_time)
+        return -1;
+    int64_t time_ns = PyLong_AsLongLong(new_time);
+    Py_DECREF(new_time);
+    if (time_ns < 0 && PyErr_Occurred())
+        return -1;
+    PyObject *state = transaction->lifetimes.state;
+    if (!reading_at)
+        reading_at = slot_offset(Py_TYPE(state), "reading_ns");
+    if (!reading_at)
+        return -1;
+    int64_t last_ns = PyLong_AsLongLong(*(PyObject **)((char *)state + reading_at));
+    int advances = drawing_now() == DRAWS_FROM_LOG;
+    int64_t least_ns = advances ? last_ns + STEP_NS : last_ns;
+    int64_t reading_ns = Py_MAX(time_ns - time_ns % STEP_NS, least_ns);
+    if (advances && !write_counter(&transaction->log, state, reading_at, reading_ns))
+        return -1;
+    return reading_ns;
+}
+
+static PyObject *reading_ns(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    int64_t reading = read_clock();
+    return reading < 0 ? NULL : PyLong_FromLongLong(reading);
+}
+
+static PyObject *reading_s(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    int64_t reading = read_clock();
+    return reading < 0 ? NULL : PyFloat_FromDouble((double)(reading / STEP_NS) / STEPS_PER_S);
+}
+
+static PyObject *reading_since_epoch(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    int64_t reading = read_clock();
+    if (reading < 0)
+        return NULL;
+    int64_t steps = reading / STEP_NS, seconds = steps / STEPS_PER_S;
+    return PyDelta_FromDSU((int)(seconds / DAY_S), (int)(seconds % DAY_S), (int)(steps % STEPS_PER_S));
+}
+
+static PyObject *prepare_sources(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *function, *generators;
+    if (!PyArg_ParseTuple(arguments, "OO!", &function, &PySet_Type, &generators))
+        return NULL;
+    PyDateTime_IMPORT;
+    if (!PyDateTimeAPI)
+        return NULL;
+    role_index = PyUnstable_Eval_RequestCodeExtraIndex(NULL);
+    if (role_index < 0)
+        return PyErr_Format(PyExc_RuntimeError, "code objects have no room for another extra");
+    Py_XSETREF(role_of, Py_NewRef(function));
+    Py_XSETREF(seeded_generators, Py_NewRef(generators));
+    Py_RETURN_NONE;
+}
+
+int add_logged_sources(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"reading_ns", reading_ns, METH_O, "(anything): read the log's clock, which advances it in a command."},
+        {"reading_s", reading_s, METH_O, "The same in seconds."},
+        {"reading_since_epoch", reading_since_epoch, METH_NOARGS, "The same as a timedelta."},
+        {"prepare_sources", prepare_sources, METH_VARARGS,
+         "(function from a frame to its role, set of the seeded generators' ids): call it once."},
+        {NULL, NULL, 0, NULL},
+    };
+    time_name = PyUnicode_InternFromString("time_ns");
+    return time_name && PyModule_AddFunctions(module, functions) == 0;
+}

@@ -1,0 +1,17 @@
+/* What handler_calls.c asks before the log answers a call; see logged_sources.c. */
+#pragma once
+#include "handler_calls.h"
+
+/* Where the running code gets random numbers. Only code that draws from the log advances the clock. */
+enum drawing {
+    DRAWS_FREELY,  /* one replica runs it, and it leaves no state */
+    DRAWS_NOTHING, /* a query within a command */
+    DRAWS_FROM_LOG,
+};
+
+enum drawing drawing_now(void);
+/* Whether the app's own code is calling, and every replica runs it equally often. -1: an exception is set. */
+int is_called_by_app(void);
+/* Whether the running command has seeded this `Random`. -1: an exception is set. */
+int is_seeded(PyObject *generator);
+int add_logged_sources(PyObject *module);

@@ -1,0 +1,166 @@
+"""Answers the app's calls of the clock, of `random` and of `uuid4` from the log.
+
+A *reading* of the clock is log time, or a microsecond after the last reading if that is later. The last
+reading is replicated state, so the commands of one entry can be ordered by their readings. Queries
+advance nothing. Random numbers are those of `context.rng` and `context.uuid()`.
+
+Only code that every replica runs equally often gets an answer. That depends on each function between
+the machine and the call, which has a `Role`. Caches, imports, logging, finalizers, hooks and libraries
+get none, and handler_calls.py judges their calls. The roles decide replicated outcomes, so changing them
+requires a new rule (rules.py).
+"""
+
+import sys
+import uuid
+from collections.abc import Callable
+from datetime import UTC, date, datetime, tzinfo
+from enum import IntEnum
+from types import FrameType
+from typing import Any
+
+import attrs
+
+from .. import _native
+from .caching import is_decorated, may_fill_cache
+from .stack_frames import EXEMPT, is_bystander, is_import, is_of_library, package_of
+
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+NAIVE_EPOCH = EPOCH.replace(tzinfo=None)
+OWN = __name__.partition(".")[0]
+
+SOURCES = ("random", "pydantic", "django.utils.timezone", "dateutil.parser")
+"""These modules ask on behalf of their caller, and keep nothing."""
+TRACERS = frozenset({"sentry_sdk", "opentelemetry", "prometheus_client", "structlog", "loguru"})
+MACHINE = tuple(
+    f"{OWN}.{part}"
+    for part in ("actors.machine", "actors.releases", "actors.testing", "runtime", "tools")
+)
+GLUE = tuple(
+    f"{OWN}.actors.{part}"
+    for part in (
+        *(
+            "access",
+            "actor",
+            "context",
+            "effect",
+            "fix",
+            "message",
+            "migration",
+            "plain",
+            "webhook",
+        ),
+        *("schema.routes", "transaction.tracked", "transaction.tracked_collections"),
+    )
+)
+"""Our modules that call the app's code just as often as plain Python would."""
+
+SEEDED: set[int] = set()
+"""The ids of the generators that the running command has seeded."""
+
+
+class Role(IntEnum):
+    """What a function on the stack means for a call of the clock or of randomness."""
+
+    APP = 1
+    TRACED_APP = 2
+    """A function of the app that has a decorator."""
+    SOURCE = 3
+    """It may make the call for the app."""
+    GLUE = 4
+    """It may call the app's code."""
+    TRACER = 5
+    """It may call a function that it decorates. Its other callbacks run on only some replicas."""
+    MACHINE = 6
+    """The handler begins above it."""
+    OTHER = 7
+
+
+def role_of(frame: FrameType) -> Role:
+    """The role of a frame's function. C keeps the result with the function's code."""
+    module, package, code = str(frame.f_globals.get("__name__")), package_of(frame), frame.f_code
+    if package == OWN:
+        if _is_within(module, MACHINE):
+            return Role.MACHINE
+        return Role.GLUE if _is_within(module, GLUE) else Role.OTHER
+    if package in TRACERS:
+        return Role.TRACER
+    if package in EXEMPT or is_import(frame) or code.co_name == "__del__":
+        return Role.OTHER
+    if code.co_qualname in ("Random.gauss", "cached_property.__get__"):  # Both keep a value.
+        return Role.OTHER
+    if _is_within(module, SOURCES) or code is uuid.uuid4.__code__:
+        return Role.SOURCE
+    if package in sys.stdlib_module_names:
+        return Role.GLUE
+    if is_of_library(frame) or may_fill_cache(frame) or is_bystander(frame) or _validates(frame):
+        return Role.OTHER
+    return Role.TRACED_APP if is_decorated(frame) else Role.APP
+
+
+def _is_within(module: str, packages: tuple[str, ...]) -> bool:
+    return any(module == package or module.startswith(f"{package}.") for package in packages)
+
+
+def _validates(frame: FrameType) -> bool:
+    """Whether it is a validator of attrs, which runs again at each commit, as a hook does."""
+    code = frame.f_code
+    arguments = (frame.f_locals.get(name) for name in code.co_varnames[: code.co_argcount])
+    return any(type(argument) is attrs.Attribute for argument in arguments)
+
+
+def note_seeded(generator: object) -> None:
+    """Let the running command draw from this generator."""
+    if id(generator) not in SEEDED:
+        _native.on_rollback(SEEDED.discard, id(generator), True)
+        SEEDED.add(id(generator))
+
+
+def _now(cls: type[datetime], /, tz: tzinfo | None = None) -> datetime:
+    """Without a zone it is in UTC, which is the local time of every replica."""
+    moment = (NAIVE_EPOCH if tz is None else EPOCH) + _native.reading_since_epoch()
+    if tz is not None and tz is not UTC:
+        moment = moment.astimezone(tz)
+    return moment if cls is type(moment) else cls.combine(moment, moment.timetz())
+
+
+def _today(cls: type[date], /) -> date:
+    if issubclass(cls, datetime):
+        return _now(cls)
+    return cls.fromordinal(_now(type(EPOCH)).toordinal())
+
+
+def _context() -> Any:
+    return _native.active_context()
+
+
+def _random(_generator: object, /) -> float:
+    return _context().rng.random()
+
+
+def _getrandbits(_generator: object, count: int, /) -> int:
+    return _context().rng.getrandbits(count)
+
+
+def _urandom(_module: object, _size: int, /) -> bytes:
+    """Only for `uuid4`. `secrets` promises numbers that no reader of a backup can compute."""
+    if sys._getframe(1).f_code is not uuid.uuid4.__code__:  # pyright: ignore[reportPrivateUsage]
+        return NotImplemented
+    return _context().uuid().bytes
+
+
+READINGS: dict[str, Callable[..., object]] = {
+    "time": _native.reading_s,
+    "time_ns": _native.reading_ns,
+    "monotonic": _native.reading_s,
+    "monotonic_ns": _native.reading_ns,
+    "now": _now,
+    "utcnow": _now,
+    "today": _today,
+}
+"""By built-in function, what answers in its place. It first gets the function's `__self__`."""
+DRAWS: dict[str, Callable[..., object]] = {
+    "random": _random,
+    "getrandbits": _getrandbits,
+    "urandom": _urandom,
+}
+"""The same for randomness. After NotImplemented, the call is judged like any other."""
