@@ -42,19 +42,19 @@ The shell (leftfold.runtime's consensus process) owns the clock, the rings and t
                 raft.start_term(max(raft.log.last_time_ns, wall_clock_ns()))
 """
 
-from .bulk_steps import FastPathState, PeerActivity, PeerState
-from .config import Config
-from .core import OWN_DISK_TIMEOUTS, Raft, Received
-from .errors import (
+lazy from .bulk_steps import FastPathState, PeerActivity, PeerState
+lazy from .config import Config
+lazy from .core import OWN_DISK_TIMEOUTS, Raft, Received
+lazy from .errors import (
     ConfigurationError,
     ConfigurationUnreadable,
     ProtocolViolation,
     RaftError,
     StateLost,
 )
-from .log import Log, Packed
-from .membership import Change, Membership, Refused
-from .messages import (
+lazy from .log import Log, Packed
+lazy from .membership import Change, Membership, Refused
+lazy from .messages import (
     CONFIGURATION,
     TERM_START,
     AppendEntries,
@@ -71,13 +71,13 @@ from .messages import (
     TimeoutNow,
     is_bulk,
 )
-from .observer import EventKind, Observation, Observer
-from .progress import Progress, ProgressState
-from .quorum import majority
-from .ready import NOTHING, Fetch, FetchChunk, Persist, Read, Ready, Restart, SnapshotChunk
-from .repair import Damage
-from .role import Role
-from .snapshot_transfer import Stored
+lazy from .observer import EventKind, Observation, Observer
+lazy from .progress import Progress, ProgressState
+lazy from .quorum import majority
+lazy from .ready import NOTHING, Fetch, FetchChunk, Persist, Read, Ready, Restart, SnapshotChunk
+lazy from .repair import Damage
+lazy from .role import Role
+lazy from .snapshot_transfer import Stored
 
 __all__ = [
     "CONFIGURATION",

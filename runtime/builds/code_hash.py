@@ -26,6 +26,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
+from importlib import import_module
 from importlib.util import find_spec
 from operator import itemgetter
 from pathlib import Path
@@ -87,7 +88,10 @@ def code_hash(app: App, module: str | None = None, code: Code | None = None) -> 
 
 
 def schedule_versions() -> str:
-    """The versions of the libraries behind `context.schedule`."""
+    """The versions of the libraries behind `context.schedule`. It also loads them, since `pip` may
+    replace their files before a handler first needs them."""
+    for name in schedules.LIBRARIES:
+        import_module(name)
     return " ".join(map(version, schedules.LIBRARIES))
 
 

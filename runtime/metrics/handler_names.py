@@ -6,7 +6,7 @@ need no code of the app, and follow its releases.
 
 import msgspec
 
-from ...actors.app import App
+lazy from ...actors.app import App
 
 
 class HandlerName(msgspec.Struct, frozen=True, array_like=True):

@@ -42,6 +42,7 @@ def import_modules() -> None:
     cache_methods()
     for name in MODULES:
         importlib.import_module(f"leftfold.runtime.{name}")
+    importlib.import_module("leftfold.actors.determinism.portable_math")  # A handler would.
     importlib.import_module("encodings.idna")  # `getaddrinfo` would, in each process.
 
 

@@ -47,10 +47,10 @@ from ..replicas.member_address import advertised
 from ..replicas.member_releases import release_lines
 from ..replicas.mirror_record import mirror_lines, mirror_status
 from ..replicas.oldest_copies import forgetting_lines
+from ..replicas.overview_text import overview_fields, overview_lines
 from ..replicas.own_credentials import use_credentials_of
 from ..replicas.servers import listening_servers, server_lines
 from ..replicas.status_file import FINAL_STATES, is_leftfold, ring_used_bytes
-from ..replicas.system_client import overview_fields, overview_lines
 from ..terminal.console import stdout_console
 from ..terminal.plurals import counted
 

@@ -22,10 +22,9 @@ from ...actors.system_messages.system_requests import (
 from ...runtime.errors import OperatorError
 from ...runtime.streams.records import position_text
 from ..replicas.find_cluster import find_cluster
+from ..replicas.overview_text import overview_fields, overview_lines
 from ..replicas.system_client import (
     SystemClient,
-    overview_fields,
-    overview_lines,
     system_client,
 )
 from ..terminal.plurals import counted

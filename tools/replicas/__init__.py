@@ -13,6 +13,7 @@ own_credentials.py    a command beside a replica uses its CA and its tokens
 token_refusals.py     when a command gives up because its token is refused
 health.py             whether a replica is ready and is the leader
 health_server.py      the same over HTTP, for probes
+overview_text.py      effects, holds and sources, as lines of text
 job_lines.py          the progress of jobs, as lines of text
 threaded_server.py    the server behind the health checks and the metrics
 admin_client.py       one connection for an operator's requests
