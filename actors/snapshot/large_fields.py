@@ -10,6 +10,7 @@ with the field still empty.
 """
 
 from collections.abc import Callable, Iterable, Iterator
+from functools import lru_cache
 from operator import attrgetter
 from types import GenericAlias
 from typing import Any, cast, get_args, get_origin, get_type_hints
@@ -24,6 +25,8 @@ from ..table import Table
 from .round_trip import class_of
 
 SPLIT_ITEMS = 4_096
+CLASSES_MAX = 256
+"""The analyses of this many classes are kept, since a preparation writes a few actors at a time."""
 
 Container = dict[Any, Any] | Table[Any, Any] | list[Any]
 
@@ -65,6 +68,7 @@ class Part:
         return len(self.values)
 
 
+@lru_cache(CLASSES_MAX)
 def splittable_fields(cls: type) -> tuple[LargeField, ...]:
     """The fields of this class that may be large."""
     return tuple(_splittable_fields(cls, "", ()))

@@ -6,19 +6,21 @@ values of exactly the declared types is converted to objects and handled like a 
 # pyright: reportPrivateUsage=false
 
 from collections.abc import Callable, Iterator
+from functools import lru_cache
 from itertools import islice
 from types import UnionType
 from typing import Any, Union, get_args, get_origin
 
 import attrs
 
+from .._native import MessageCodec
 from ..codec import integers
 from ..codec.message_codec import KINDS, kinds_of, row_codec
 from ..codec.unions import tag_of
 from ..table import KEYS, POSITIONS, VALUES, Table
 from . import large_fields
 from .batching import BYTES_MAX, P, cut
-from .layouts import Layout
+from .layouts import Layout, Place
 
 
 @attrs.define(eq=False)
@@ -40,14 +42,10 @@ def runs(
 ) -> Iterator[Run | P]:
     """The batches of a `Table[key, value]`. `encode` gets the keys and values of the batches that C
     cannot encode, or that fail the check of `verify`."""
-    codec = None
-    if isinstance(value, type) and attrs.has(value) and not tag_of(value):
-        cached = vars(value).get("__row_codec__")
-        codec = cached or row_codec(value)
-    is_plain = codec is not None or kinds_of(value)
-    place = None if is_plain else Layout(value).place
+    analyze = _analysis_of_class if isinstance(value, type) else _analysis_of
+    codec, place, decode = analyze(value)
+    is_plain = place is None
     declared = _plain_kinds(key), _plain_kinds(value), codec, place, large_fields.SPLIT_ITEMS
-    decode = large_fields.decoder(value)
 
     def encode_run(positions: list[int]) -> Run | P:
         first, count = positions[0], len(positions)
@@ -61,6 +59,21 @@ def runs(
         return encode(keys, values)
 
     return cut((table._walk(POSITIONS, False),), encode_run)
+
+
+def _analysis_of(
+    value: Any,
+) -> tuple[MessageCodec | None, Place | None, Callable[[bytes], list[Any]]]:
+    """The codec of a flat record, the place of a value that is not plain, and a decoder of lists."""
+    codec = None
+    if isinstance(value, type) and attrs.has(value) and not tag_of(value):
+        cached = vars(value).get("__row_codec__")
+        codec = cached or row_codec(value)
+    is_plain = codec is not None or kinds_of(value)
+    return codec, None if is_plain else Layout(value).place, large_fields.decoder(value)
+
+
+_analysis_of_class = lru_cache(large_fields.CLASSES_MAX)(_analysis_of)
 
 
 def _decodes_unchanged(decode: Callable[[bytes], list[Any]], payload: bytes) -> bool:

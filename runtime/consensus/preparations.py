@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping
 from enum import Enum, auto
 from typing import Any
 
-from attrs import define, field
+from attrs import define, evolve, field
 
 from ...raft import Raft, Role
 from ...shm import Producer
@@ -147,6 +147,13 @@ class Preparations:
             return self.is_ready(rules, now_ns, goal), ""
         self.forget()
         return True, own.failure
+
+    def take_forecast(self, goal: Goal) -> str:
+        """Why a switch without consent would be refused, if logic has just found that out."""
+        own = self._own_progress(goal)
+        if own.forecast:
+            self.progress[self.raft.id] = evolve(own, forecast="")
+        return own.forecast
 
     def _own_progress(self, goal: Goal) -> Progress:
         """How far this leader's logic has come toward a goal."""

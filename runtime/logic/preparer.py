@@ -65,6 +65,7 @@ class Attempt:
 
     preparation: Preparation
     goal: Goal
+    first_backlog: int
     backlog: int
     """How many actors were left to convert after the last slice."""
     allowance: int
@@ -152,8 +153,9 @@ class Preparer:
         except OperatorError:  # The previous build cannot be imported here; the entry reports that.
             return
         if preparation is not None:
-            allowance = PASSES_MAX * max(preparation.backlog, SLICE_ACTORS_MAX)
-            self._attempt = Attempt(preparation, goal, preparation.backlog, allowance, SLICE_ACTORS)
+            backlog = preparation.backlog
+            allowance = PASSES_MAX * max(backlog, SLICE_ACTORS_MAX)
+            self._attempt = Attempt(preparation, goal, backlog, backlog, allowance, SLICE_ACTORS)
             self.phase = Phase.CONVERTING
 
     def _progress(self, machine: Machine) -> Progress:
@@ -167,9 +169,12 @@ class Preparer:
             return Progress(Stage.FAILED, failure=preparation.failure)
         if self.phase is Phase.KEEPING_UP:
             return Progress(Stage.READY, 100)
-        percent_left = 100 * preparation.backlog // max(1, machine.state.actors_count)
+        total = max(1, machine.state.actors_count, self._attempt.first_backlog)
+        percent_left = 100 * preparation.backlog // total
+        # It is told once, since the operator may correct the data before the next attempt.
+        forecast, preparation.forecast = preparation.forecast, ""
         # The backlog may count an actor twice, and 100 % is reserved for a replica that is ready.
-        return Progress(Stage.PREPARING, max(0, min(99, 100 - percent_left)))
+        return Progress(Stage.PREPARING, max(0, min(99, 100 - percent_left)), forecast=forecast)
 
     def retire(self, state: State, indexes: Indexes | None) -> None:
         """Free this state in slices, now that another build has taken over from it."""

@@ -51,6 +51,8 @@ class Progress:
     stage: Stage = Stage.PREPARING
     percent: int = 0
     failure: str = ""
+    forecast: str = ""
+    """Why the switch would be refused without an operator's consent. Only one reply has it."""
 
 
 @frozen
@@ -81,11 +83,17 @@ def unpack_request(slot: memoryview) -> tuple[int, Goal]:
 def pack_progress(progress: Progress) -> bytes:
     """Pack logic's reply to a request."""
     failure = progress.failure.encode(errors="replace")[:TEXT_MAX]
-    return pack_build(_PROGRESS.pack(progress.stage, progress.percent) + failure, BUILD_PREPARATION)
+    forecast = progress.forecast.encode(errors="replace")
+    if len(forecast) > TEXT_MAX:  # An operator must not consent to a loss that was cut off.
+        forecast = b""
+    head = _PROGRESS.pack(progress.stage, progress.percent)
+    return pack_build(head + (failure or forecast), BUILD_PREPARATION)
 
 
 def unpack_progress(slot: memoryview) -> Progress:
     """Read logic's reply."""
     stage, percent = _PROGRESS.unpack_from(slot, HEADER_BYTES)
-    failure = bytes(slot[HEADER_BYTES + _PROGRESS.size :]).decode(errors="ignore")
-    return Progress(Stage(stage), percent, failure)
+    text = bytes(slot[HEADER_BYTES + _PROGRESS.size :]).decode(errors="ignore")
+    if stage == Stage.PREPARING:
+        return Progress(Stage.PREPARING, percent, forecast=text)
+    return Progress(Stage(stage), percent, text)

@@ -9,6 +9,7 @@ from simulated_cluster import Cluster, build_of
 from simulated_cluster.cluster import Refused
 from simulated_cluster.slow_preparation import one_slice_per_request
 
+from leftfold.actors.protocol.error_texts import values_dropped
 from leftfold.actors.releases.converting import preparation
 from leftfold.runtime.consensus import preparations
 from leftfold.runtime.errors import OperatorError
@@ -49,6 +50,10 @@ SECOND = FIRST.replace(", unique=True", "").replace(
     def star(self) -> None:
         self.stars += 1
         self.context.set_timer(Tally.fade(), after=timedelta(days=1))
+
+    @command
+    def rate(self, stars: int) -> None:
+        self.stars = stars
 
     @timer
     def fade(self) -> None:
@@ -143,14 +148,30 @@ def test_the_verdict_on_lost_values_is_that_of_the_direct_conversion(operator):
     cluster.converge()
     direct = cluster.leader().machine.refused_build
 
-    with pytest.raises(OperatorError, match=r"stars is gone.*fade is gone.*--back --drop-values"):
+    with pytest.raises(
+        OperatorError, match=r"stars is gone.*fade.*--back --drop-values"
+    ) as refusal:
         operator.switch("back")
+    assert values_dropped(direct) in str(refusal.value)
+    assert not operator.unprepared and cluster.leader().machine.preparation.backlog > ACTORS // 2
     assert is_active(cluster, operator.second)
-    assert {replica.machine.refused_build for replica in cluster} == {direct}
 
     operator.switch("back", drop_values=True)
-    assert is_active(cluster, operator.first) and operator.unprepared == [0, 0]
+    assert is_active(cluster, operator.first) and operator.unprepared == [0]
     assert all(replica.said("Values were dropped") for replica in cluster)
+
+
+@pytest.mark.sampled
+def test_a_forecast_does_not_outlast_its_data(operator):
+    cluster = operator.cluster
+    cluster.ask(3, operator.second.Tally.rate(1))
+    with pytest.raises(OperatorError, match="stars is gone"):
+        operator.switch("back")
+
+    cluster.ask(3, operator.second.Tally.rate(0))
+    operator.switch("back")
+
+    assert is_active(cluster, operator.first)
 
 
 @pytest.mark.sampled

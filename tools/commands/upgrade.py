@@ -217,7 +217,8 @@ def _switch(
     drop_actors: list[str] | None = None,
 ) -> tuple[Address, dict[str, Any]]:
     """Activate another build, and return the leader and its member list afterwards."""
-    leader, members = _prepare(addresses, leader, before, operation)
+    has_consent = drop_values or bool(drop_actors)
+    leader, members = _prepare(addresses, leader, before, operation, has_consent)
     if _has_other_build(members, before):
         if operation == "now" and set(_offers(members).values()) == {members["build"]}:
             return find_leader(addresses)
@@ -252,17 +253,15 @@ def _switch(
             f"Build {before['build']} stays active, since the other one cannot load the state: "
             f"{reason.removesuffix('.')}. {advice}"
         )
-    if members["rules"] < before["rules"]:
-        print(
-            f"leftfold: this build returns the cluster to version {members['rules']}, which lacks "
-            "later security fixes. Restart the voters with its code to raise the version again.",
-            file=sys.stderr,
-        )
     return leader, members
 
 
 def _prepare(
-    addresses: list[Address], leader: Address, before: dict[str, Any], operation: str
+    addresses: list[Address],
+    leader: Address,
+    before: dict[str, Any],
+    operation: str,
+    has_consent: bool,
 ) -> tuple[Address, dict[str, Any]]:
     """Wait while the replicas prepare their state. Returns the leader and its member list, with a
     `refusal` if the switch would fail. These requests change nothing, so they are safe to repeat."""
@@ -278,6 +277,8 @@ def _prepare(
                     break  # It will refuse the switch too and say why.
             if members.get("is_over"):
                 break
+            if members.get("forecast") and not has_consent:
+                return leader, members | {"refusal": members["forecast"]}
             percents = {each["id"]: each["percent"] for each in _preparing(members)}
             if not seen.issuperset(percents.items()):
                 seen.update(percents.items())

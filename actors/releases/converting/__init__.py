@@ -7,7 +7,8 @@ build_change.py      converts the state; build_change.c repeats its common case,
                      tests/actors/releases/test_preparation.py compares the two
 kept_types.py        which classes need not be encoded
 preparation.py       converts the actors in slices before the switch
-findings.py          what that needs of a judge's checks
+slice_sizes.py       how it measures them
+findings.py          what it needs of a judge's checks
 stored_messages.py   finds the messages in each part of the state
 removed_fields.py    takes lost fields out of effects and wills, up to cluster version 10
 former_timers.py     sets aside the timers that the new build cannot read

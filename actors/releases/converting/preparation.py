@@ -34,22 +34,16 @@ from ...table import Table
 from ..judge_protocol import Judge
 from ..judges import try_upcasters
 from ..predicting.refusal_reasons import RefusalReasons
+from ..predicting.survey import Survey
 from . import build_change
 from .build_change import Actors, Indexes
 from .findings import Check, Findings, Instances, converting
 from .kept_types import Plan, plans_for
+from .slice_sizes import HUGE_VALUES, STEP_MAX, STEP_MIN, UPCAST_STEP_MAX, UPCAST_STEP_MIN, cost_of
 
-VALUES_PER_ACTOR = 16
-"""A slice is measured in actors. One with more fields and items than this counts as several."""
-HUGE_VALUES = 50_000
-"""An actor with this many fields and items would take several slices' time to copy."""
 SMALL_ACTORS = 1_000
 """Fewer actors than this, with fewer than HUGE_VALUES in all, are converted faster than a slice is
 arranged."""
-STEP_MAX = 256
-"""The most actors between two looks at the clock. A step through the writer has a high fixed cost."""
-UPCAST_STEP_MAX = 8
-"""Replaces STEP_MAX if upcasters run, since they may be far slower for some actors than for others."""
 SWITCH_SLICE = 4_096
 """The switch converts this many actors at a time, which bounds the memory for their encodings."""
 
@@ -119,7 +113,7 @@ class Copy:
     command corrects such an actor, a later slice converts it and takes it out of this set."""
     suspects: set[bytes] = Factory(set[bytes])
     """The actors that have had the unique value of another."""
-    _step: int = 1
+    _step: int = 0
     """How many actors to convert before the next look at the clock. It adapts to their cost."""
 
     def check(self) -> None:
@@ -144,20 +138,21 @@ class Copy:
     def advance_in_steps(self, budget: int, is_late: Callable[[], bool]) -> int:
         """Like `advance`, but look at the clock between steps. The first step is always taken, so
         that no type starves behind a slow one."""
+        least, most = (UPCAST_STEP_MIN, UPCAST_STEP_MAX) if self.runs_code else (STEP_MIN, STEP_MAX)
         while budget > 0 and self.backlog:
+            self._step = min(max(self._step, least), most)
             step = min(self._step, budget)
             budget -= step - self.advance(step)
             if is_late():
-                self._step = max(1, self._step // 2)
+                self._step //= 2
                 break
-            self._step = min(2 * self._step, self._step_max)
+            self._step *= 2
         return budget
 
     @property
-    def _step_max(self) -> int:
-        if self.checker is not None and self.checker.converts:
-            return UPCAST_STEP_MAX
-        return STEP_MAX
+    def runs_code(self) -> bool:
+        """Whether the checker converts the actors, as it does if upcasters or hooks run."""
+        return self.checker is not None and self.checker.converts
 
     def advance(self, budget: int) -> int:
         """Do about this many actors. Returns what is left of that budget."""
@@ -191,7 +186,7 @@ class Copy:
             chosen.append(key)
             if values < HUGE_VALUES:
                 ordinary[key] = instance
-            cost += 1 + values // VALUES_PER_ACTOR
+            cost += cost_of(values)
             if cost >= budget:
                 break
         if chosen:
@@ -281,6 +276,10 @@ class Preparation:
     copies: dict[int, Copy] = Factory(dict[int, Copy])
     failure: str = ""
     """Why the last slice could not go on."""
+    forecast: str = ""
+    """Why the switch would be refused without an operator's consent, if a survey has shown that."""
+    _survey: Survey | None = None
+    """It precedes the conversion that an operator has asked for."""
     _errors: dict[int, Exception] = Factory(dict[int, Exception])
     """Why the copies of some types have stopped, while that failure waits."""
     _is_checked: bool = False
@@ -309,6 +308,10 @@ class Preparation:
                 {name: index for name, index in empty.items() if name not in kept},
                 self.judge.checks.get(id) if self.judge else None,
             )
+        record = BuildRecord.read(self.build)
+        if record and self.judge and self.judge.may_drop:
+            reasons = RefusalReasons.of(old, new, self.state, record)
+            self._survey = reasons and Survey(reasons)
 
     def check(self) -> None:
         """Assert the invariants of each copy. Only tests call this."""
@@ -324,7 +327,8 @@ class Preparation:
     @property
     def backlog(self) -> int:
         """About how many actors are left to do."""
-        return sum(copy.backlog for copy in self.copies.values())
+        unexamined = self._survey.backlog if self._survey else 0
+        return unexamined + sum(copy.backlog for copy in self.copies.values())
 
     @property
     def _rules(self) -> Rules:
@@ -358,6 +362,8 @@ class Preparation:
         if not self._is_checked:
             self._check_code()
             self._is_checked = True
+        if self._survey is not None:
+            budget = self._advance_survey(self._survey, budget, is_late)
         # A type with few actors must not wait behind one whose backlog never ends.
         for copy in sorted(self.copies.values(), key=lambda copy: copy.backlog):
             budget = copy.advance_in_steps(budget, is_late)
@@ -365,6 +371,18 @@ class Preparation:
             self._check_indexes(id)
         if self.judge is not None and not self.backlog:
             self.judge.judge_actors()
+
+    def _advance_survey(self, survey: Survey, budget: int, is_late: Callable[[], bool]) -> int:
+        """Do only what the forecast needs. Returns the budget that is left for anything else."""
+        needed = {id: copy for id, copy in self.copies.items() if copy.runs_code}
+        budget = survey.advance(budget, is_late)
+        for copy in needed.values():
+            budget = copy.advance_in_steps(budget, is_late)
+        if survey.backlog or any(copy.uncopied for copy in needed.values()):
+            return 0
+        self._survey = None
+        self.forecast = survey.forecast(_findings_of(needed))
+        return budget
 
     def _advance_past_errors(
         self, reasons: RefusalReasons, budget: int, is_late: Callable[[], bool]
@@ -395,12 +413,9 @@ class Preparation:
 
     def _refuse(self, reasons: RefusalReasons) -> None:
         """Raise what the switch would: the judge's refusal, or else the first error."""
-        findings = {id: copy.checker.findings for id, copy in self.copies.items() if copy.checker}
-        for id, each in findings.items():  # A refusal quotes an actor, so it must still exist.
-            each.forget(list(self.copies[id].deleted))
         errors = [error for _, error in sorted(self._errors.items())]
         broken_indexes = [str(error) for error in errors if isinstance(error, IndexViolated)]
-        if refusal := reasons.given(findings, broken_indexes):
+        if refusal := reasons.given(_findings_of(self.copies), broken_indexes):
             raise BuildRefused(refusal)
         if errors:
             raise errors[0]
@@ -473,6 +488,13 @@ class Preparation:
             return self.judge.converting()
         schema = msgspec.json.decode(self.old.schema_json())
         return converting(schema, self._rules, sorts_sets=self.old.sorts_sets(self._rules))
+
+
+def _findings_of(copies: dict[int, Copy]) -> dict[int, Findings]:
+    findings = {id: copy.checker.findings for id, copy in copies.items() if copy.checker}
+    for id, each in findings.items():  # A refusal quotes an actor, so it must still exist.
+        each.forget(list(copies[id].deleted))
+    return findings
 
 
 def _described(error: Exception) -> str:

@@ -3,6 +3,7 @@ and try samples, and any release of leftfold may correct it.
 
 screening.py            the mistakes in a strict build for which the leader refuses it
 refusal_reasons.py      the other reasons against a build that is stopped before its entry
+survey.py               what an operator's switch would drop, before the state is converted
 advice.py               warnings to the author
 skipped_hooks.py        the new fields that keep their default, although a hook assigns them
 schema_check.py         the verdict without any data, for `leftfold schema`

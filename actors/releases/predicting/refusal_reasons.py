@@ -16,6 +16,7 @@ from ...protocol.rules import Rules
 from ..converting.build_change import as_written
 from ..converting.findings import Instances
 from ..judges import compares_values, goes_back
+from ..judging.actor_check import ActorCheck
 from ..judging.build_pair import BuildPair
 from ..judging.strict_judge import StrictJudge
 
@@ -27,8 +28,8 @@ BATCH_ACTORS = 256
 class RefusalReasons:
     """Asks a judge about the state as it is now. Use it with the new build loaded."""
 
-    _builds: BuildPair
-    _state: State
+    builds: BuildPair
+    state: State
 
     @classmethod
     def of(cls, old: App, new: App, state: State, record: BuildRecord) -> RefusalReasons | None:
@@ -44,6 +45,12 @@ class RefusalReasons:
         """The actor types whose class alone is a reason."""
         return self._judge().unconvertible_types
 
+    def new_checks(self) -> dict[int, ActorCheck]:
+        """The checks that a verdict needs, by actor type. They have examined no actor yet."""
+        judge = self._judge()
+        hopeless = judge.unconvertible_types
+        return {id: check for id, check in judge.checks.items() if id not in hopeless}
+
     def given(self, findings: Mapping[int, Any], broken_indexes: list[str] | None) -> str:
         """The judge's refusal, if it has one. It examines no type that has `findings`, and no unique
         index if it is told which are broken."""
@@ -55,15 +62,15 @@ class RefusalReasons:
 
     def search(self, on_batch: Callable[[], None]) -> str:
         """The judge's refusal, if it has one. This examines all actors, and keeps no copy of them."""
-        judge = self._judge()
-        for id in judge.checks.keys() - judge.unconvertible_types:
-            stored = self._state.actors.get(id, Instances())
-            actors = iter(as_written(judge.old.actor_types[id], stored, self._state).items())
+        checks = self.new_checks()
+        for id, check in checks.items():
+            stored = self.state.actors.get(id, Instances())
+            actors = iter(as_written(check.old, stored, self.state).items())
             while batch := Instances(islice(actors, BATCH_ACTORS)):
                 on_batch()
-                with judge.converting():
-                    judge.checks[id].examine(batch)
-        return self.given({id: check.findings for id, check in judge.checks.items()}, None)
+                with self.builds.converting():
+                    check.examine(batch)
+        return self.given({id: check.findings for id, check in checks.items()}, None)
 
     def _judge(self) -> StrictJudge:
-        return StrictJudge(self._builds, self._state, may_drop=False, dropped_classes=())
+        return StrictJudge(self.builds, self.state, may_drop=False, dropped_classes=())

@@ -164,8 +164,9 @@ class AdminRequests:
             self._refuse(control, reason)
         else:
             rules = self.upgrades.common_version() or self.upgrades.offered.rules
+            forecast = self.preparations.take_forecast(goal)
             is_over, refusal = self.preparations.for_operator(rules, now_ns, goal)
-            fields = self.list() | {"is_over": is_over, "refusal": refusal}
+            fields = self.list() | {"is_over": is_over, "refusal": refusal, "forecast": forecast}
             self.admin_replies.answer(control, self.feed.fed, fields)
 
     def snapshot(self, control: slots.Control) -> None:

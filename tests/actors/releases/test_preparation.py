@@ -25,7 +25,7 @@ from leftfold.actors.releases.converting.kept_types import (
     doubtful_effects,
     plans_for,
 )
-from leftfold.actors.snapshot import writer
+from leftfold.actors.snapshot import large_fields, table_runs, writer
 from leftfold.actors.testing import CommandFailed, Folded
 
 SHOP = """
@@ -325,6 +325,56 @@ def test_a_slice_ends_when_its_time_is_up():
     fold.machine.prepare_slice(1_000, lambda: True)
 
     assert begun.backlog == 19
+
+
+def test_steps_stay_large_and_analyze_no_class_even_if_every_slice_is_late(monkeypatch):
+    fold = folded("container")
+    for key in range(100):
+        fold.ask(key, shop("").Account.buy(1))
+    begun = fold.machine.begin_preparing(BUILD)
+    fold.machine.prepare_slice(1_000, lambda: True)
+    monkeypatch.setattr(table_runs, "Layout", None)
+    monkeypatch.setattr(large_fields, "_splittable_fields", None)
+
+    for _ in range(5):
+        fold.machine.prepare_slice(1_000, lambda: True)
+
+    assert not begun.failure and not begun.backlog
+
+
+def surveyed(actors):
+    """A state whose lines have notes, and an operator's preparation for a build that lacks those."""
+    fold = folded("loss")
+    for key in range(actors):
+        fold.ask(key, shop("").Account.buy(1))
+        fold.ask(key, shop("").Account.note(2))
+    begun = fold.machine.begin_preparing(BUILD, may_drop=True)
+    return fold, begun, begun.copies[fold.app.actor_type(shop("").Account).id]
+
+
+def test_an_operator_learns_of_a_loss_before_any_actor_is_converted():
+    fold, begun, copy = surveyed(100)
+    fold.machine.prepare_slice(1)
+    for key in 0, 99:
+        fold.ask(key, shop("").Account.leave(0))
+    while not begun.forecast:
+        assert not copy.instances
+        fold.machine.prepare_slice(1)
+
+    fold.apply(EntryKind.UPGRADE, BUILD)
+    assert begun.forecast == fold.machine.refused_build and "98 Account actors" in begun.forecast
+
+
+def test_there_is_no_forecast_that_leaves_out_actors():
+    fold, begun, _ = surveyed(100)
+    fold.machine.prepare_slice(1)
+    for key in range(70):
+        fold.ask(key, shop("").Account.leave(0))
+        fold.ask(key, shop("").Account.buy(1))
+    while begun.backlog:
+        fold.machine.prepare_slice(1_000)
+
+    assert not begun.forecast and not begun.failure
 
 
 THIRD = "len(str(Decimal(1) / 3)) - 2"

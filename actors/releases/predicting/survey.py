@@ -1,0 +1,100 @@
+"""Finds out whether an operator's switch would be refused without consent, before the state is converted.
+
+To examine an actor takes a fraction of the time to convert it. So a preparation begins with this pass,
+in slices of its own. The result is only a forecast: commands change actors meanwhile, and the entry has
+the verdict.
+"""
+
+from collections.abc import Callable, Mapping
+
+from attrs import Factory, define
+
+from ... import _native
+from ..converting.findings import Findings, Instances
+from ..converting.slice_sizes import HUGE_VALUES, STEP_MIN, cost_of
+from ..judging.actor_check import ActorCheck
+from .refusal_reasons import RefusalReasons
+
+
+@define(eq=False)
+class _Walk:
+    """Examines the actors of one type, in their order of creation."""
+
+    check: ActorCheck
+    source: Instances
+    shape: _native.Shape
+    left: int
+    """At most this many are still examined, so that the walk ends while commands create more."""
+    is_complete: bool = True
+    """False if it has passed over some."""
+    _latest: Instances = Factory(Instances)
+    """Those of the latest step."""
+
+    def step(self) -> int:
+        """Examine a few more actors, and return their cost."""
+        # A key that was deleted and is in use again has moved to the end.
+        kept = [key for key, actor in self._latest.items() if self.source.get(key) is actor]
+        if self._latest and not kept:
+            self.is_complete, self.left = False, 0
+            return 0
+        batch, cost = Instances(), 0
+        for key in _native.keys_after(self.source, kept[-1] if kept else None, STEP_MIN):
+            values = _native.count_values(self.shape, self.source[key], HUGE_VALUES)
+            if values >= HUGE_VALUES:  # Clients would have to wait for it twice.
+                self.is_complete, self.left = False, 0
+                return cost
+            batch[key] = self.source[key]
+            cost += cost_of(values)
+            if cost >= STEP_MIN:
+                break
+        self.check.examine(batch)
+        self._latest = batch
+        self.left = max(0, self.left - len(batch)) if batch else 0
+        return cost
+
+    def findings(self) -> Findings:
+        """Without those about deleted actors, which a refusal could not quote."""
+        findings = self.check.findings
+        keys = {key for table in findings.tables for key in table if key not in self.source}
+        findings.forget(keys)
+        return findings
+
+
+class Survey:
+    """Covers the types that need not be converted to be judged. Use it with the new build loaded."""
+
+    def __init__(self, reasons: RefusalReasons) -> None:
+        self._reasons = reasons
+        self._walks: dict[int, _Walk] = {}
+        for id, check in reasons.new_checks().items():
+            if not check.converts:
+                actors = reasons.state.actors[id]
+                shape = reasons.builds.old.shapes.classes[check.old.cls]
+                self._walks[id] = _Walk(check, actors, shape, len(actors))
+
+    @property
+    def backlog(self) -> int:
+        """About how many actors are left to examine; 0 only if none is."""
+        return sum(walk.left for walk in self._walks.values())
+
+    def advance(self, budget: int, is_late: Callable[[], bool]) -> int:
+        """Examine about this many actors, or fewer if time runs out. Returns the unused budget."""
+        for walk in self._walks.values():
+            while walk.left and budget > 0:
+                budget -= walk.step()
+                if is_late():
+                    return 0
+        return budget
+
+    def forecast(self, converted: Mapping[int, Findings]) -> str:
+        """The refusal, given the findings about the other types. It is empty unless the actors are
+        a reason, and unless it names all that an operator's consent would drop."""
+        if not all(walk.is_complete for walk in self._walks.values()):
+            return ""
+        findings = {**converted, **{id: walk.findings() for id, walk in self._walks.items()}}
+        builds, actors = self._reasons.builds, self._reasons.state.actors
+        lost_classes = builds.old.actor_types.keys() - builds.new.actor_types.keys()
+        tables = (table for each in findings.values() for table in each.tables)
+        if not (any(tables) or any(map(actors.get, lost_classes))):
+            return ""  # The judge would pause for the stored messages, as it does at the switch.
+        return self._reasons.given(findings, broken_indexes=[])
