@@ -37,6 +37,25 @@ if "-fsanitize" not in os.environ.get("CFLAGS", ""):
     FLAGS.append("-O3")
 GLIBC_MIN = (2, 26)  # The first with pwritev2.
 PORTABLE = "leftfold.actors._native"
+FOR_MAINTAINERS = (
+    "runtime/builds/first_release/rebuild.py",
+    "shm/build_extensions.py",
+    "tools/api_reference.py",
+    "tools/deployment/cross.py",
+    "tools/deployment/wheels.py",
+    "tools/reference.py",
+)
+BENCHMARKS = Path("tools/benchmarks")
+FOR_BENCH = {
+    ".": "accounts bank clients cluster replica ring",
+    "load": (
+        "bank_app bank_client connection frames_load open_loop plain_bank_app plain_ledger_app "
+        "resp_load"
+    ),
+    "measure": "missing_packages report ring_latency slow_disk steal_time",
+    "rivals": "DisruptorOneToOne etcd iceoryx pysyncobj redis_server ring_native",
+}
+"""By folder, the files of the benchmarks that `leftfold bench` needs, without their suffixes."""
 HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n"
 
 
@@ -62,6 +81,14 @@ def refuse(needed: str) -> None:
     )
 
 
+def is_shipped(file: Path) -> bool:
+    """Whether a wheel has this file of a package."""
+    if file.is_relative_to(BENCHMARKS):
+        names = FOR_BENCH.get(file.parent.relative_to(BENCHMARKS).as_posix())
+        return names is not None and file.stem in ("__init__", *names.split())
+    return file.as_posix() not in FOR_MAINTAINERS
+
+
 class bdist_wheel(setuptools_bdist_wheel.bdist_wheel):
     """setuptools' bdist_wheel, with a clear error on unsupported systems."""
 
@@ -84,6 +111,16 @@ class build_py(setuptools_build_py.build_py):
             for file in files_of(root, "__init__.py", roots)
         )
         super().finalize_options()
+
+    def find_package_modules(self, package: str, package_dir: str) -> list[tuple[str, str, str]]:
+        """Leave out the modules that users do not run."""
+        modules = super().find_package_modules(package, package_dir)
+        return [module for module in modules if is_shipped(Path(module[2]))]
+
+    def find_data_files(self, package: str, src_dir: str) -> list[str]:
+        """Leave out the data files of those modules."""
+        files = super().find_data_files(package, src_dir)
+        return [file for file in files if is_shipped(Path(file))]
 
     def run(self) -> None:
         """Also write stubs for the module names that have no file: see actors/examples/__init__.py."""

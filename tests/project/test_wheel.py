@@ -1,6 +1,7 @@
 """A wheel has every file that an installation needs. Where a wheel cannot be built, a one-line
 error says why."""
 
+import ast
 import json
 import os
 import re
@@ -30,6 +31,16 @@ SHIPPED = (
     "Containerfile",
     ".dockerignore",
 )
+LEFT_OUT = (
+    "runtime/builds/first_release/rebuild.py",
+    "shm/build_extensions.py",
+    "tools/api_reference.py",
+    "tools/benchmarks/",
+    "tools/deployment/cross.py",
+    "tools/deployment/wheels.py",
+    "tools/reference.py",
+    "tools/typing/",
+)
 LISTED = """
 from setuptools import Distribution
 distribution = Distribution({"script_name": "setup.py"})
@@ -41,8 +52,17 @@ print(*command.get_outputs(include_bytecode=False), sep="\\n")
 """
 
 
-@pytest.mark.sampled
-def test_every_file_of_the_packages_is_in_the_wheel() -> None:
+def files_imported_by(file):
+    """The files of the tree that a module's relative imports name."""
+    for node in ast.walk(ast.parse(file.read_text())):
+        if isinstance(node, ast.ImportFrom) and node.level and not node.is_lazy:
+            base = file.parents[node.level - 1].joinpath(*(node.module or "").split("."))
+            modules = [base, *(base / alias.name for alias in node.names)]
+            yield from (path for each in modules if (path := each.with_suffix(".py")).is_file())
+
+
+@pytest.mark.campaign
+def test_the_wheel_has_every_file_that_users_need_and_few_others() -> None:
     """An editable install finds a file that the build missed; a wheel lacks it."""
     result = subprocess.run(
         [sys.executable, "-c", LISTED], cwd=ROOT, capture_output=True, text=True, check=False
@@ -54,11 +74,16 @@ def test_every_file_of_the_packages_is_in_the_wheel() -> None:
     wanted = {
         f"leftfold/{name}".replace("/runtime/public/", "/")
         for name in tracked.stdout.splitlines()
-        if name.endswith(SHIPPED) and not name.startswith("tools/typing/")
+        if name.endswith(SHIPPED) and not name.startswith(LEFT_OUT)
     }
     built = {str(Path(name).relative_to("built")) for name in result.stdout.splitlines()}
 
     assert wanted - built == set()
+    assert {"leftfold/tools/reference.py", "leftfold/tools/benchmarks/tpcc.py"}.isdisjoint(built)
+    for name in built:
+        if name.startswith("leftfold/tools/") and name.endswith(".py"):
+            for file in files_imported_by(ROOT / name.removeprefix("leftfold/")):
+                assert f"leftfold/{file.relative_to(ROOT)}" in built, name
     # A benchmark compiles the ring, where it is installed.
     for source in (name for name in built if name.endswith((".c", ".h"))):
         text = (ROOT / source.removeprefix("leftfold/")).read_text()

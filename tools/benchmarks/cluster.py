@@ -43,13 +43,13 @@ from ..metrics.hops import read_trails
 from ..replicas.local_cluster import Layout, Members, consensus_counters, leader_of
 from ..replicas.local_cluster import kill as kill_replica
 from ..terminal.progress_bar import progress
-from . import failover
 from .load import frames_load as load
 from .load.open_loop import OpenLoop
 from .measure.report import Directory, Flag, machine, program
 from .replica import Ledger, sync_alone
 from .rivals import etcd
 from .rivals import pysyncobj as syncobj
+lazy from . import failover  # A wheel lacks it, since `leftfold bench` kills no leader.
 
 PARTS = ("latency", "throughput", "kills", "restart", "calm", "away")
 SESSIONS = 8

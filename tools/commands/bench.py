@@ -4,8 +4,8 @@ Without a subcommand it gives an overview. `ring` and `replica` measure throughp
 in an open loop: each message has a scheduled time, and its latency counts from then rather than
 from when it could be sent. This avoids coordinated omission
 (tools/benchmarks/measure/ring_latency.py, tools/benchmarks/load/open_loop.py). Systems that are not
-installed are listed, with how to install them. The other benchmarks are programs: python -m
-leftfold.tools.benchmarks.NAME
+installed are listed, with how to install them. The other benchmarks are programs in a clone:
+python -m leftfold.tools.benchmarks.NAME
 """
 
 import json as json_module
