@@ -106,6 +106,7 @@ TASKS = {
         "snapshot": "Take a snapshot of a running replica now, and wait until it is written.",
         "backup": "Back up a running or stopped replica to a directory, a tar file or S3.",
         "restore": "Create a new replica from any point in time that a backup covers.",
+        "restored": "Say whether a restored cluster replaces its original, or is a copy.",
     },
     "Integrate": {
         "web": "Serve an app to browsers, as a client of its cluster.",

@@ -51,7 +51,7 @@ from ..protocol.slot_layout import (
     Status,
     reply_slot,
 )
-from ..protocol.time_bodies import Batch, Entropy, JobBatch, Sweep, TimeBody, TimersOnly
+from ..protocol.time_bodies import Batch, Entropy, JobBatch, Restored, Sweep, TimeBody, TimersOnly
 from ..releases import activation
 from ..releases.converting.build_change import Indexes
 from ..releases.converting.preparation import Preparation
@@ -71,7 +71,7 @@ from .program import Program
 from .recording.observers import Observers, Watch
 from .recording.witness import Witness
 from .replay_only.quarantining import QuarantiningExecutor
-from .requests import inspection, lease_grace, system
+from .requests import inspection, lease_grace, restores, system
 from .requests.access_verdicts import AccessRequests
 from .session_slots import REFUSALS, SessionSlots
 from .time_consumers import TimeEntry
@@ -255,6 +255,9 @@ class Machine:
                 visits = Visits(state, executor, self._commands, self._job_steps, rules)
                 self.steps_taken = visits.run(batch)
                 return
+            case Restored():
+                restores.mark(state, body, rules)
+                return
             case Sweep():
                 sweeps.apply(state, body, rules)
             case Entropy(secret) if rules.secure_random:
@@ -385,13 +388,13 @@ class Machine:
             adoption.adopt_all(self.app, self.state)
         self.renew_executor()
 
-    def check_previous_build(self) -> None:
-        """Load the previous build, if any, and then this one again. Raises what `load` raises: an
-        entry that rolls back to it would stop this machine with the same error."""
-        previous, build = BuildRecord.read(self.state.previous_build), self.build
-        if self.load is not None and previous is not None and build is not None:
+    def check_earlier_build(self, earlier: BuildRecord) -> None:
+        """Load an earlier build, and then this one again. Raises what `load` raises: an entry that
+        rolls back to it would stop this machine with the same error."""
+        build = self.build
+        if self.load is not None and build is not None:
             try:
-                self.load(previous)
+                self.load(earlier)
             finally:
                 self.load(build)
 

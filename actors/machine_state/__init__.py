@@ -25,6 +25,7 @@ streams.py           exporters' retention holds and importers' positions
 receipts.py          replies by idempotency key
 forgetting.py        the period after which deleted data is gone, and how far that has got
 wills.py             commands that run when a user has left
+restores.py              whether a restored cluster replaces its original, or is a copy
 returned_posts.py        which posts have come back, so that a restore repeats none
 retained_events.py, .c   the last events, for subscribers that come late
 unguarded_events.py  who gets those from before their class had `allow=`

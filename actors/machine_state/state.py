@@ -14,6 +14,7 @@ from .first_events import FirstEvents
 from .forgetting import Forgetting
 from .jobs import Jobs
 from .receipts import Receipts
+from .restores import Restore
 from .retained_events import RetainedEvents
 from .sessions import Sessions
 from .streams import Streams
@@ -105,6 +106,8 @@ class State:
     # that hold none.
     build: bytes = b""
     previous_build: bytes = b""
+    # The last build with other code, while the previous one differs only in its data files.
+    previous_code: bytes = field(default=b"", repr=False, kw_only=True)
     # The name of the build that was rolled back, aborted or refused. Only an UPGRADE entry activates it.
     withdrawn_build: str = ""
     # What to tell operators if that build was refused or aborted; from cluster version 9 on.
@@ -121,6 +124,8 @@ class State:
     uuid_key: bytes = field(default=b"", repr=False, kw_only=True)
     # None before cluster version 11.
     history: HistoryId | None = field(default=None, repr=False, kw_only=True)
+    # None unless the log marks a restore.
+    restore: Restore | None = field(default=None, repr=False, kw_only=True)
     receipts: Receipts = field(factory=Receipts, repr=False)
     wills: Wills = field(factory=Wills, repr=False)
     jobs: Jobs = field(factory=Jobs, repr=False, kw_only=True)

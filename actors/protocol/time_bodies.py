@@ -11,7 +11,7 @@ To add a kind, write one class with `@kind` here, and name a new rule as its `RU
 from abc import abstractmethod
 from functools import lru_cache
 from struct import Struct
-from typing import ClassVar, Self, TypeVar
+from typing import ClassVar, Literal, Self, TypeVar
 
 from attrs import field, frozen
 
@@ -303,6 +303,34 @@ class Sweep(TimeBody):
             return None
         _, period_ns, oldest_ns = cls._HEAD.unpack_from(body)
         return cls(period_ns, oldest_ns, tuple(id for (id,) in members))
+
+
+@kind
+@frozen
+class Restored(TimeBody):
+    """Marks the end of a backup's log, and does nothing else (machine_state/restores.py). It needs no
+    rule, since only a restore writes it, and never a leader whose followers may be older.
+
+    "restored" | the new cluster's id | u8 purpose
+    """
+
+    _BODY: ClassVar = Struct("<8s16sB")
+    _PURPOSES: ClassVar = (None, "replacement", "copy")
+
+    cluster_id: bytes
+    purpose: Literal["replacement", "copy"] | None = None
+
+    def encode(self) -> bytes:
+        return self._BODY.pack(b"restored", self.cluster_id, self._PURPOSES.index(self.purpose))
+
+    @classmethod
+    def read(cls, body: bytes, rules: Rules) -> Self | None:
+        if len(body) != cls._BODY.size:
+            return None
+        prefix, cluster_id, number = cls._BODY.unpack(body)
+        if prefix != b"restored" or number >= len(cls._PURPOSES):
+            return None
+        return cls(cluster_id, cls._PURPOSES[number])
 
 
 @frozen

@@ -354,13 +354,28 @@ class Activation:
         )
         has_other_data = self.old_record and request.record.differs_only_in_data(self.old_record)
         if has_other_data or not switch.is_same_build:
-            # A rollback cannot itself be rolled back.
-            state.previous_build = b"" if request.withdrawn else switch.old_build
+            if has_other_data and request.rules.previous_code_kept:
+                self._note_data_release(switch)
+            else:
+                # A rollback cannot itself be rolled back.
+                state.previous_build = b"" if request.withdrawn else switch.old_build
+                state.previous_code = b""
+                state.fingerprints = {}
             state.withdrawn_build = request.withdrawn
             state.build_refusal = ""
-            state.fingerprints = {}
         state.build = request.build
         return switch
+
+    def _note_data_release(self, switch: Switch) -> None:
+        """Only the data files change, which must not cost the way back to the previous code."""
+        state = switch.state
+        previous = BuildRecord.read(state.previous_build)
+        has_other_code = previous is not None and previous.name != self.request.record.name
+        code = state.previous_build if has_other_code else state.previous_code
+        if self.request.withdrawn:
+            state.previous_build, state.previous_code = code, b""
+        else:
+            state.previous_build, state.previous_code = switch.old_build, code
 
     def _is_same_build(self) -> bool:
         if self.old_record is None:

@@ -268,10 +268,17 @@ def _lift_limits_of_posts(switch: Switch) -> None:
 
 
 def _raise_version_of_previous_build(switch: Switch) -> None:
-    previous = BuildRecord.read(switch.state.previous_build)
+    state = switch.state
+    state.previous_build = _with_raised_version(state.previous_build, switch)
+    state.previous_code = _with_raised_version(state.previous_code, switch)
+
+
+def _with_raised_version(build: bytes, switch: Switch) -> bytes:
+    record = BuildRecord.read(build)
     oldest = FIRST if switch.rules.rollbacks_never_lower_version else CODE_COMPATIBLE_SINCE
-    if previous is not None and oldest <= previous.rules < switch.rules.version:
-        switch.state.previous_build = evolve(previous, rules=switch.rules.version).encode()
+    if record is not None and oldest <= record.rules < switch.rules.version:
+        return evolve(record, rules=switch.rules.version).encode()
+    return build
 
 
 ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {

@@ -61,7 +61,10 @@ def transfer_for(
 
 
 def goes_back(record: BuildRecord, state: State) -> bool:
-    """Whether this build is the one that was active before."""
+    """Whether this build is the one that was active before, or has the previous code."""
+    code = BuildRecord.read(state.previous_code)
+    if code is not None and record.is_called(code.name):
+        return True
     previous = BuildRecord.read(state.previous_build)
     if previous is None:
         return False

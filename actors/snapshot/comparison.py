@@ -155,6 +155,7 @@ def _table(state: State, group: Group) -> Table:
             schedule = state.timers.schedules.get(timer.id)
             add(*name, encode_body(timer if schedule is None else (timer, schedule)))
     rest = crc32(state.build + state.previous_build + state.withdrawn_build.encode())
+    rest = crc32(state.previous_code, rest)
     rest = crc32(state.unchecked_build.encode() + state.random_key + state.uuid_key, rest)
     for part in _sessions(state):
         rest = crc32(part, rest)
@@ -168,6 +169,8 @@ def _table(state: State, group: Group) -> Table:
             rest = crc32(encode_body(state.reading_ns), rest)
     if state.resumed_ns:
         rest = crc32(encode_body(state.resumed_ns), rest)
+    if state.restore:
+        rest = crc32(encode_body(state.restore), rest)
     values[REST] = crc32(jobs.positions(state.jobs), rest)
     return result
 

@@ -7,7 +7,8 @@
                  the name of the build whose calls are not checked, the table of assigned ids,
                  from cluster version 8 on each `AppliedMigration`, and from version 9 on the
                  fingerprints, the former event classes, the note of a refusal and the former key
-                 types. Missing if the log has named no build
+                 types, and from version 17 on the record of the previous code. Missing if the log has
+                 named no build
     HEADER       u32 format, then a msgpack map: `Header`
     ACTORS       many actors of one type: `ACTORS`, a msgpack array of keys, one of states
     PART         items of a large dict or list of an actor in the ACTORS record before: `PART`, the
@@ -59,6 +60,7 @@ from ..errors import SnapshotRefused
 from ..machine_state.effect_throttles import Pause
 from ..machine_state.forgetting import Forgetting
 from ..machine_state.receipts import Receipt
+from ..machine_state.restores import Restore
 from ..machine_state.state import AppliedMigration, FormerEventClass, FormerKeyType, Quarantine
 from ..machine_state.streams import Streams
 from ..machine_state.timers import Dropped, Parked, Schedule, Timer
@@ -91,6 +93,7 @@ class Builds(NamedTuple):
     former_events: tuple[FormerEventClass, ...] = ()
     refusal: str = ""
     former_keys: tuple[FormerKeyType, ...] = ()
+    previous_code: bytes = b""
 
 
 class Kind(IntEnum):
@@ -195,6 +198,8 @@ class Header:
     overrun_ns: int | msgspec.UnsetType = msgspec.UNSET
     # Likewise, before version 17.
     reading_ns: int | msgspec.UnsetType = msgspec.UNSET
+    # Likewise, unless the log marks a restore.
+    restore: Restore | msgspec.UnsetType = msgspec.UNSET
 
 
 @frozen

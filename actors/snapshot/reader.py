@@ -208,6 +208,7 @@ class Reader:
         state.former_events = builds.former_events
         state.former_keys = builds.former_keys
         state.build_refusal = builds.refusal
+        state.previous_code = builds.previous_code
         build = BuildRecord.read(state.build)
         if build is not None:
             self._rules = Rules(build.rules)
@@ -239,6 +240,7 @@ class Reader:
         state.resumed_ns = header.resumed_ns or 0
         state.overrun_ns = header.overrun_ns or 0
         state.reading_ns = header.reading_ns or 0
+        state.restore = header.restore or None
         state.timers.next_id = header.next_timer_id
         state.timers.group_effects(self.app.messages)
         state.events.floor = header.events_floor

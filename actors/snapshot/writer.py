@@ -147,6 +147,7 @@ class Writer:
                 state.former_events,
                 state.build_refusal,
                 state.former_keys,
+                state.previous_code,
             ]
             while optional and not optional[-1]:  # Older releases know only the first items.
                 optional.pop()
@@ -239,6 +240,7 @@ class Writer:
             state.resumed_ns or UNSET,
             state.overrun_ns or UNSET,
             state.lasting_reading_ns or UNSET,
+            state.restore or UNSET,
         )
 
     def _items(self, kind: Kind, items: Iterable[Any], decode: Any) -> Iterator[bytes]:

@@ -1,4 +1,5 @@
-"""An operator's requests about whole classes of effects, and about those that were given up.
+"""An operator's requests about whole classes of effects, about those that were given up, and about
+whether a restored cluster may run any.
 
 They are system requests like those of system_requests.py, which has the requests of workers.
 """
@@ -9,6 +10,7 @@ import attrs
 from msgspec import Meta
 
 from ..limits import SECOND_NS
+from ..machine_state.restores import Purpose, Restore
 from ..message import Command
 from .system_requests import Affected, Count, EffectRows, system_message
 
@@ -109,3 +111,23 @@ class DiscardGivenUp(Command[Affected]):
     """Forget these effects, which were given up."""
 
     keys: EffectKeys
+
+
+@system_message()
+class RestoreState:
+    restore: Restore | None
+
+
+@system_message(200)
+class ReadRestore(Command[RestoreState]):
+    """A query."""
+
+
+@system_message(201)
+class SetPurpose(Command[RestoreState]):
+    """Say what a restored cluster is. Only a log that marks a restore knows this request, under any
+    cluster version."""
+
+    purpose: Purpose
+    promotes: bool = False
+    """Whether a copy may become production."""

@@ -12,6 +12,7 @@ from typing import Any
 
 from attrs import define, field
 
+from ...actors.effect import is_effect
 from ...actors.limits import SECOND_NS
 from ...actors.machine.requests.effect_rows import backlog_warning, count_effects
 from ...actors.machine_state.state import State
@@ -70,7 +71,7 @@ class BacklogReports:
     def _send(self, machine: Machine, now_ns: int) -> None:
         state, streams = machine.state, machine.state.streams
         counts = count_effects(machine.app, state)
-        summary = {
+        summary: Fields = {
             "effects": {count.name: self._effect_fields(count) for count in counts},
             "holds": {name: _hold_fields(state, hold) for name, hold in streams.holds.items()},
             "dead_letters": {
@@ -79,6 +80,9 @@ class BacklogReports:
                 if streams.tracking_of(name)
             },
         }
+        if state.restore is not None and any(map(is_effect, machine.app.messages.values())):
+            summary["awaits_purpose"] = state.restore.purpose is None
+            summary["is_copy"] = bool(state.restore.copy_id)
         if summary != self._reported:
             self._reported = summary
             self.report({"backlogs": summary})

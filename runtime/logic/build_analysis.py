@@ -58,16 +58,13 @@ def analyze_release(machine: Machine, offered: BuildRecord) -> Widenings:
     return widenings
 
 
-def analyze_rollback(machine: Machine) -> tuple[str, Widenings]:
-    """Import the previous build in a child process. The string says why that fails, if it does. A
+def analyze_rollback(machine: Machine, previous: BuildRecord) -> tuple[str, Widenings]:
+    """Import an earlier build in a child process. The string says why that fails, if it does. A
     library may be gone, and rolling back would then stop all replicas."""
-    previous = BuildRecord.read(machine.state.previous_build)
-    if previous is None:
-        return "", {}
 
     def trial() -> str:
         try:
-            machine.check_previous_build()
+            machine.check_earlier_build(previous)
         except OperatorError as error:
             return str(error)
         return PASSED + json.dumps([*_widenings_with(machine, previous).items()])

@@ -72,6 +72,8 @@ class BuildChanges:
     """The entry at which the active build replaced another, or 0 if that is unknown."""
     _has_replayed: bool = field(default=False, init=False)
     _widenings: Widenings = field(factory=Widenings, init=False)
+    _unloadable: dict[str, str] = field(factory=dict[str, str], init=False)
+    """By their names, the earlier builds that no longer import, and why."""
 
     def before(self, machine: Machine, entry: slots.EntryHeader, body: memoryview) -> memoryview:
         """Return the body that the machine should apply for this entry."""
@@ -130,10 +132,15 @@ class BuildChanges:
         self._has_replayed = True
         if self.preparer.objection(machine):
             announce(self._active_build(machine))
-        obstacle, widenings = analyze_rollback(machine)
-        if obstacle:
-            announce(evolve(self._active_build(machine), no_way_back=obstacle))
-        self._widenings = widenings | analyze_release(machine, self.offered)
+        earlier = map(BuildRecord.read, (machine.state.previous_build, machine.state.previous_code))
+        for record in filter(None, earlier):
+            obstacle, widenings = analyze_rollback(machine, record)
+            self._widenings |= widenings
+            if obstacle:
+                self._unloadable[record.names] = obstacle
+        if self._unloadable:
+            announce(self._active_build(machine))
+        self._widenings |= analyze_release(machine, self.offered)
         if machine.build is not None and self.offered.is_called(machine.state.withdrawn_build):
             self.report({"notice": describe_withdrawn_build(machine)})
 
@@ -158,7 +165,10 @@ class BuildChanges:
         self.counters.counters["build_waiting"].set(not (is_active or is_refused))
         self.running_command.words[MAY_ARCHIVE] = may_archive(machine.app)
         objection = self.preparer.objection(machine) if self._has_replayed else ""
-        return evolve(active_build_of(machine), since=self.since, objection=objection)
+        previous = BuildRecord.read(machine.state.previous_build)
+        obstacle = self._unloadable.get(previous.names, "") if previous else ""
+        described = active_build_of(machine)
+        return evolve(described, since=self.since, objection=objection, no_way_back=obstacle)
 
     def _report_refusal(
         self, machine: Machine, active: BuildRecord, entry: slots.EntryHeader, body: memoryview

@@ -49,6 +49,7 @@ def upgrade_warnings(
     new, warnings = machine.app, list[str]()
     with reporting("The report of an upgrade"):
         if machine.state.withdrawn_build:
+            warnings += _of_data_files(machine)
             warnings += _of_lost_methods(old, new, called)
             warnings += _of_lost_arguments(old, new)
         warnings += widenings_between(old, new, machine.state) if widenings is None else widenings
@@ -80,6 +81,20 @@ def describe_withdrawn_build(machine: Machine) -> str:
     return (
         f"Build {state.withdrawn_build} of the app, with which this replica was started, {fate}, so "
         f"build {machine.build.name} stays active. {remedy}."
+    )
+
+
+def _of_data_files(machine: Machine) -> Iterator[str]:
+    """Say so if a rollback has left the code as it was. The withdrawn name then extends the active one."""
+    state = machine.state
+    if machine.build is None or not state.withdrawn_build.startswith(machine.build.name):
+        return
+    remedy = "start all replicas with it"
+    if state.previous_build:
+        remedy = "run `leftfold upgrade --back` again"
+    yield (
+        "The last release changed only data files, so only those were rolled back. To return to "
+        f"the previous code, {remedy}."
     )
 
 

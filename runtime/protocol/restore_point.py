@@ -12,6 +12,12 @@ from binascii import crc_hqx
 from typing import NamedTuple
 
 SHORT_ID_BYTES = 4
+AWAITS_PURPOSE = (
+    "This cluster was restored from a backup, and runs no effect until you say what it is: run "
+    "`leftfold restored replacement` if the original is gone for good, or `leftfold restored copy`."
+)
+IS_COPY = "This cluster is a copy, so its effects get other idempotency keys than production's."
+"""What workers and commands say of a restored cluster (actors/machine_state/restores.py)."""
 _RANDOM_BYTES, _INDEX_BYTES = 5, 5
 _INDEX_AT = _RANDOM_BYTES + SHORT_ID_BYTES
 _CRC_AT = _INDEX_AT + _INDEX_BYTES

@@ -39,6 +39,8 @@ from .durable_files import (
 )
 
 FORMAT = 1
+RESTORED_FORMAT = 2
+"""The same fields, beside a log that marks its restore. Releases before 0.12.0 would misread that entry."""
 IDENTITY_NAME = "identity.json"
 LOCK_NAME = "lock"
 BEGUN_NAME = "begun"
@@ -70,10 +72,11 @@ class Identity:
     """The id of the cluster from whose backup this one was restored, in hex; else empty."""
     origin_members: Mapping[int, str] = field(factory=dict[int, str])
     """The members of that cluster, with their peer addresses."""
+    format: int = FORMAT
 
     def to_json(self) -> bytes:
         """Encode as the content of identity.json."""
-        fields = attrs.asdict(self) | {"format": FORMAT, "cluster_id": self.cluster_id.hex()}
+        fields = attrs.asdict(self) | {"cluster_id": self.cluster_id.hex()}
         return (json.dumps(fields, indent=2) + "\n").encode()
 
     @classmethod
@@ -96,6 +99,7 @@ class Identity:
             origin_members={
                 int(id): str(address) for id, address in fields.get("origin_members", {}).items()
             },
+            format=int(fields.get("format", FORMAT)),
         )
 
 
@@ -242,7 +246,7 @@ def _load(directory: Path) -> Identity | None:
         return None
     try:
         version = int(json.loads(text)["format"])
-        if version <= FORMAT:
+        if version <= RESTORED_FORMAT:
             return Identity.from_json(text)
     except (KeyError, TypeError, ValueError, AttributeError) as error:
         raise NotAReplica(

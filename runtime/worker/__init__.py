@@ -5,6 +5,7 @@ attempts.py         the record of one attempt, and its phases
 functions.py        finds the functions that are marked with @runs
 leased_effects.py   reads an effect with this worker's classes, and refuses one that does not fit
 missing_functions.py  warns of effects that wait, and that this worker cannot run
+standing.py         what it may run for a restored cluster, and with which keys
 cancellations.py    tells running attempts that their effects were cancelled
 slots.py            shares the concurrency between effect classes and groups
 lease_timer.py      cancels a coroutine when its lease expires, and notices a call that goes on

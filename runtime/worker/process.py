@@ -46,6 +46,7 @@ from ...actors.system_messages.system_requests import (
     ReadyEffects,
     ReadyGroup,
 )
+from ...actors.webhook import Webhook
 from ..client import tracing
 from ..client.log_ids import LogIds
 from ..client.service_client import Poll, ServiceClient
@@ -69,6 +70,7 @@ from .leased_effects import read_effect
 from .places import place_of, stack_of_coroutine, stack_of_thread
 from .results import Results
 from .slots import Slot, Slots
+from .standing import Standing
 from .threads import Threads
 from .trials import TrialDied, Trials
 
@@ -103,6 +105,8 @@ class Worker:
     concurrency: int
     concurrency_per_host: int | None = None
     trials: Trials = field(factory=Trials)
+    sends_webhooks: bool = field(default=False, kw_only=True)
+    """Whether it does so even for a copy of a cluster."""
     postpone_exit: Callable[[], None] = field(default=lambda: None, init=False)
     """A worker that is stopping calls this every few seconds while its results wait for timers."""
     finished: int = field(default=0, init=False)
@@ -123,6 +127,7 @@ class Worker:
     _slots: Slots = field(init=False)
     _results: Results = field(init=False)
     _ids: LogIds = field(init=False)
+    _standing: Standing = field(init=False)
     _by_class: dict[type, Function] = field(init=False)
     _options: dict[int, EffectOptions] = field(factory=dict[int, EffectOptions], init=False)
     """By the ids of the cluster's log, including those that it had earlier."""
@@ -134,6 +139,7 @@ class Worker:
 
     def __attrs_post_init__(self) -> None:
         self._ids = LogIds(self.app)
+        self._standing = Standing(self.cluster, self.sends_webhooks)
         self._by_class = {
             self.app.messages[id]: function for id, function in self.functions.items()
         }
@@ -172,7 +178,9 @@ class Worker:
         return self._watching.cancelling() > 0
 
     async def _refresh_ids(self) -> None:
-        """Run the effects that the log has an id for. Attempts that have begun keep theirs."""
+        """Run the effects that the log has an id for, as far as the cluster's purpose allows. Attempts
+        that have begun keep their ids."""
+        await self._standing.refresh(has_webhooks=Webhook in self._by_class)
         await self._ids.refresh(self.cluster)
         app = self.app = self._ids.app
         ids = {cls: app.id_of(cls) or 0 for cls in self._by_class}
@@ -182,6 +190,7 @@ class Worker:
         self._slots.limits = {
             id: concurrency_of(self._by_class[cls], cls) or self.concurrency
             for id, cls in known.items()
+            if self._standing.allows(cls)
         }
         unknown = ", ".join(cls.__name__ for cls in ids if cls not in known.values())
         if unknown and unknown != self._unknown:
@@ -327,10 +336,13 @@ class Worker:
 
     async def _wait_for_effects(self) -> Keys | None:
         """The ready effects for which there is room. None if the worker has to look again first."""
-        slots, wait_s = self._slots, IDS_S if self._unknown else WAIT_S
+        slots, standing = self._slots, self._standing
+        wait_s = IDS_S if self._unknown or standing.is_waiting else WAIT_S
         classes, full = slots.open_classes(), slots.full_names()
         wait_ms = round(wait_s * 1e3)
-        request = ReadyEffects(classes, self.concurrency, full, True, wait_ms, self._passed)
+        request = ReadyEffects(
+            classes, self.concurrency, full, True, wait_ms, self._passed, standing.copy_id
+        )
         wait = asyncio.timeout(None)
         try:
             async with wait:
@@ -519,11 +531,12 @@ class Worker:
         """Call an effect's function. A thread cannot be cancelled when its lease expires, and its
         result is still used if it is the first."""
         token = running_attempt.set(attempt)
+        key = self._standing.key_for(attempt.key)
         try:
             if inspect.iscoroutinefunction(function):
-                result = function(effect, attempt.key)
+                result = function(effect, key)
             else:
-                result = await self._threads.call(function, effect, attempt.key)
+                result = await self._threads.call(function, effect, key)
             if inspect.isawaitable(result):
                 attempt.awaited = result
                 interrupt = is_interruptible(function, type(effect))

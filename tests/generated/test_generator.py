@@ -35,6 +35,7 @@ SHOW_NO_VALUES = {
     "config deploy certificates doctor": "they deal with settings and machines",
     "top stat metrics profile": "they show numbers, and the failures that `status` does",
     "quarantined": "no generated app diverges",
+    "restored": "it shows none of the app's values",
     "streams kept": "they show positions",
 }
 USED_BY_HISTORIES = ("run", "snapshot", "backup", "restore", "work", "import", "fix", "call")

@@ -725,9 +725,9 @@ def test_the_runbook_of_a_restore(reader: Reader, tmp_path: Path):
 
         # The appendix's steps go between those for a single cluster.
         restore, *rest = reader.steps
-        export, reconcile, backup = rest[:3], rest[3:5], rest[5:6]
-        reconnect, reconcile_posts = rest[6:10], rest[10:]
-        reader.steps = deque([restore, *reconnect, *export, *reconcile, *reconcile_posts, *backup])
+        export, reconcile, last = rest[:3], rest[3:5], rest[5:7]
+        reconnect, reconcile_posts = rest[7:11], rest[11:]
+        reader.steps = deque([restore, *reconnect, *export, *reconcile, *reconcile_posts, *last])
         reader.take_step()
         assert "1 post sent" in reader.run("leftfold restore backups --to 14:00 --later east")
         reader.run("leftfold run shop:app --dir east-2 --port 7701")

@@ -241,7 +241,15 @@ def test_each_effect_has_one_key_and_one_result_after_a_killed_worker_and_a_rest
         assert running.stop() == 0
     backup_index = json.loads(cli("log", data, "--type", "Buy").splitlines()[-1])["index"]
     cli("backup", data, tmp_path / "backup", "--from", 1)
-    cli("restore", tmp_path / "backup", tmp_path / "restored", "--to", backup_index)
+    cli(
+        "restore",
+        tmp_path / "backup",
+        tmp_path / "restored",
+        "--to",
+        backup_index,
+        "--as",
+        "replacement",
+    )
     with (
         replica(tmp_path / "restored", "charging:app") as restored,
         BlockingClient(port=restored.port) as client,

@@ -199,8 +199,9 @@ def test_the_runbook_of_a_restore(replicas):
     operate(first, *manual(start, 1))
     on_each(replicas, *manual(start, 2))
     operate(first, *manual("5. Reconcile"), "leftfold log /var/lib/bank/old")
-    on_each(replicas, *manual(finish))
-    operate(first, *manual(finish, 1))
+    assert "has replaced its original" in operate(first, *manual(finish))
+    on_each(replicas, *manual(finish, 1))
+    operate(first, *manual(finish, 2))
 
     assert deposit(first, 1) == 101
     assert operate(first, "leftfold members").count("voter") == 3

@@ -22,6 +22,7 @@ call.py  set.py                              send a command, and correct a value
 kept.py                                      the states that are kept from before releases
 sql.py                                       reports over state and log
 snapshot.py  backup.py  restore.py  schema.py         preserve data
+restored.py                                  say whether a restored cluster is a copy
 bench.py  doctor.py                          measure and check this machine
 
 log_stat.py is `leftfold log stat`. parts/ holds the helpers and pages of the larger commands, and

@@ -2,7 +2,8 @@
 
 The new replica gets a new cluster id, since its history diverges from the old cluster's from now
 on. The hash seed, limits and app stay the same, so that replay gives the same results. The log is
-rewritten through the journal, and the snapshot gets a new header over the same content. The old
+rewritten through the journal, and ends with an entry that marks the restore
+(actors/machine_state/restores.py). The snapshot gets a new header over the same content. The old
 cluster's members are dropped: the new cluster starts with this replica alone. Its identity still
 names them, so that it does not stand in for one of them while the old cluster runs
 (runtime/gateway/peers/origin.py). Everything is written to a temporary directory, and moved
@@ -30,7 +31,9 @@ import attrs
 import msgspec
 from cyclopts import Parameter
 
+from ...actors.machine_state.restores import Purpose
 from ...actors.protocol.slot_layout import EntryKind
+from ...actors.protocol.time_bodies import Restored
 from ...raft import ConfigurationUnreadable, Membership
 from ...runtime.builds.build_loader import BuildLoader
 from ...runtime.errors import JournalFailed, OperatorError
@@ -49,7 +52,7 @@ from ...runtime.protocol.snapshot_file import (
 from ...runtime.replica import acknowledged
 from ...runtime.replica.acknowledged import Acknowledged
 from ...runtime.replica.durable_files import sync_directory, write_new
-from ...runtime.replica.identity import IDENTITY_NAME, RESTORED_NAME, Identity
+from ...runtime.replica.identity import IDENTITY_NAME, RESTORED_FORMAT, RESTORED_NAME, Identity
 from ..backups.forgotten import Summary, list_forgotten, summary_lines
 from ..backups.later_logs import LaterLogs
 from ..backups.manifest import UnusableBackup, verify
@@ -79,6 +82,7 @@ def restore(
     directory: Path | None = None,
     /,
     *,
+    purpose: Annotated[Purpose | None, Parameter(name="--as")] = None,
     to: str | None = None,
     later: tuple[str, ...] = (),
     forgotten: Path | None = None,
@@ -101,6 +105,9 @@ def restore(
         The new replica's data directory, which must be empty or not exist yet. Omit it to list the
         backups in the series. To preview what a restore would lose, omit the directory and pass
         --later or --forgotten.
+    purpose
+        `replacement` if the original cluster is gone for good, or else `copy`, whose effects get
+        other idempotency keys. Without it, no effect runs until you use `leftfold restored`.
     to
         The point to restore to: the INDEX of an entry, or a time such as '2026-12-23 14:00', in
         this machine's time zone unless you specify one. A bare 14:00 means its most recent
@@ -155,7 +162,7 @@ def restore(
         at = datetime.fromtimestamp(time_ns / NS_PER_S, UTC).isoformat(timespec="milliseconds")
         fields: dict[str, Any] = {"index": index, "time": at}
         if directory is not None:
-            fields |= _create_replica(log, index, directory, is_quiet=json)
+            fields |= _create_replica(log, index, directory, purpose, is_quiet=json)
         fields["build"] = _name_build(log, index, is_quiet=json)
         summary = _write_forgotten(logs, time_ns, forgotten)
     if json:
@@ -171,11 +178,11 @@ def restore(
 
 
 def _create_replica(
-    history: History, index: int, directory: Path, *, is_quiet: bool
+    history: History, index: int, directory: Path, purpose: Purpose | None, *, is_quiet: bool
 ) -> dict[str, Any]:
     """Restore, say how to go on, and return the fields for --json."""
     with _moved_when_complete(directory) as staging:
-        restored = restore_history(history, index, staging)
+        restored = restore_history(history, index, staging, purpose)
         write_new(staging / RESTORED_NAME, b"The first start keeps the restored build active.\n")
     if difference := _difference(directory):
         print(
@@ -191,10 +198,17 @@ def _create_replica(
             "\nTo inspect it beside a running cluster, add --alone and another --port.",
             flush=True,
         )
+        if purpose is None:
+            print(
+                "It runs no effect until you say what it is, with `leftfold restored replacement` "
+                "or `leftfold restored copy`.",
+                flush=True,
+            )
     return {
         "directory": str(directory),
         "cluster_id": restored.cluster_id.hex(),
         "app": restored.app,
+        "purpose": purpose,
         "difference": difference or None,
     }
 
@@ -342,7 +356,9 @@ def _failure_message(directory: Path, reason: str) -> str:
     )
 
 
-def restore_history(history: History, index: int, directory: Path) -> Identity:
+def restore_history(
+    history: History, index: int, directory: Path, purpose: Purpose | None = None
+) -> Identity:
     """Write identity, snapshot and log up to `index` to an empty directory, and read them back."""
     identity = attrs.evolve(
         history.identity,
@@ -353,9 +369,10 @@ def restore_history(history: History, index: int, directory: Path) -> Identity:
         joining=False,
         origin=history.identity.cluster_id.hex(),
         origin_members=_members(history),
+        format=RESTORED_FORMAT,
     )
     header = _restore_snapshot(history, index, identity, directory)
-    _restore_journal(history, index, identity, header, directory / "journal")
+    _restore_journal(history, index, identity, header, directory / "journal", purpose)
     _compare(history, index, directory, identity)
     if (newest := _newest_digest(history, index)).word:
         acknowledged.store(directory, newest)
@@ -431,9 +448,14 @@ def _restore_snapshot(
 
 
 def _restore_journal(
-    history: History, index: int, identity: Identity, header: SnapshotHeader | None, directory: Path
+    history: History,
+    index: int,
+    identity: Identity,
+    header: SnapshotHeader | None,
+    directory: Path,
+    purpose: Purpose | None,
 ) -> None:
-    """Write the log after the snapshot, up to `index`, as committed."""
+    """Write the log after the snapshot, up to `index`, and the mark of the restore, as committed."""
     if header is None:
         journal = Journal.open(directory, identity)
     else:
@@ -445,6 +467,11 @@ def _restore_journal(
                 journal.write(_without_members(run))
                 journal.sync()
                 advance(journal.log_index.last - first + 1)
+        mark = Restored(identity.cluster_id, purpose).encode()
+        term, time_ns = journal.log_index.last_term, time_ns_of(history, index)
+        entry = slots.pack_entry_header(index + 1, term, time_ns, EntryKind.TIME, len(mark)) + mark
+        journal.write(entry + bytes(-len(entry) % 8))
+        journal.sync()
         # No vote: no candidate ever asked this replica for one.
         journal.write(slots.pack_hard_state(journal.log_index.last_term, 0, journal.log_index.last))
         journal.close()
@@ -483,7 +510,7 @@ def _compare(history: History, index: int, directory: Path, identity: Identity) 
         for run in log.runs(restored.first, index):
             crc = zlib.crc32(_without_members(run), crc)
         crcs.append(crc)
-    if restored.last != index or crcs[0] != crcs[1]:
+    if restored.last != index + 1 or crcs[0] != crcs[1]:
         raise OperatorError(
             f"What was written to {directory} reads back differently: check the disk."
         )

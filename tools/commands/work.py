@@ -47,6 +47,7 @@ def work(
     grace_s: Annotated[int | None, between(1, 1_000_000)] = None,
     webhook_secrets: Path | None = None,
     webhook_allow: Annotated[tuple[str, ...], Parameter(env_var="LEFTFOLD_WEBHOOK_ALLOW")] = (),
+    send_webhooks: Annotated[bool, Parameter(env_var="LEFTFOLD_SEND_WEBHOOKS")] = False,
     json: bool = False,
     trials_fd: Annotated[int | None, between(3, 1 << 20), Parameter(show=False)] = None,
 ) -> int:
@@ -79,6 +80,9 @@ def work(
     webhook_allow
         Let webhooks reach this host name, IP address or network, although it is not public. Repeat
         it, or separate several with commas, as in LEFTFOLD_WEBHOOK_ALLOW.
+    send_webhooks
+        Send webhooks even if the cluster is a restored copy. They go to the URLs that production
+        has stored.
     json
         Print each line of output as a JSON object.
     """
@@ -113,12 +117,22 @@ def work(
     if webhook_secrets is not None:
         arguments.append(f"--webhook-secrets={webhook_secrets}")
     arguments += [f"--webhook-allow={each}" for each in allowed]
+    if send_webhooks:
+        arguments.append("--send-webhooks")
     loaded_bytes = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024
     names = [effects[id].__name__ for id in functions]
     trials = Trials(partial(_start_for_trials, arguments, folder, loaded_bytes), names)
     with service:
         cluster = service.cluster
-        worker = Worker(loaded, functions, cluster, concurrency, concurrency_per_host, trials)
+        worker = Worker(
+            loaded,
+            functions,
+            cluster,
+            concurrency,
+            concurrency_per_host,
+            trials,
+            sends_webhooks=send_webhooks,
+        )
         run = partial(_run, worker, resources, grace_s or inf, trials_fd)
         if trials_fd is not None:
             service.run(run, "The process for suspects has ended.", dict)

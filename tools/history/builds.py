@@ -256,7 +256,7 @@ def recorded_builds(history: History) -> list[BuildRecord]:
 
 
 def _recorded(history: History) -> Iterator[BuildRecord]:
-    _, (oldest, _, _) = _before(history)
+    oldest = _before(history)[1].active
     for body in chain([oldest], (body for _, body in _whole_build_entries(history))):
         if (record := BuildRecord.read(body)) is not None:
             yield record
@@ -358,10 +358,10 @@ def with_repeated_upgrades(
     return tuple(extended)
 
 
-def _before(history: History) -> tuple[Build, tuple[bytes, bytes, str]]:
+def _before(history: History) -> tuple[Build, snapshot_format.Builds]:
     """The build of the oldest retained entries, if it has a name, and the build records in the
     snapshot before them."""
-    no_builds = b"", b"", ""
+    no_builds = snapshot_format.Builds(b"", b"", "")
     for index, file in history.snapshots.items() if history.first > 1 else ():
         try:
             content = snapshot_content(file, history.identity, index)
@@ -370,7 +370,7 @@ def _before(history: History) -> tuple[Build, tuple[bytes, bytes, str]]:
         except OperatorError:  # It is damaged; a replay uses the next one.
             continue
         is_build = kind == snapshot_format.Kind.BUILD
-        return build, snapshot_format.decode_builds(payload)[:3] if is_build else no_builds
+        return build, snapshot_format.decode_builds(payload) if is_build else no_builds
     _, body = next(history.build_entries(), (None, b""))
     return Build.read(body), no_builds
 
@@ -386,6 +386,7 @@ def named_builds(
     state = empty(Limits())
     start, stored = snapshot or (0, _before(history)[1])
     state.build, state.previous_build, state.withdrawn_build = stored[:3]
+    state.previous_code = stored.previous_code
     machine = Machine(App(actors=[_Placeholder]), state=state)
     unchanged = set(ignored)
     for position in history.skips:

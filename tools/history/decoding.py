@@ -23,10 +23,11 @@ from ...actors.machine.requests.system import DECODERS, inner_command
 from ...actors.machine.targets import CORRECTION
 from ...actors.machine_state.pending_effects import Outcome
 from ...actors.message import message_names
+from ...actors.protocol import time_bodies
 from ...actors.protocol.build_record import BuildRecord, refusal_in
 from ...actors.protocol.plain_text import str_of
 from ...actors.protocol.slot_layout import COMMAND, SKIP_BODY, EntryKind, SlotType
-from ...actors.protocol.time_bodies import read_batch
+from ...actors.protocol.time_bodies import Restored, read_batch
 from ...actors.schema.routes import ActorType
 from ...actors.system_messages.operator_requests import AskAs, Attribution, CallAsOperator, Correct
 from ...actors.system_messages.system_requests import SYSTEM, FinishEffect
@@ -106,6 +107,10 @@ def _entry_line(entry: EntryHeader, body: memoryview) -> Line:
     }
     if entry.kind == EntryKind.TIME and (batch := read_batch(bytes(body))):
         line["job_steps"] = {str(id): steps for id, steps in batch}
+    if entry.kind == EntryKind.TIME and isinstance(
+        mark := time_bodies.decode(bytes(body)), Restored
+    ):
+        line |= {"restored_cluster": mark.cluster_id.hex(), "purpose": mark.purpose}
     if entry.kind == EntryKind.SKIP:
         index, ordinal, _ = SKIP_BODY.unpack_from(body)
         line["skipped"] = f"{index}.{ordinal}"

@@ -156,6 +156,13 @@ groups:
         annotations:
           summary: "{{ $value }} timers or results of {{ $labels.job }} were rejected by their methods, and can be retried."
           runbook: docs/operations/monitoring.md#leftfolditemsdropped
+      - alert: LeftfoldRestoreUnanswered
+        expr: max by (job) (leftfold_restore_unanswered) > 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} was restored, and runs no effect: run `leftfold restored replacement` or `leftfold restored copy`."
+          runbook: docs/operations/monitoring.md#leftfoldrestoreunanswered
       - alert: LeftfoldEffectsWaiting
         expr: >-
           max by (job, effect) (

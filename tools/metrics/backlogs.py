@@ -87,6 +87,11 @@ def backlog_metrics(reading: Reading, now_s: float) -> Iterator[Metric]:
     for name, each in effects.items():
         given_up.add_metric([name], each["given_up"])
     yield given_up
+    yield GaugeMetricFamily(
+        "leftfold_restore_unanswered",
+        "1 while a restored cluster runs no effect, since nobody has said whether it is a copy.",
+        float(report.get("awaits_purpose", False)),
+    )
     yield from _gauges("leftfold_hold", "hold", HOLD_GAUGES, report.get("holds", {}), now_s)
     letters = GaugeMetricFamily(
         "leftfold_dead_letters", "Imported messages that wait for a retry.", labels=["source"]

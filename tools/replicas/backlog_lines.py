@@ -4,11 +4,16 @@ from collections.abc import Iterator
 from typing import Any
 
 from ...runtime.gateway.tls_renewal import expiry_warning
+from ...runtime.protocol.restore_point import AWAITS_PURPOSE, IS_COPY
 from ..terminal.plurals import counted
 
 
 def effect_lines(report: dict[str, Any] | None, now_s: float) -> Iterator[str]:
-    """The classes that have effects pending or given up."""
+    """The classes that have effects pending or given up, after what a restore means for them."""
+    if report and report.get("awaits_purpose"):
+        yield AWAITS_PURPOSE
+    elif report and report.get("is_copy"):
+        yield IS_COPY
     for name, effects in report["effects"].items() if report else ():
         if effects["pending"]:
             age_s = max(0.0, now_s - effects["oldest_s"])

@@ -3,6 +3,9 @@
 Classes take turns, as do the groups of a class and the receivers of a host, so that many effects of one
 do not delay the others. No more are offered than rates and pauses allow. An offer is only a hint:
 `lease` in effects.py decides, and does not depend on it.
+
+A restored cluster offers nothing until it knows its purpose, and then only to workers that use the
+right keys (machine_state/restores.py).
 """
 
 from collections import Counter
@@ -14,7 +17,9 @@ from attrs import define, evolve
 
 from ...app import App
 from ...effect import options_of
+from ...errors import Rejected
 from ...machine_state.effect_turns import Group, Receiver, round_robin
+from ...machine_state.restores import Restore
 from ...machine_state.state import State
 from ...protocol.rules import Rules
 from ...system_messages.system_requests import OFFERED_MAX, Keys, ReadyEffects, ReadyGroup
@@ -26,13 +31,17 @@ NO_LIMIT = KEYS_MAX * OFFERED_MAX
 
 def first_offer(state: State, id: int, full: Collection[str] = ()) -> str | None:
     """The key of the effect of this class that a worker would lease first, if there is one."""
-    if state.timers.throttles.blocks(id, state.time_ns):
+    if _awaits_purpose(state) or state.timers.throttles.blocks(id, state.time_ns):
         return None
     if (receiver := _only_receiver(state, id)) is not None and "" not in full:
         return next(iter(receiver))
     for _, group in _open_groups(state, id, full):
         return next(iter(group[next(_open_receivers(group, full))]))
     return None
+
+
+def _awaits_purpose(state: State) -> bool:
+    return state.restore is not None and state.restore.purpose is None
 
 
 def _only_receiver(state: State, id: int) -> Receiver | None:
@@ -83,10 +92,25 @@ class Offers:
 
     def answer(self, request: ReadyEffects) -> Keys:
         """The effects of the receivers whose turn it is."""
+        if self.state.restore is not None and not self._admits_worker(self.state.restore, request):
+            return Keys([])
         index = self.state.timers.effects
         moved = [index.pass_over(id, name) for id, name in request.passed if id in index.ready]
         offer = self._offer(request)
         return evolve(offer, has_advanced=True) if any(moved) else offer
+
+    def _admits_worker(self, restore: Restore, request: ReadyEffects) -> bool:
+        """An older worker cannot learn why it gets nothing, so it is refused."""
+        if request.copy_id is not None:
+            return restore.purpose is not None and request.copy_id == restore.copy_id
+        if restore.purpose is None:
+            raise Rejected(
+                "this cluster was restored, and runs no effect until you run "
+                "`leftfold restored replacement` or `leftfold restored copy`"
+            )
+        if restore.copy_id:
+            raise Rejected("this cluster is a copy, whose workers need leftfold 0.12.0 or later")
+        return True
 
     def _offer(self, request: ReadyEffects) -> Keys:
         turns, most = self._turns(request), min(request.most, KEYS_MAX)

@@ -35,6 +35,7 @@ from ...system_messages import system_requests as requests
 from ...system_messages.system_requests import SYSTEM, Done
 from ..answers import OK, Answer
 from ..execution import Executor
+from . import restores
 from .access_verdicts import AccessRequests
 from .effects import Effects
 from .event_classes import EventClasses
@@ -78,7 +79,7 @@ def answer(
     """Execute the request with this number."""
     handler = (QUERIES if is_query else COMMANDS).get(requests.REQUESTS.get(number, object))
     version = executor.context._rules.version  # pyright: ignore[reportPrivateUsage]
-    if handler is None or version < requests.FIRST_VERSIONS.get(number, 0):
+    if handler is None or not _is_known(number, version, state):
         return Status.UNKNOWN_MESSAGE, 0, b"there is no system request %d" % number
     try:
         request = _decoder(number, version)(body)
@@ -102,6 +103,12 @@ def answer(
         sizes = len(encoded), ANSWER_BYTES_MAX
         return Status.REPLY_TOO_LARGE, 0, b"the answer has %d bytes, and %d are allowed" % sizes
     return OK, SYSTEM, encoded
+
+
+def _is_known(number: int, version: int, state: State) -> bool:
+    if requests.REQUESTS[number] is effect_requests.SetPurpose:
+        return state.restore is not None
+    return version >= requests.FIRST_VERSIONS.get(number, 0)
 
 
 @cache
@@ -258,6 +265,7 @@ COMMANDS: Methods = {
     effect_requests.GiveUpEffects: (Effects, Effects.give_up_many),
     effect_requests.RetryGivenUp: (GivenUpEffects, GivenUpEffects.retry),
     effect_requests.DiscardGivenUp: (GivenUpEffects, GivenUpEffects.discard),
+    effect_requests.SetPurpose: (None, restores.set_purpose),
     requests.RetryParked: (ParkedTimers, ParkedTimers.retry),
     requests.DiscardParked: (ParkedTimers, ParkedTimers.discard),
     requests.ReleaseActor: (QuarantinedActors, QuarantinedActors.release),
@@ -314,6 +322,7 @@ QUERIES: Methods = {
     effect_requests.ListEffectsOf: (Effects, Effects.rows_of_class),
     effect_requests.CountEffects: (Effects, Effects.counts),
     effect_requests.ListGivenUp: (GivenUpEffects, GivenUpEffects.rows),
+    effect_requests.ReadRestore: (None, restores.read),
     requests.ListParked: (ParkedTimers, ParkedTimers.rows),
     requests.ListQuarantined: (QuarantinedActors, QuarantinedActors.rows),
     job_requests.ListJobs: (JobRequests, JobRequests.rows),

@@ -12,6 +12,7 @@ from leftfold.actors.protocol.time_bodies import (
     JobBatch,
     MemoryWait,
     Paced,
+    Restored,
     Sweep,
     TimersOnly,
     Unpaced,
@@ -30,6 +31,7 @@ FIELDS = {
     TimersOnly: (PACES, st.integers(0, 255), st.booleans(), st.booleans()),
     MemoryWait: (st.none() | PACES,),
     JobBatch: (st.lists(st.tuples(TIMES, NUMBERS), min_size=1, max_size=4),),
+    Restored: (st.binary(min_size=16, max_size=16), st.sampled_from([None, "replacement", "copy"])),
     Sweep: (TIMES, TIMES, st.lists(NUMBERS, max_size=5).map(tuple)),
 }
 """A kind that is not listed gets what the types of its fields allow."""

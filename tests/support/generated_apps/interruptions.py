@@ -87,7 +87,7 @@ def _restore(world):
     restored, step = Path("restored"), len(world.indexes)
     if any(earlier in ("snapshot", "upgrade") for earlier in world.case.steps[:step]):
         world.first_step = step  # A restored log begins at the newest snapshot.
-    leftfold("restore", backup, restored, *decryption)
+    leftfold("restore", backup, restored, "--as", "replacement", *decryption)
     world.replace_cluster(restored)
     world.start_replica()
 

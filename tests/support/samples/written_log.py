@@ -141,3 +141,8 @@ def environment_for(directory: object) -> dict[str, str]:
         return environment_of(load_identity(Path(str(directory))))
     except OperatorError:
         return dict(os.environ)
+
+
+def restored_to(directory: Path) -> int:
+    """The last entry that a restored directory has from its backup. The mark of the restore follows."""
+    return open_history(directory).last - 1

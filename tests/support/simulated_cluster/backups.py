@@ -46,6 +46,8 @@ def restore(cluster, backup):
         mock.patch.object(command, "Journal", journal),
         mock.patch.object(restore_point, "os", SimpleNamespace(urandom=cluster.rng.randbytes)),
     ):
-        identity = command.restore_history(open_history(backup.directory), backup.index, directory)
+        identity = command.restore_history(
+            open_history(backup.directory), backup.index, directory, "replacement"
+        )
     cluster.reached["restore"] += 1
-    return cluster.replace_all(identity, directory, backup.index)
+    return cluster.replace_all(identity, directory, backup.index + 1)

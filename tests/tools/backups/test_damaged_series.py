@@ -5,7 +5,7 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from attrs import evolve
-from samples.written_log import LAST, written_deposits
+from samples.written_log import LAST, restored_to, written_deposits
 
 from leftfold.tools.backups.series import StoredBackup, choose, substitutes_for
 from leftfold.tools.cli import call
@@ -57,7 +57,7 @@ def test_a_restore_gets_past_a_damaged_backup(has_more, tmp_path, monkeypatch, c
     assert call(["restore", "series", "restored", "--json", *options]) == 0
 
     output = capsys.readouterr()
-    assert json.loads(output.out)["index"] == open_history(tmp_path / "restored").last == LAST
+    assert json.loads(output.out)["index"] == restored_to(tmp_path / "restored") == LAST
     assert bad.name in (output.out if has_more else output.err)
 
 

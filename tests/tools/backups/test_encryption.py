@@ -15,7 +15,7 @@ import pytest
 from paths import ROOT
 from processes.command import start
 from samples.age_keys import new_key
-from samples.written_log import LAST, written_deposits
+from samples.written_log import LAST, restored_to, written_deposits
 from services.s3 import mock_bucket
 
 from leftfold.runtime.replica.identity import load_identity
@@ -43,8 +43,7 @@ def data(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def restores(backup: str, *options: str) -> bool:
     directory = Path(tempfile.mkdtemp(dir="."))
     return (
-        call(["restore", backup, str(directory), *options]) == 0
-        and open_history(directory).last == LAST
+        call(["restore", backup, str(directory), *options]) == 0 and restored_to(directory) == LAST
     )
 
 
@@ -101,7 +100,7 @@ def test_s3_and_pipes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys):
         piped.seek(0)
         restore = ["restore", "-", "restored", "--identity", "key"]
         assert start(restore, (piped, nothing, nothing), tmp_path).wait(60) == 0
-    assert open_history(Path("restored")).last == LAST
+    assert restored_to(Path("restored")) == LAST
 
 
 @pytest.mark.campaign
@@ -207,7 +206,7 @@ def test_the_example_of_the_manual_and_the_program_age_in_both_directions():
     page = (ROOT / "docs/operations/backup-restore.md").read_text()
     Path("data").rename("leftfold-data")
     shell(re.search(r"```sh\n(age-keygen.*?)```", page, re.DOTALL)[1])
-    assert open_history(Path("decrypted")).last == LAST
+    assert restored_to(Path("decrypted")) == LAST
 
     shell("age --decrypt -i key.txt -o plain.tar monday.tar.age")
     with tarfile.open("plain.tar") as archive:

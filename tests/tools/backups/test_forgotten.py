@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 import sharded_shop
 from attrs import evolve
+from samples.written_log import restored_to
 from services.external_services import FoldedCluster
 from sharded_shop import Account, Mail, Refund, app
 
@@ -283,7 +284,7 @@ def test_a_command_that_crashes_the_replay_ends_the_list_but_not_the_restore():
 
     assert len(lines["effect"]) == 1 and lines["summary"][0]["gaps"] == [[4, 4]]
     assert "Entry 4 cannot be replayed" in lines["summary"][0]["warnings"][0]
-    assert open_history(Path("restored")).last == 2
+    assert restored_to(Path("restored")) == 2
 
 
 def test_without_a_later_log_of_the_same_cluster_it_cannot_know(capsys):

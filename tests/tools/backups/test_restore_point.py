@@ -5,12 +5,11 @@ from datetime import UTC, datetime, timedelta
 
 import pytest
 from attrs import evolve
-from samples.written_log import LAST, START_NS, written_deposits
+from samples.written_log import LAST, START_NS, restored_to, written_deposits
 
 from leftfold.actors import ledger
 from leftfold.tools.backups.manifest import NAME, read_manifest
 from leftfold.tools.cli import call
-from leftfold.tools.history.log_reader import open_history
 
 
 def time_of(index):
@@ -43,7 +42,7 @@ def test_it_continues_in_the_later_log(restore, tmp_path, to):
     code, output = restore(to, "--later", "data")
 
     assert code == 0
-    assert open_history(tmp_path / "restored").last == LAST + 2
+    assert restored_to(tmp_path / "restored") == LAST + 2
     assert json.loads(output.out)["forgotten"]["commands"] == 1
 
 
@@ -69,7 +68,7 @@ def test_it_continues_in_a_later_series(restore, tmp_path):
     code, output = restore(LAST + 4, "--later", "series")
     assert code == 1 and f"restore it with --to {LAST + 3}." in output.err
     assert restore(LAST + 2, "--later", "series")[0] == 0
-    assert open_history(tmp_path / "restored").last == LAST + 2
+    assert restored_to(tmp_path / "restored") == LAST + 2
 
 
 def test_a_list_of_what_is_forgotten_fails_if_it_has_gaps(restore, tmp_path):
@@ -81,9 +80,9 @@ def test_a_list_of_what_is_forgotten_fails_if_it_has_gaps(restore, tmp_path):
     assert call(preview) == 1
     code, output = restore(LAST - 1, "--later", "series", "--forgotten", "list.jsonl")
     assert code == 1 and json.loads(output.out)["forgotten"]["gaps"] == [[LAST + 1, LAST + 3]]
-    assert open_history(tmp_path / "restored").last == LAST - 1
+    assert restored_to(tmp_path / "restored") == LAST - 1
 
 
 def test_a_time_between_the_last_entry_and_the_backup_is_covered(restore, tmp_path):
     assert restore(time_of(LAST))[0] == 0
-    assert open_history(tmp_path / "restored").last == LAST
+    assert restored_to(tmp_path / "restored") == LAST

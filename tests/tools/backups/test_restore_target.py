@@ -5,12 +5,11 @@ from pathlib import Path
 
 import pytest
 from faults.disks import mounted
-from samples.written_log import LAST, written_deposits
+from samples.written_log import LAST, restored_to, written_deposits
 
 from leftfold.runtime.replica.identity import open_identity
 from leftfold.tools.backups.targets import open_target
 from leftfold.tools.cli import call
-from leftfold.tools.history.log_reader import open_history
 
 NOBODY = 65534
 
@@ -35,7 +34,7 @@ def test_a_restore_fills_the_directory_itself(archive, volume, name):
     (volume / ".leftfold-restore.1.fetched").mkdir()  # As a killed restore leaves it.
     os.chdir(volume)
     assert call(["restore", archive, name]) == 0
-    assert open_history(Path()).last == LAST
+    assert restored_to(Path()) == LAST
     assert Path("lost+found").is_dir() and not list(volume.glob(".*"))
     assert Path("identity.json").stat().st_mode & 0o077 == 0
 

@@ -23,7 +23,7 @@ from paths import APPS
 from processes.replica import replica, shm_leftovers, wait_until
 from processes.wire_clients import CheckingClient
 from samples.journal_samples import discard_before
-from samples.written_log import LAST, LEDGER, WrittenLog, written_deposits
+from samples.written_log import LAST, LEDGER, WrittenLog, restored_to, written_deposits
 
 from leftfold.actors.ledger import Deposit, app
 from leftfold.actors.protocol.slot_layout import EntryKind
@@ -124,7 +124,7 @@ def test_a_log_without_a_snapshot_is_copied_whole(tmp_path: Path) -> None:
     call_quietly("backup", log.directory, tmp_path / "copy")
     call_quietly("restore", tmp_path / "copy", tmp_path / "again")
 
-    assert open_history(tmp_path / "again").last == 1
+    assert restored_to(tmp_path / "again") == 1
     assert not (tmp_path / "again" / "snapshots").exists()
 
 
@@ -136,7 +136,7 @@ def test_from_includes_older_snapshots_and_entries(
     call_quietly("restore", tmp_path / "copy", tmp_path / "again", "--to", "25")
 
     assert len(list((tmp_path / "copy/snapshots").iterdir())) == 2
-    assert open_history(tmp_path / "again").last == 25
+    assert restored_to(tmp_path / "again") == 25
     assert call(["backup", str(log.directory), str(tmp_path / "more"), "--from", "19"]) == 1
     assert "the retained log goes from 20 to 42" in capsys.readouterr().err
     assert not (tmp_path / "more").exists()
@@ -157,7 +157,7 @@ def test_from_and_to_accept_a_time(
             call(["restore", str(tmp_path / "copy"), str(target), "--to", timestamps[index]]) == 0
         )
         assert f"entry {index}, of " in capsys.readouterr().out
-        assert open_history(target).last == index
+        assert restored_to(target) == index
 
 
 @pytest.mark.sampled
@@ -175,7 +175,7 @@ def test_a_complete_log_restores_to_its_first_entry(
     report = json.loads(capsys.readouterr().out)
     assert (report["first"], report["last"], report["snapshot"]) == (1, 4, 3)
     call_quietly("restore", tmp_path / "copy", tmp_path / "again", "--to", 1)
-    assert open_history(tmp_path / "again").last == 1
+    assert restored_to(tmp_path / "again") == 1
 
 
 def test_retention_cannot_remove_files_during_a_backup(
@@ -269,7 +269,7 @@ def test_a_replica_can_open_the_restored_journal(copy: Path, tmp_path: Path) -> 
     journal = Journal.open(tmp_path / "again/journal", identity, covered=header)
     recovered = journal.recovered
     journal.close()
-    assert (recovered.first, recovered.last, recovered.commit) == (31, 35, 35)
+    assert (recovered.first, recovered.last, recovered.commit) == (31, 36, 36)
     assert (recovered.term, recovered.voted_for, recovered.last_term) == (1, 0, 1)
 
 
@@ -281,7 +281,7 @@ def test_a_backup_restores_to_any_index_that_it_covers(
     call_quietly("restore", archive, tmp_path / "again", "--to", to)
 
     history = open_history(tmp_path / "again")
-    assert history.last == to
+    assert history.last == to + 1
     old = fold(open_history(log.directory), app, to)
     assert fold(history, app, to).state_digest() == old.state_digest()
 
@@ -359,7 +359,7 @@ def test_a_stream_is_a_tar_that_restore_reads_from_stdin(log: WrittenLog, tmp_pa
         names = archive.getnames()
     assert names[0] == "identity.json" and names[-1] == NAME
     assert b"restores to any entry from 30 to 42" in sent.stderr
-    assert open_history(tmp_path / "again").last == LAST
+    assert restored_to(tmp_path / "again") == LAST
     assert sorted(path.name for path in tmp_path.iterdir()) == ["again", "data"]
 
 
@@ -471,7 +471,7 @@ def test_a_damaged_tar_is_refused_wherever_the_damage_is(
         code = call(["restore", str(archive), str(tmp_path / "again")])
         error = capsys.readouterr().err
         if code == 0:  # A byte of the padding, or of the time in a member's header.
-            assert open_history(tmp_path / "again").last == LAST
+            assert restored_to(tmp_path / "again") == LAST
             subprocess.run(["rm", "-r", str(tmp_path / "again")], check=True)
             continue
         assert code == 1 and len(error.splitlines()) == 1, (at, error)
@@ -553,7 +553,7 @@ def test_restore_cleans_up_after_killed_restores_but_not_running_ones(
         assert in_use.is_dir()
     hidden = sorted(path.name for path in tmp_path.iterdir() if path.name.startswith("."))
     assert hidden == [".other.1.restoring", ".other.1.unpacked"]
-    assert open_history(tmp_path / "again").last == LAST
+    assert restored_to(tmp_path / "again") == LAST
 
 
 @pytest.mark.campaign
@@ -679,4 +679,4 @@ def test_a_restore_does_not_wait_for_a_stuck_command_after_a_library_has_changed
     assert call(["restore", str(tmp_path / "stuck.tar"), str(tmp_path / "restored")]) == 0
 
     assert f"start the replica with --skip {index}.1" in capsys.readouterr().err
-    assert open_history(tmp_path / "restored").last == index
+    assert restored_to(tmp_path / "restored") == index

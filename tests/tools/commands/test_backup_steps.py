@@ -89,7 +89,9 @@ def quietly(*arguments: object) -> tuple[int, str]:
 def is_complete(log: WrittenLog, directory: Path) -> bool:
     restored = open_history(directory)
     old = fold(open_history(log.directory), app, LAST)
-    return restored.last == LAST and fold(restored, app, LAST).state_digest() == old.state_digest()
+    return (
+        restored.last == LAST + 1 and fold(restored, app, LAST).state_digest() == old.state_digest()
+    )
 
 
 def at_each_step(

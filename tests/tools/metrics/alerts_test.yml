@@ -19,6 +19,8 @@ tests:
       - {series: 'leftfold_parked{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_jobs_with_failures{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_job_debts{job="bank", instance="1"}', values: "2x40"}
+      - {series: 'leftfold_restore_unanswered{job="bank", instance="1"}', values: "1x40"}
+      - {series: 'leftfold_restore_unanswered{job="shop", instance="1"}', values: "1x4 0x36"}
       - {series: 'leftfold_logic_quarantined{job="bank", instance="1"}', values: "2x40"}
       - {series: 'leftfold_logic_broken_invariants{job="bank", instance="1"}', values: "1x40"}
       - {series: 'leftfold_logic_unchecked_invariants{job="bank", instance="1"}', values: "1x40"}
@@ -66,6 +68,7 @@ tests:
           - {labels: '{alertname="LeftfoldTimersParked", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldJobFailed", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldJobUnfinished", job="bank"}', value: 1}
+          - {labels: '{alertname="LeftfoldRestoreUnanswered", job="bank"}', value: 1}
           - {labels: '{alertname="LeftfoldActorsQuarantined", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldInvariantBroken", job="bank", instance="1"}', value: 1}
           - {labels: '{alertname="LeftfoldInvariantUnchecked", job="bank", instance="1"}', value: 1}

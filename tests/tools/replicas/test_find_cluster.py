@@ -20,7 +20,7 @@ CHANGING = [
     *("call A a b", "set A a b=1 --reason r", "jobs --cancel 1", "parked --retry all"),
     *("effects --retry 1", "quarantined A a --release", "streams --release a", "snapshot"),
     *("dead-letters --discard 1 --name a", "members remove 1", "transfer", "skip 1.0"),
-    "upgrade --back",
+    *("upgrade --back", "restored copy"),
 ]
 ASKING = ["jobs", "parked", "effects", "quarantined", "streams", "dead-letters", "members"]
 WAITING = [

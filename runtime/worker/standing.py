@@ -1,0 +1,59 @@
+"""What a worker may do for its cluster, which may have been restored (actors/machine_state/restores.py).
+
+It runs nothing while the cluster's purpose is open. For a copy, it gives functions other keys, so that
+no provider takes production's work for a repeat. It also leaves a copy's webhooks pending, unless it
+was told to send them: their URLs are those of real customers.
+"""
+
+from uuid import UUID, uuid5
+
+from attrs import define, field
+
+from ...actors.system_messages.effect_requests import ReadRestore
+from ...actors.webhook import Webhook
+from ..client.service_client import NotUnderstood, ServiceClient
+from ..protocol.restore_point import AWAITS_PURPOSE, IS_COPY
+
+WEBHOOKS_WAIT = "Its webhooks stay pending. To send them to their URLs, add --send-webhooks."
+
+
+@define(eq=False)
+class Standing:
+    """The cluster's purpose, as last read."""
+
+    cluster: ServiceClient
+    sends_webhooks: bool
+    """Whether it does so even for a copy."""
+    is_waiting: bool = field(default=False, init=False)
+    copy_id: str = field(default="", init=False)
+    _is_final: bool = field(default=False, init=False)
+
+    async def refresh(self, *, has_webhooks: bool) -> None:
+        """Ask the cluster, unless it is production: that never changes. Report what is new."""
+        if self._is_final:
+            return
+        try:
+            restore = (await self.cluster.query(ReadRestore())).restore
+        except NotUnderstood:  # An older release, which marks no restore.
+            restore = None
+        was_waiting, former_id = self.is_waiting, self.copy_id
+        self.is_waiting = restore is not None and restore.purpose is None
+        self.copy_id = "" if restore is None or self.is_waiting else restore.copy_id
+        self._is_final = not self.is_waiting and not self.copy_id
+        if self.is_waiting and not was_waiting:
+            self.cluster.report("warning", AWAITS_PURPOSE)
+        elif self.copy_id and not former_id:
+            holds_webhooks = has_webhooks and not self.allows(Webhook)
+            self.cluster.report("info", f"{IS_COPY} {WEBHOOKS_WAIT}" if holds_webhooks else IS_COPY)
+        elif self._is_final and (was_waiting or former_id):
+            self.cluster.report("info", "This cluster has replaced its original: effects run.")
+
+    def allows(self, cls: type) -> bool:
+        """Whether the worker may lease effects of this class."""
+        if self.is_waiting:
+            return False
+        return cls is not Webhook or self.sends_webhooks or not self.copy_id
+
+    def key_for(self, key: str) -> str:
+        """The idempotency key that the function of an effect gets. A copy's is a UUID too."""
+        return str(uuid5(UUID(self.copy_id), key)) if self.copy_id else key
