@@ -28,7 +28,11 @@ from leftfold.names import (
 
 from ..runtime.client import BlockingClient, Client, ClientError
 
-VARIABLE_MODULES = ("leftfold.actors.versions", "leftfold.runtime.protocol.client_frames")
+VARIABLE_MODULES = (
+    "leftfold.actors.versions",
+    "leftfold.runtime.protocol.client_frames",
+    "leftfold.runtime.streams.skip",
+)
 """The modules that define the public type aliases and constants."""
 ERROR_MODULES = ("leftfold.actors.protocol.client_errors", "leftfold.runtime.client.errors")
 """The modules that define the exceptions whose `__module__` says `leftfold`."""

@@ -71,7 +71,10 @@ SHARED_OPTIONS = {
     "bench replica": ("bench", "--dir"),
     "bench accounts": ("bench", "--dir"),
     "bench clients": ("bench", "--dir"),
-    "set": ("import", "--encoding --decimal-sign --date-order --last-row --allow-exponents"),
+    "set": (
+        "import",
+        "--encoding --decimal-sign --date-order --percent --last-row --allow-exponents",
+    ),
     "sql": ("state", "--at"),
     "snapshot": ("skip", "--connect"),
     "fix": ("web", "--insecure-i-know"),

@@ -4,7 +4,7 @@ This is the package `leftfold` itself, and only re-exports the names that names.
 imported on first use, so that `import leftfold` costs nothing: every process of a replica does it.
 Type checkers read __init__.pyi instead.
 
-testing.py, fix.py, webhook.py and sql.py are the other public modules.
+testing.py, fix.py, webhook.py, streams.py and sql.py are the other public modules.
 """
 
 import sys

@@ -39,6 +39,7 @@ SECTIONS = {
     },
     "leftfold.fix": {"FIX": "Session on message group tag Hours BusinessReject"},
     "leftfold.webhook": {"Webhooks": "Webhook Response"},
+    "leftfold.streams": {"Imports": "SKIP"},
     "leftfold.sql": {"SQL": "run_sql export_sql SqlLimits Result Column OperatorError"},
     "leftfold.actors.float_functions": {"Portable floats": "power exp log"},
 }

@@ -7,6 +7,7 @@ source_names.py  which of the cluster's sources an importer reads; recognition.p
 dead_letters.py  stores the messages that fail, and retries them; dead_letter_file.py is their file
 address.py       a server's URL, and what may be shown of it
 records.py       events, commands and posts as JSON; plain_commands.py reads the usual commands
+skip.py          the value with which a format function leaves a message out
 compressed_files.py opens a file that may be compressed
 rotated_files.py the last event in the files that logrotate has left
 stream.py        what a sink and a source have to do, and which one an address names

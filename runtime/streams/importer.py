@@ -58,6 +58,8 @@ class Importer:
     """Is told how many messages of the source are consumed."""
     taken: int = field(default=0, init=False)
     set_aside: int = field(default=0, init=False)
+    skipped: int = field(default=0, init=False)
+    """How many of the messages taken the format function has left out."""
     _is_named: bool = field(
         default=Factory(lambda self: bool(self.name), takes_self=True), init=False
     )
@@ -285,6 +287,9 @@ class Importer:
             replies = await self.cluster.ask_all(requests[at : at + window])
             taken = sum(reply.changed for reply in replies)
             self.taken += taken
+            if self.read.parse is not None:
+                answered = zip(requests[at : at + window], replies, strict=False)
+                self.skipped += sum(reply.changed and _is_empty(each) for each, reply in answered)
             if file is None:
                 self._state = await self.cluster.query(ReadSource(self.name))
             else:
@@ -313,3 +318,7 @@ class Importer:
                 warning = f"Message {letter.position} is dead-lettered: {reason}"
                 self.cluster.report("warning", warning)
         return max(0, count)
+
+
+def _is_empty(request: ImportMessage) -> bool:
+    return request.command is None and request.post is None and not request.unreadable

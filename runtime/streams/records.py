@@ -49,9 +49,10 @@ from ..client.log_ids import LogIds
 from ..client.positions import position_in
 from ..errors import OperatorError
 from .plain_commands import ReadPlain, plain_reader
+from .skip import SKIP, Skip
 
 Format = Callable[[Event[Any]], object]
-"""A user's own format: bytes, a string, or any JSON value. None skips the event."""
+"""A user's own format: bytes, a string, or any JSON value. None or SKIP skips the event."""
 
 NEEDS_CLASS = (TypeError, msgspec.DecodeError)
 """What reading an event without its class raises if it has an object as a dict's key."""
@@ -206,7 +207,7 @@ class EventRecords:
             formatted = self.format(
                 Event(located, time_ns, actor_type, key, message, id, body, version)
             )
-            if formatted is None:
+            if formatted is None or formatted is SKIP:
                 return None
             payload = value = encode_part(formatted, app.messages[id])
             if isinstance(formatted, bytes | str):
@@ -268,9 +269,12 @@ POST_START = re.compile(rb'{"position":"[0-9.]+","time_ns":[0-9]+,"sender":"[^"]
 _decode_incoming = msgspec.json.Decoder(_Incoming).decode
 _decode_fields = msgspec.json.Decoder(dict[str, Any]).decode
 
-Parse = Callable[[bytes], tuple[Key | None, object] | None]
-"""A user's own format: the key and the command that a message stands for. A function's key is None.
-None skips the message."""
+Parse = Callable[[bytes], tuple[Key | None, object] | Skip | None]
+"""A user's own format: the key and the command that a message stands for. A function's key is None."""
+NOT_HANDLED = (
+    "the --format function has returned None: give it a branch for this message, or return SKIP, "
+    "from leftfold.streams, to leave it out"
+)
 
 
 class Content(NamedTuple):
@@ -325,8 +329,10 @@ class MessageReader:
         try:
             if self.parse is None or POST_START.match(data):
                 content = self._json(data)
-            elif (parsed := self.parse(data)) is None:
+            elif (parsed := self.parse(data)) is SKIP:
                 return Content()
+            elif parsed is None:
+                return Content(unreadable=NOT_HANDLED)
             else:
                 content = self._command(*parsed)
             command = content.command

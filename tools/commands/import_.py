@@ -17,7 +17,7 @@ from ...runtime.streams.records import MessageReader
 from ...runtime.streams.stream import short_name, stream_at
 from ..input_files.columns import LastRow, TableOptions
 from ..input_files.garbage import collect_rarely
-from ..input_files.notation import DateOrder, DecimalSign
+from ..input_files.notation import DateOrder, DecimalSign, Percent
 from ..input_files.table_messages import TableMessages, TableSource
 from ..replicas.find_cluster import find_cluster
 from ..terminal.plurals import counted
@@ -35,10 +35,12 @@ def import_(
     connect: str | None = None,
     command: str = "",
     key: str = "",
+    column: tuple[str, ...] = (),
     ignore: tuple[str, ...] = (),
     encoding: str = "utf-8",
     decimal_sign: DecimalSign | None = None,
     date_order: DateOrder | None = None,
+    percent: Percent | None = None,
     last_row: LastRow | None = None,
     allow_exponents: bool = False,
     dry_run: bool = False,
@@ -75,6 +77,9 @@ def import_(
         are its arguments.
     key
         With --command: the column with the actors' keys. Default: `key`.
+    column
+        With --command: take an argument from a column of another name, as in `cents=Amount`. Repeat
+        the option for several arguments.
     ignore
         With --command: leave out this column. Repeat the option for several columns.
     encoding
@@ -83,6 +88,8 @@ def import_(
         With --command: the sign before a number's decimals, if the file does not show it.
     date_order
         With --command: whether 02/03/2026 has the day or the month first, if the file does not show it.
+    percent
+        With --command: whether 5% is the fraction 0.05 or the number 5.
     last_row
         With --command: whether the last row has data, or totals that are left out.
     allow_exponents
@@ -93,7 +100,7 @@ def import_(
         The name of the stream.
     format
         The function that converts a message's bytes to (key, command), as module:function. It
-        returns None to skip the message.
+        returns `leftfold.streams.SKIP` to leave the message out; None makes it a dead letter.
     name
         Track the progress under this name, wherever the source is. A new name starts from the
         beginning. By default, a source is recognized by its location and its content.
@@ -111,12 +118,14 @@ def import_(
         Print each line of output as a JSON object.
     """
     intent = Intent(resume, as_new)
-    options = TableOptions(encoding, decimal_sign, date_order, allow_exponents, last_row, ignore)
+    options = TableOptions(
+        encoding, decimal_sign, date_order, allow_exponents, last_row, ignore, percent
+    )
     if name and (resume or as_new):
         raise OperatorError("--name says which source this is: leave out --resume and --as-new.")
     if command and (format or stream or "://" in address):
         raise OperatorError("--command reads a CSV file, and takes neither --format nor --stream.")
-    if not command and (key or dry_run or options != TableOptions()):
+    if not command and (key or column or dry_run or options != TableOptions()):
         raise OperatorError("These options are for a CSV file: name its command with --command.")
     if not (command or format) and {".csv", ".tsv"} & {*Path(address.lower()).suffixes}:
         raise OperatorError(f"Name the command for the rows of {address}, with --command.")
@@ -126,7 +135,9 @@ def import_(
         refuse_password(address)
         source, rows = stream_at(address, stream, readable=True), 0
     else:
-        source, table = _read_table(Path(address), options, reader, command, key, as_json=json)
+        source, table = _read_table(
+            Path(address), options, reader, command, key, _columns_by_argument(column), as_json=json
+        )
         if dry_run:
             _show_table(table, as_json=json)
             return 0
@@ -147,12 +158,26 @@ def import_(
     return 0
 
 
+def _columns_by_argument(options: tuple[str, ...]) -> dict[str, str]:
+    columns: dict[str, str] = {}
+    for option in options:
+        argument, _, name = (part.strip() for part in option.partition("="))
+        if not (argument and name):
+            raise OperatorError(
+                f"--column takes ARGUMENT=COLUMN, such as cents=Amount, not {option!r}."
+            )
+        if columns.setdefault(argument, name) != name:
+            raise OperatorError(f"--column gives {argument} two columns: keep one.")
+    return columns
+
+
 def _read_table(
     path: Path,
     options: TableOptions,
     reader: MessageReader,
     command: str,
     key: str,
+    columns: dict[str, str],
     *,
     as_json: bool,
 ) -> tuple[TableSource, TableMessages]:
@@ -165,7 +190,7 @@ def _read_table(
     if key and route.actor.is_keyless:
         raise OperatorError(f"{command} is a function, and takes no --key.")
     source, file = TableSource(path, route.message.__name__), options.open(path)
-    table = TableMessages(file, options, reader, route, key or "key")
+    table = TableMessages(file, options, reader, route, key or "key", columns)
     with progress(f"checking {path}", file.size(), "bytes", as_json=as_json) as advance:
         table.write(source.spool, advance)
     return source, table
@@ -192,8 +217,13 @@ def _run(service: Service, importer: Importer, rows: int) -> None:
     with progress("importing", rows, "rows", as_json=service.as_json) as advance:
         if rows:
             importer.advance = advance
+        skips = "" if importer.read.parse is None else " and {skipped} skipped"
         service.run(
             importer.run,
-            "{taken} imported, {set_aside} of them dead-lettered.",
-            lambda: {"taken": importer.taken, "set_aside": importer.set_aside},
+            "{taken} imported, {set_aside} of them dead-lettered" + skips + ".",
+            lambda: {
+                "taken": importer.taken,
+                "set_aside": importer.set_aside,
+                "skipped": importer.skipped,
+            },
         )

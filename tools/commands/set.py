@@ -27,7 +27,7 @@ from ..corrections.bulk import BulkCorrection
 from ..corrections.row_files import RowFile
 from ..input_files.columns import LastRow, TableOptions
 from ..input_files.garbage import collect_rarely
-from ..input_files.notation import DateOrder, DecimalSign
+from ..input_files.notation import DateOrder, DecimalSign, Percent
 from ..replicas.find_cluster import find_cluster
 from ..replicas.operator_client import OperatorClient, attribution, operator_client
 from ..terminal.plurals import counted
@@ -56,6 +56,7 @@ def set(
     encoding: str = "utf-8",
     decimal_sign: DecimalSign | None = None,
     date_order: DateOrder | None = None,
+    percent: Percent | None = None,
     last_row: LastRow | None = None,
     allow_exponents: bool = False,
     dry_run: bool = False,
@@ -104,6 +105,8 @@ def set(
         With --from: the sign before a number's decimals, if a CSV file does not show it.
     date_order
         With --from: whether 02/03/2026 has the day or the month first, if a CSV file does not show it.
+    percent
+        With --from: whether 5% in a CSV file is the fraction 0.05 or the number 5.
     last_row
         With --from: whether the last row of a CSV file has data, or totals that are left out.
     allow_exponents
@@ -119,7 +122,9 @@ def set(
     json
         Print one JSON object.
     """
-    options = TableOptions(encoding, decimal_sign, date_order, allow_exponents, last_row, ignore)
+    options = TableOptions(
+        encoding, decimal_sign, date_order, allow_exponents, last_row, ignore, percent
+    )
     intent = Intent(resume, as_new)
     if from_ is not None:
         if key is not None or remove:

@@ -18,7 +18,7 @@ import msgspec
 from attrs import define, field, frozen
 
 from ...actors.system_messages.operator_requests import CellKind, Columns
-from ..input_files.columns import ColumnReader, TableOptions
+from ..input_files.columns import LISTED_MAX, ColumnReader, TableOptions
 from ..input_files.csv_table import Cells, Table, csv_line, find_table, plain_name
 from ..input_files.json_rows import JsonRows
 from ..input_files.notation import label, quoted
@@ -125,7 +125,10 @@ class RowFile:
             raise table.error(table.header_line, str(error)) from None
         self._table, self._table_header = table, header
         kinds = header.kinds(describe([place for place, _, _ in header.places]))
-        for batch in ColumnReader(table, kinds, self.options).batches():
+        reader = ColumnReader(table, kinds, self.options, header.key)
+        for batch in reader.batches():
+            if reader.refusals:  # It looks for further unreadable columns, and then raises.
+                continue
             nothing = [None] * len(batch.lines)
             columns = (batch.columns.get(at, nothing) for at in range(len(header.names)))
             rows = zip(batch.lines, zip(*columns, strict=True), batch.rows, strict=True)
@@ -144,6 +147,7 @@ class RowFile:
             found = ", ".join(map(label, names[:20]))
             raise _Mistake(f"it must name the columns, one of them `{KEY}`, but has {found}")
         spelled: list[str] = []
+        unknown: list[str] = []
         for name in names:
             match = COLUMN.fullmatch(name)
             assert match is not None
@@ -152,13 +156,23 @@ class RowFile:
             if not name or self.options.ignores(name):
                 spelled.append("")
             elif field_name is None:
-                raise _Mistake(
-                    f"{quoted(head)} is no field; there are {', '.join(fields)}. Rename that "
-                    f"column, or leave it out with --ignore {quoted(name)}"
-                )
+                unknown.append(name)
             else:
                 spelled.append(f"{prefix.strip().lower()} {field_name}{inside}".lstrip())
+        if unknown:
+            raise _Mistake(_describe_unknown(unknown[:LISTED_MAX], fields))
         return tuple(spelled)
+
+
+def _describe_unknown(names: list[str], fields: list[str]) -> str:
+    listed = ", ".join(map(quoted, names))
+    options = " ".join(f"--ignore {quoted(name)}" for name in names)
+    known = f"there are {', '.join(fields)}"
+    if len(names) == 1:
+        return f"{listed} is no field; {known}. Rename that column, or leave it out with {options}"
+    return (
+        f"{listed} are no fields; {known}. Rename those columns, or leave them out with {options}"
+    )
 
 
 def _count_wanted(names: list[str]) -> int:

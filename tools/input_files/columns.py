@@ -4,6 +4,9 @@ A file has one decimal sign, and one order of day and month. An option sets them
 cell that shows them; the rest of its batch counts too. An ambiguous cell before that is refused, and
 so is one that contradicts it. A cell that does not look like its kind stays as it is, for the check
 of its type. Most columns need no change, which one match over the whole batch finds out.
+
+A column of numbers may have one currency sign, or percent signs. A column with a refused cell is left
+out from there on, and the rest of the file is still read, so that one error names all such columns.
 """
 
 import re
@@ -19,10 +22,11 @@ from ...actors.system_messages.operator_requests import CellKind
 from . import notation
 from .csv_table import SEPARATORS, Cells, Row, Table, plain_name
 from .formulas import unescape_formula
-from .notation import Ambiguous, CellError, DateOrder, DecimalSign, label, quoted
-from .text_file import LINE_MAX, TextFile
+from .notation import Ambiguous, CellError, DateOrder, DecimalSign, Percent, label, quoted
+from .text_file import LINE_MAX, TableError, TextFile
 
 BATCH_ROWS = 1_000
+LISTED_MAX = 50
 ROUNDED = re.compile(r"-?\d([.,]\d+)?E\+(0?(1[1-9]|[2-9]\d)|[1-3]\d\d)")
 """How a spreadsheet saves a number of twelve digits or more. LibreOffice pads the exponent."""
 TOTALS = re.compile(r"(grand |sub)?(totals?|sum|summe|gesamt|totale|totaal):?", re.IGNORECASE)
@@ -51,6 +55,7 @@ class TableOptions:
     last_row: LastRow | None = None
     ignored: tuple[str, ...] = ()
     """The names of the columns to leave out."""
+    percent: Percent | None = None
 
     def open(self, path: Path) -> TextFile:
         """The file, in this encoding."""
@@ -69,7 +74,7 @@ class Batch(NamedTuple):
     rows: Sequence[Cells]
     """As the file has them."""
     columns: dict[int, Sequence[str | None]]
-    """Those that have a kind, rewritten, by their positions."""
+    """Those that have a kind, rewritten, by their positions. Refused columns are missing."""
 
 
 @define
@@ -80,6 +85,11 @@ class ColumnReader:
     kinds: dict[int, CellKind]
     """By position. Any other column is left out, and must be empty unless it has a name."""
     options: TableOptions
+    key_at: int | None = None
+    """A key is no amount."""
+    refusals: dict[int, TableError] = field(factory=dict[int, TableError], init=False)
+    """By position, why a column cannot be read."""
+    _units: dict[int, str] = field(factory=dict[int, str], init=False)
     _sign: DecimalSign | None = field(init=False)
     _order: DateOrder | None = field(init=False)
 
@@ -88,7 +98,19 @@ class ColumnReader:
         self._order = self.options.date_order
 
     def batches(self) -> Iterator[Batch]:
-        """All rows. Raises TableError."""
+        """All rows. Raises TableError, after the last row if columns were refused."""
+        try:
+            yield from self._batches()
+        except TableError as error:
+            raise combined([*self.refusals.values(), error]) from None
+        if self.refusals:
+            raise combined([self.refusals[at] for at in sorted(self.refusals)])
+
+    def refuse(self, at: int, line: int, reason: str) -> None:
+        """Note why a column cannot be read, unless that is known."""
+        self.refusals.setdefault(at, self.table.error(line, reason, label(self.table.names[at])))
+
+    def _batches(self) -> Iterator[Batch]:
         width = len(self.table.names)
         unnamed = [at for at, name in enumerate(self.table.names) if not name]
         for batch in self._row_batches():
@@ -99,13 +121,17 @@ class ColumnReader:
             for at in unnamed:
                 for line, cell in zip(lines, columns[at], strict=True):
                     if cell:
-                        raise self.table.error(line, f"{quoted(cell)} is in a column with no name")
-            changing = [at for at in self.kinds if not self._is_plain(at, columns[at])]
+                        self.refuse(at, line, f"{quoted(cell)} is in a column with no name")
+                        break
+            changing = [at for at in self._readable() if not self._is_plain(at, columns[at])]
             for at in changing:
                 self._learn(self.kinds[at], columns[at])
             for at in changing:
                 columns[at] = self._rewritten(at, lines, columns[at])
-            yield Batch(lines, rows, {at: columns[at] for at in self.kinds})
+            yield Batch(lines, rows, {at: columns[at] for at in self._readable()})
+
+    def _readable(self) -> list[int]:
+        return [at for at in self.kinds if at not in self.refusals]
 
     def describe(self) -> str:
         """How the file was read, once it has been."""
@@ -115,6 +141,7 @@ class ColumnReader:
             parts.append("decimal point" if self._sign == "." else "decimal comma")
         if self._order:
             parts.append("day first" if self._order == "dmy" else "month first")
+        parts += (f"{label(table.names[at])} in {unit}" for at, unit in self._units.items())
         return ", ".join(parts)
 
     def _row_batches(self) -> Iterator[list[Row]]:
@@ -152,7 +179,7 @@ class ColumnReader:
 
     def _learn(self, kind: CellKind, cells: Sequence[str | None]) -> None:
         if kind in NUMBERS and self._sign is None:
-            self._sign = _first_shown(notation.decimal_sign, cells)
+            self._sign = _first_shown(_decimal_sign, cells)
         if kind in DATES and self._order is None:
             self._order = _first_shown(notation.date_order, cells)
 
@@ -160,40 +187,63 @@ class ColumnReader:
         kind, rewritten = self.kinds[at], Cells()
         for line, cell in zip(lines, cells, strict=True):
             try:
-                rewritten.append(cell and self._cell(kind, cell))
+                rewritten.append(cell and self._cell(at, cell))
             except CellError as error:
                 reason = str(error)
                 if isinstance(error, Ambiguous) and kind in NUMBERS:
                     reason += ": pass --decimal-sign . or --decimal-sign ,"
                 elif isinstance(error, Ambiguous):
                     reason += ": pass --date-order dmy or --date-order mdy"
-                raise self.table.error(line, reason, label(self.table.names[at])) from None
+                self.refuse(at, line, reason)
+                break
         return rewritten
 
-    def _cell(self, kind: CellKind, cell: str) -> str:
+    def _cell(self, at: int, cell: str) -> str:
+        kind = self.kinds[at]
         if ROUNDED.fullmatch(cell) and not self.options.allows_exponents:
             raise CellError(
                 f"a spreadsheet may have rounded {cell}: write all digits, or use JSON. If the "
                 "value is right, pass --allow-exponents"
             )
         if kind in NUMBERS:
-            return self._number(kind, cell)
+            return self._number(at, cell)
         if kind in DATES:
             return self._moment(kind, cell)
         if kind is CellKind.TRUTH:
             return TRUTHS.get(cell.casefold(), cell)
         return unescape_formula(cell)
 
-    def _number(self, kind: CellKind, cell: str) -> str:
-        if not notation.NUMBER.fullmatch(notation.clean(cell)):
+    def _number(self, at: int, cell: str) -> str:
+        kind, amount = self.kinds[at], notation.amount_in(cell)
+        if amount is None or (at == self.key_at and amount.number != notation.clean(cell)):
             return cell
         is_fraction = kind is CellKind.NUMBER and "." in cell
         if self._sign is None and is_fraction and self.table.separator == ",":
             self._sign = "."  # Where a point groups thousands, commas do not separate cells.
-        plain = notation.plain_number(cell, self._sign)
+        plain = notation.plain_number(amount.number, self._sign)
+        if amount.unit:
+            plain = self._without_unit(at, cell, plain, amount.unit)
         if kind is CellKind.INTEGER and (value := Decimal(plain)) == value.to_integral_value():
             return f"{value.to_integral_value():f}"
         return plain
+
+    def _without_unit(self, at: int, cell: str, plain: str, unit: str) -> str:
+        first = self._units.setdefault(at, unit)
+        if unit != first:
+            raise CellError(f"{quoted(cell)} is not in {first}, as earlier rows are: convert it")
+        if unit != "%":
+            if self.kinds[at] is CellKind.INTEGER and "." in plain:
+                raise CellError(
+                    f"{quoted(cell)} has decimals, but whole numbers may count {unit} or its cents: "
+                    "write the number itself"
+                )
+            return plain
+        if self.options.percent is None:
+            raise CellError(
+                f"{quoted(cell)} is {notation.as_fraction(plain)} or {plain}: pass --percent "
+                "fraction or --percent number"
+            )
+        return notation.as_fraction(plain) if self.options.percent == "fraction" else plain
 
     def _moment(self, kind: CellKind, cell: str) -> str:
         day_text, clock = notation.split_date(cell)
@@ -210,6 +260,19 @@ class ColumnReader:
             return (midnight + timedelta(microseconds=since_midnight_ns // 1_000)).isoformat()
         except ValueError, OverflowError:
             raise CellError(f"{quoted(cell)} is not a valid time") from None
+
+
+def combined(errors: Sequence[TableError]) -> TableError:
+    """One error that lists these."""
+    if len(errors) == 1:
+        return errors[0]
+    lines = [f"The file has {len(errors):,} problems:", *map(str, errors[:LISTED_MAX])]
+    return TableError("\n".join(lines))
+
+
+def _decimal_sign(cell: str) -> DecimalSign | None:
+    amount = notation.amount_in(cell)
+    return None if amount is None else notation.decimal_sign(amount.number)
 
 
 def _first_shown(shown_by: Callable[[str], T | None], cells: Sequence[str | None]) -> T | None:

@@ -7,13 +7,15 @@ line, and for an ambiguous cell, how to settle it.
 import re
 import unicodedata
 from datetime import date
-from typing import Literal
+from decimal import Decimal
+from typing import Literal, NamedTuple
 
 SHOWN_CHARACTERS = 40
 SECOND_NS = 1_000_000_000
 
 DecimalSign = Literal[".", ","]
 DateOrder = Literal["dmy", "mdy"]
+Percent = Literal["fraction", "number"]
 
 NUMBER = re.compile(r"([-+]?)([\d ',.]*\d[.,]?)([eE][-+]?\d{1,4})?", re.ASCII)
 DIGITS = {
@@ -23,6 +25,12 @@ DIGITS = {
 """By the decimal sign: the whole part, the separator of its thousands, and the decimals."""
 AMBIGUOUS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}", re.ASCII)
 """One separator followed by three digits: 1.234 is 1234 in Berlin, and 1234/1000 in Boston."""
+AMOUNT = re.compile(r"([^\d.,]{0,16})([.,]?\d(?:[\d ',.]*\d)?)([^\d.,]{0,16})", re.ASCII)
+"""What precedes the digits of an amount, the digits, and what follows them."""
+UNIT = re.compile(r"[A-Z]{1,3}\$|[^-+() ]")
+"""It may be a currency sign, such as € or US$, or a percent sign."""
+SIGNS = {("", ""): "", ("+", ""): "", ("-", ""): "-", ("", "-"): "-", ("(", ")"): "-"}
+"""By what is left on both sides of the digits without the unit."""
 CLOCK = re.compile(
     r"(\d{1,2}):(\d{2})(?::(\d{2})(?:[.,:](\d{1,9}))?)?(?: ?([ap])\.?m\.?)?",
     re.ASCII | re.IGNORECASE,
@@ -67,6 +75,42 @@ def clean(text: str) -> str:
 
 
 # Numbers
+
+
+class Amount(NamedTuple):
+    """A number as accountants write it."""
+
+    number: str
+    """Its digits as they were, after a minus sign if it is negative."""
+    unit: str
+    """A currency sign, a percent sign, or nothing."""
+
+
+def amount_in(text: str) -> Amount | None:
+    """A number that may have a unit, and be negative by brackets or a trailing minus. None for
+    anything else."""
+    cleaned = clean(text)
+    if NUMBER.fullmatch(cleaned):
+        return Amount(cleaned, "")
+    match = AMOUNT.fullmatch(cleaned)
+    if match is None:
+        return None
+    before, digits, after = match.groups()
+    units = UNIT.findall(before) + UNIT.findall(after)
+    if len(units) > 1 or not all(map(_is_unit, units)):
+        return None
+    before, after = (UNIT.sub("", side).replace(" ", "") for side in (before, after))
+    sign = SIGNS.get((before, after))
+    return None if sign is None else Amount(sign + digits, "".join(units))
+
+
+def _is_unit(text: str) -> bool:
+    return text == "%" or unicodedata.category(text[-1]) == "Sc"
+
+
+def as_fraction(percentage: str) -> str:
+    """A hundredth of a plain number without an exponent, exactly."""
+    return format(Decimal(f"{percentage}E-2"), "f")
 
 
 def decimal_sign(text: str) -> DecimalSign | None:

@@ -30,9 +30,10 @@ from ...actors.schema.extreme_numbers import REMEDY, is_extreme_for
 from ...actors.schema.routes import Route, decode_key
 from ...actors.system_messages.operator_requests import CellKind
 from ...runtime.errors import OperatorError
+from ...runtime.protocol.client_frames import KEY_BYTES_MAX
 from ...runtime.streams.line_source import LineSource, stamp_of
 from ...runtime.streams.records import MessageReader
-from .columns import Batch, ColumnReader, TableOptions
+from .columns import Batch, ColumnReader, TableOptions, combined
 from .csv_table import Table, find_table, plain_name
 from .notation import label, quoted
 from .text_file import TableError, TextFile
@@ -45,6 +46,8 @@ SCALARS = (
 NUMBER_CHARACTERS = frozenset("0123456789.-")
 DIGITS_MAX = 18
 """A number with more may not fit into 64 bits."""
+SHORT_KEY_MAX = KEY_BYTES_MAX // 4
+"""A key with this many characters fits, whatever they are."""
 
 Column = Sequence[str | None]
 _encode = msgspec.json.Encoder().encode
@@ -84,6 +87,8 @@ class TableMessages:
     read: MessageReader
     route: Route
     key_column: str
+    named_columns: dict[str, str] = field(factory=dict[str, str])
+    """By argument, the columns that have other names."""
     rows: int = field(default=0, init=False)
     examples: list[tuple[int, str]] = field(factory=list[tuple[int, str]], init=False)
     """The first messages, with their lines."""
@@ -92,6 +97,7 @@ class TableMessages:
     _columns: ColumnReader = field(init=False)
     _key_at: int | None = field(default=None, init=False)
     _argument_at: dict[str, int] = field(factory=dict[str, int], init=False)
+    _missing: list[TableError] = field(factory=list[TableError], init=False)
     _has_unusual_cells: bool = field(default=False, init=False)
 
     def write(self, output: IO[bytes], advance: Callable[[int], None]) -> None:
@@ -101,6 +107,8 @@ class TableMessages:
         last_line = 0
         for batch in self._columns.batches():
             messages = self._messages(batch, arguments)
+            if self._columns.refusals:  # The reader raises, once it has looked for more.
+                continue
             before = [last_line, *batch.lines]
             padded = (
                 b"\n" * (line - previous - 1) + message
@@ -141,7 +149,33 @@ class TableMessages:
         info = inspect.type_info(self.route.message)
         assert isinstance(info, inspect.DataclassType)
         self._fields = {each.name: each for each in info.fields}
-        needed = [name for name, each in self._fields.items() if each.required]
+        self._check_named_columns()
+        self._table = table = self._find_table()
+        kinds = self._match_key() | self._match_arguments()
+        self._columns = ColumnReader(table, kinds, self.options, self._key_at)
+        for at, name in enumerate(table.names):
+            if name and at not in kinds and not self.options.ignores(name):
+                self._columns.refusals[at] = self._header_error(
+                    f"{self._usage()} has no argument {quoted(name)}: give that column to one with "
+                    f"--column ARGUMENT={quoted(name)}, or leave it out with --ignore {quoted(name)}"
+                )
+        if self._missing:  # This may not be the header at all, so the rows would only add noise.
+            raise combined([*self._missing, *self._columns.refusals.values()])
+
+    def _check_named_columns(self) -> None:
+        for argument in self.named_columns:
+            if argument not in self._fields:
+                raise OperatorError(
+                    f"{self._usage()} has no argument {quoted(argument)}: --column takes "
+                    "ARGUMENT=COLUMN, with the argument first."
+                )
+        if len({*self.named_columns.values()}) < len(self.named_columns):
+            raise OperatorError("--column gives one column to two arguments: copy that column.")
+
+    def _find_table(self) -> Table:
+        required = [name for name, each in self._fields.items() if each.required]
+        needed = [name for name in required if name not in self.named_columns]
+        needed += self.named_columns.values()
         needed += [] if self.route.actor.is_keyless else [self.key_column]
         wanted = {*map(plain_name, needed or self._fields)}
         table = find_table(
@@ -152,41 +186,46 @@ class TableMessages:
         )
         if table is None:
             raise TableError(f"{self.file.path} is empty.")
-        self._table = table
-        kinds = self._match_key() | self._match_arguments()
-        for at, name in enumerate(table.names):
-            if name and at not in kinds and not self.options.ignores(name):
-                raise self._header_error(
-                    f"{self._usage()} has no argument {quoted(name)}: rename that column, or leave "
-                    f"it out with --ignore {quoted(name)}"
-                )
-        self._columns = ColumnReader(table, kinds, self.options)
+        return table
 
     def _match_key(self) -> dict[int, CellKind]:
         if self.route.actor.is_keyless:
             return {}
         self._key_at = self._position_of(self.key_column, self._table.names)
         if self._key_at is None:
-            raise self._header_error(
+            self._note_missing(
                 f"there is no column {quoted(self.key_column)}, only {self._names()}: name the "
                 "one with the keys with --key"
             )
+            return {}
         return {self._key_at: CellKind.INTEGER if self.route.actor.key is int else CellKind.TEXT}
 
     def _match_arguments(self) -> dict[int, CellKind]:
-        names = ["" if self.options.ignores(name) else name for name in self._table.names]
+        names = self._table.names
+        given = {name: self._position_of(each, names) for name, each in self.named_columns.items()}
+        free = [
+            "" if self.options.ignores(name) or at in given.values() else name
+            for at, name in enumerate(names)
+        ]
         kinds: dict[int, CellKind] = {}
         for name, each in self._fields.items():
-            if (at := self._position_of(name, names)) is not None:
+            at = given[name] if name in given else self._position_of(name, free)
+            if at is not None:
                 self._argument_at[name] = at
                 if at != self._key_at:
                     kinds[at] = kind_of(each.type)
+            elif name in given:
+                column = quoted(self.named_columns[name])
+                self._note_missing(f"there is no column {column} for {name}, only {self._names()}")
             elif each.required:
-                reason = (
-                    f"{self._usage()} needs a column {name}, but there are only {self._names()}"
+                self._note_missing(
+                    f"{self._usage()} needs a column {name}, but there are only {self._names()}: "
+                    f"name its column with --column {name}=COLUMN"
                 )
-                raise self._header_error(reason)
         return kinds
+
+    def _note_missing(self, reason: str) -> None:
+        self._missing.append(self._header_error(reason))
 
     def _position_of(self, wanted: str, names: list[str]) -> int | None:
         found = [at for at, name in enumerate(names) if name == wanted] or [
@@ -208,11 +247,15 @@ class TableMessages:
     # The rows
 
     def _messages(self, batch: Batch, arguments: Callable[..., object]) -> list[bytes]:
+        """None are made once a column is refused."""
         self._has_unusual_cells = False
-        keys = (
-            [None] * len(batch.lines) if self._key_at is None else self._keys(batch, self._key_at)
-        )
-        values = [self._values(batch, at, name) for name, at in self._argument_at.items()]
+        keys = [None] * len(batch.lines)
+        if self._key_at in batch.columns:
+            keys = self._keys(batch, self._key_at)
+        readable = ((name, at) for name, at in self._argument_at.items() if at in batch.columns)
+        values = [self._values(batch, at, name) for name, at in readable]
+        if self._columns.refusals:
+            return []
         fields = map(arguments, *values) if values else [arguments()] * len(keys)
         names = [self.route.message.__name__] * len(keys)
         messages = [*map(_encode, map(_Message, keys, names, fields))]
@@ -225,7 +268,8 @@ class TableMessages:
 
     def _keys(self, batch: Batch, at: int) -> Sequence[object]:
         actor, cells = self.route.actor, batch.columns[at]
-        if all(cells) and actor.key is str and not actor.has_text_keys:
+        is_literal = actor.key is str and not actor.has_text_keys
+        if is_literal and all(cell and len(cell) <= SHORT_KEY_MAX for cell in cells):
             return cells
         if actor.key is int and (keys := _converted(cells, inspect.IntType())):
             return keys
@@ -233,10 +277,15 @@ class TableMessages:
         def key(cell: str | None) -> object:
             if not cell:
                 raise Rejected("the key is missing")
-            return decode_key(actor.key, key_of(actor, cell))
+            encoded = cell.encode() if is_literal else key_of(actor, cell)
+            if len(encoded) > KEY_BYTES_MAX:
+                raise Rejected(
+                    f"the key has {len(encoded):,} bytes, and {KEY_BYTES_MAX:,} are allowed: shorten "
+                    "it, or name another column with --key"
+                )
+            return decode_key(actor.key, encoded)
 
-        is_literal = actor.key is str and not actor.has_text_keys
-        return [*self._each(batch, at, lambda cell: (is_literal and cell) or key(cell))]
+        return [*self._each(batch, at, key)]
 
     def _values(self, batch: Batch, at: int, name: str) -> Sequence[object]:
         argument = self._fields[name]
@@ -269,8 +318,8 @@ class TableMessages:
                 yield read(cell)
             except Rejected as mistake:
                 found = f" (it has {quoted(cell)})" if cell else ""
-                name = label(self._table.names[at])
-                raise self._table.error(line, mistake.reason + found, name) from None
+                self._columns.refuse(at, line, mistake.reason + found)
+                return
 
 
 def _may_be_empty_text(info: inspect.Type) -> bool:

@@ -17,6 +17,7 @@ from leftfold.runtime.streams.line_source import LineSource
 from leftfold.runtime.streams.recognition import Intent
 from leftfold.runtime.streams.records import MessageReader
 from leftfold.runtime.streams.stream import Message
+from leftfold.streams import SKIP
 
 
 class Book(Actor[str]):
@@ -185,7 +186,7 @@ def test_a_file_a_day_is_not_limited_to_what_an_overview_shows(cluster, tmp_path
 def test_a_format_can_skip_a_line_and_sees_no_byte_order_mark(cluster, tmp_path):
     (tmp_path / "a").write_text("\ufeffrow\n1\n")
     cluster.load(
-        tmp_path / "a", lambda data: None if data == b"row" else ("a", Book.enter(int(data)))
+        tmp_path / "a", lambda data: SKIP if data == b"row" else ("a", Book.enter(int(data)))
     )
 
     assert (cluster.rows, cluster.logged) == ([0, 1], [])
@@ -197,3 +198,16 @@ def test_a_line_that_is_too_long_stops_the_import_there(cluster, tmp_path):
         cluster.load(tmp_path / "a")
 
     assert cluster.rows == [0, 1]
+
+
+def test_a_format_function_skips_a_message_only_on_request(tmp_path):
+    outcomes = {b"entry": ("a", Book.enter(1)), b"heartbeat": SKIP}
+    path, cluster = tmp_path / "in.txt", BookCluster(APP)
+    path.write_text("entry\nheartbeat\nwithdrawal\nheartbeat\n")
+    importer = Importer(cluster, LineSource(str(path)), MessageReader(APP, outcomes.get), once=True)
+
+    asyncio.run(importer.run())
+
+    assert (importer.taken, importer.skipped, importer.set_aside) == (4, 2, 1)
+    [source] = cluster.fold.machine.state.streams.sources.values()
+    assert "return SKIP, from leftfold.streams" in source.dead_letters[0].reason

@@ -57,6 +57,7 @@ FILES = [
     'key,cents,rate,note\r\na,1,1.50,"two\n""lines"""\r\nb,-2,1E+3,="007"\r\n',
     "Payments\n;;\nKEY;Cents;Rate;Due\na;3.000;1.234,5;31/01/2026\nb;1;0,5;2 Mar 2026\nTotal;3;;\n",
     "\ufeffkey\tcents\tseen\tis_open\na\t1\t2026-01-31 09:30:00.5+01:00\tyes\n",
+    "key;cents;rate\na;($3,000);1.5-\nb;$ 1;(0.25 €)\nc;2-;5%\n",
     "key|cents|if cents|skip cents\na|1|0|false\nz|2|0|\n",
     "key,item_key,holds[item_key]\na,h1,0.5\n",
     '[{"key": "a", "cents": 1, "holds": {"h": 1.5}},\n {"key": "b", "note": "é"}]',

@@ -11,6 +11,7 @@ from typing import Annotated
 import pytest
 
 from leftfold import Actor, App, Unbounded, command
+from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.records import MessageReader
 from leftfold.tools.input_files.columns import TableOptions
 from leftfold.tools.input_files.json_rows import JsonRows
@@ -31,7 +32,12 @@ class Payee(Actor[str]):
     def split(self, shares: dict[int | str, int]) -> None: ...
 
 
-READER = MessageReader(App(actors=[Payee]))
+class Invoice(Actor[int]):
+    @command
+    def close(self) -> None: ...
+
+
+READER = MessageReader(App(actors=[Payee, Invoice]))
 CLEAN = "key,cents,rate,due_on\nann,3000,1234.5,2026-01-31\nbob,12,0.25,2026-03-02\n"
 SEMICOLONS = CLEAN.replace(",", ";")
 HEADER = "key;cents;rate;due_on\n"
@@ -39,11 +45,13 @@ HEADER = "key;cents;rate;due_on\n"
 
 @pytest.fixture
 def read(tmp_path):
-    def read(content, name="Payee.pay", **options):
+    def read(content, name="Payee.pay", columns=(), **options):
         path, output, options = tmp_path / "rows", BytesIO(), TableOptions(**options)
         path.write_bytes(content if isinstance(content, bytes) else content.encode())
         route = READER.route_named(name)
-        TableMessages(options.open(path), options, READER, route, "key").write(output, int)
+        TableMessages(options.open(path), options, READER, route, "key", dict(columns)).write(
+            output, int
+        )
         messages = map(json.loads, filter(None, output.getvalue().splitlines()))
         return [(each["key"], *each["fields"].values()) for each in messages]
 
@@ -138,3 +146,136 @@ def test_a_refusal_names_the_line_and_the_remedy(read, content, message):
 def test_bad_json_is_refused_with_its_line(value, message):
     with pytest.raises(TableError, match=f"f, line 2: .*{message}"):
         [*JsonRows(iter(['[{"a": 1},\n', f'{{"a": {value}}}]']), "f")]
+
+
+def rates(*cells):
+    return HEADER + "".join(f"a;1;{cell};2026-01-01\n" for cell in cells)
+
+
+@pytest.mark.parametrize(
+    ("cell", "number"),
+    [
+        ("(1,234.50)", "-1234.50"),
+        ("( 5 )", "-5"),
+        ("1.234,50-", "-1234.50"),
+        ("5 \u2212", "-5"),
+        ("$1,234.50", "1234.50"),
+        ("$ .5", "0.5"),
+        ("-$5", "-5"),
+        ("$-5", "-5"),
+        ("+£5", "5"),
+        ("($5.25)", "-5.25"),
+        ("$ (5.25)", "-5.25"),
+        ("1\u202f234,50\u00a0€", "1234.50"),
+        ("-5,25 €", "-5.25"),
+        ("5,25- €", "-5.25"),
+        ("5,25 €-", "-5.25"),
+        ("(5,25 €)", "-5.25"),
+        ("R$ 5,25", "5.25"),
+        ("\uffe5500", "500"),
+    ],
+)
+def test_an_amount_is_read_as_accountants_write_it(read, cell, number):
+    assert read(rates(cell))[0][2] == number
+
+
+@pytest.mark.parametrize(
+    "cell",
+    ["(-5)", "-5-", "(5", "5)", "(5)-", "5,-", "$5€", "$5%", "$$5", "5 CR", "5k", "$", "-", "()"],
+)
+def test_anything_else_around_a_number_is_refused(read, cell):
+    with pytest.raises(TableError, match="line 2, column rate: rate takes"):
+        read(rates(cell), percent="number")
+
+
+@pytest.mark.parametrize(
+    ("percent", "numbers"),
+    [
+        ("fraction", ["0.125", "-0.03", "0.5", "1.23456789012345678901234567891"]),
+        ("number", ["12.5", "-3", "0.5", "123.456789012345678901234567891"]),
+    ],
+)
+def test_a_percentage_means_what_the_option_says(read, percent, numbers):
+    content = rates("12,5 %", "(3%)", "0,5", "123,456789012345678901234567891%")
+    assert [row[2] for row in read(content, percent=percent)] == numbers
+
+
+def test_an_amount_shows_the_decimal_sign_of_its_file(read):
+    assert read(f"{HEADER}a;(3.000 €);1,5 €;2026-01-01") == [("a", -3000, "1.5", "2026-01-01")]
+
+
+def test_text_that_looks_like_an_amount_stays_text(read):
+    assert read(f"{HEADER[:-1]};note\n(5);1;1;2026-01-01;$5-")[0][::4] == ("(5)", "$5-")
+
+
+@pytest.mark.parametrize(
+    ("content", "message"),
+    [
+        (rates("5%"), "'5%' is 0.05 or 5: pass --percent fraction or --percent number"),
+        (rates("$5", "7", "5 €"), "line 4, column rate: '5 €' is not in $"),
+        (rates(*["$5"] * 1_000, "US$5"), "line 1002, column rate: 'US$5' is not in $"),
+        (rates("(1.234)"), "pass --decimal-sign"),
+        (f"{HEADER}a;$12.00;1;2026-01-01", "whole numbers may count $ or its cents"),
+        (f"{HEADER}{'ü' * 513};1;1;2026-01-01", "line 2, column key: the key has 1,026 bytes"),
+    ],
+    ids=lambda value: value[-30:],
+)
+def test_an_ambiguous_amount_or_a_long_key_is_refused(read, content, message):
+    with pytest.raises(TableError, match=re.escape(message)):
+        read(content)
+
+
+def test_the_longest_key_is_accepted(read):
+    assert read(f"{HEADER}{'ü' * 512};1;1;2026-01-01")[0][0] == "ü" * 512
+
+
+def test_a_number_that_is_a_key_is_no_amount(read):
+    assert read("key\n1 000\n", "Invoice.close") == [(1000,)]
+    with pytest.raises(TableError, match="is not a key of Invoice"):
+        read("key\n(5)\n", "Invoice.close")
+
+
+def test_one_run_lists_every_unreadable_column(read):
+    rows = ["a;x;1;2026-01-01;", *["b;y;1;2026-01-01;"] * 1_000, "c;1;5%;02/03/2026;"]
+    header = f"{HEADER[:-1]};Branch"
+    with pytest.raises(TableError) as raised:
+        read("\n".join([header, *rows]))
+    assert re.findall(r"line \d+(?:, column \w+)?", str(raised.value)) == [
+        *("line 2, column cents", "line 1003, column rate", "line 1003, column due_on", "line 1")
+    ]
+    with pytest.raises(TableError, match=r"(?s)3 problems.*column cents.*it has 2 cells"):
+        read("\n".join([header, *rows, "d;1"]))
+
+
+def test_one_run_lists_every_missing_and_unknown_column(read):
+    with pytest.raises(TableError) as raised:
+        read("key,Amount,Interest,due_on\n")
+    for remedy in "--column cents=", "--column rate=", "--ignore 'Amount'", "--ignore 'Interest'":
+        assert remedy in str(raised.value)
+
+
+@pytest.mark.parametrize(
+    ("header", "columns"),
+    [
+        ("Key,Amount (¢),Rate,Due on", {"cents": "amount"}),
+        ("key,Fee $,Fee %,due_on", {"cents": "Fee $", "rate": "Fee %"}),
+        ("key,rate,cents,due_on", {"cents": "rate", "rate": "cents"}),
+    ],
+)
+def test_an_argument_takes_a_column_of_another_name(read, header, columns):
+    content = f"March\n{header}\nann,3,0.5,2026-01-01\n"
+    assert read(content, columns=columns) == [("ann", 3, "0.5", "2026-01-01")]
+
+
+@pytest.mark.parametrize(
+    ("columns", "message"),
+    [
+        ({"Amount": "cents"}, "with the argument first"),
+        ({"note": "Memo"}, "there is no column 'Memo' for note"),
+        ({"note": "rate"}, "needs a column rate"),
+        ({"note": "rate", "rate": "rate"}, "one column to two arguments"),
+    ],
+)
+def test_a_wrong_column_option_is_refused(read, columns, message):
+    with pytest.raises(OperatorError, match=message):
+        read(CLEAN, columns=columns)

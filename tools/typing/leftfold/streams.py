@@ -1,0 +1,1 @@
+../../../runtime/public/streams.py
