@@ -2,10 +2,12 @@
 
 A customer may have chosen the URL, and a name can resolve to anything. So each client asks after its
 lookup, and connects only to an address that it got back (plain_http.py, fast_http.py). A proxy does its
-own lookups, so what is sent through one is left to it.
+own lookup, so a host is sent to one unless the worker can tell that it may lead to a private address.
 """
 
+import socket
 from collections.abc import Iterable
+from contextlib import suppress
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
 
 from ..errors import OperatorError
@@ -20,6 +22,7 @@ ALSO_PRIVATE = (
     ip_network("fec0::/10"),  # site-local
 )
 """At least some releases of Python call these global."""
+PRIVATE_DOMAINS = (".internal", ".local", ".localdomain", ".home.arpa")
 
 
 class PrivateAddressError(Exception):
@@ -42,21 +45,49 @@ class Destinations:
 
     def among(self, host: str, addresses: list[str]) -> list[str]:
         """Those of a host's addresses that may be used. Raises PrivateAddressError if none may."""
-        if host.lower() in self._names:
+        if self.allows_name(host):
             return addresses
         if usable := [text for text in addresses if self._includes(text)]:
             return usable
-        # The app may show this to the customer, so it names no address of the host.
-        raise PrivateAddressError(
-            f"{host} is not on the public internet. If it is a receiver of yours, start the worker "
-            f"with --webhook-allow {host}"
-        )
+        raise _refusal(host)
+
+    def allows_name(self, host: str) -> bool:
+        """Whether the host is allowed, whatever its addresses are."""
+        return host.lower() in self._names
+
+    def check_for_proxy(self, host: str, addresses: list[str]) -> None:
+        """Raises PrivateAddressError unless the proxy may choose any of these. There are none if the
+        worker cannot look the host up, as in many networks with a proxy: then its name decides."""
+        name = host.lower().rstrip(".")
+        is_private_name = "." not in name or name.endswith(PRIVATE_DOMAINS)
+        if (is_private_name and not addresses) or not all(map(self._includes, addresses)):
+            raise _refusal(host)
 
     def _includes(self, text: str) -> bool:
         address = ip_address(text)
         if _is_in(address, WITH_IPV4_INSIDE):
             address = IPv4Address(address.packed[-4:])
         return _is_public(address) or _is_in(address, self._networks)
+
+
+def evident_address(host: str) -> str | None:
+    """The address of a host that needs no lookup: `localhost`, or a number in any notation."""
+    name = host.lower().rstrip(".")
+    if name.rpartition(".")[2] == "localhost":
+        return "127.0.0.1"
+    with suppress(ValueError):
+        return str(ip_address(name))
+    with suppress(OSError):
+        return socket.inet_ntoa(socket.inet_aton(name))  # Such as 2130706433 and 0x7f.1
+    return None
+
+
+def _refusal(host: str) -> PrivateAddressError:
+    """The app may show this to the customer, so it names no address of the host."""
+    return PrivateAddressError(
+        f"{host} is not on the public internet. If it is a receiver of yours, start the worker "
+        f"with --webhook-allow {host}"
+    )
 
 
 def _is_public(address: IPv4Address | IPv6Address) -> bool:

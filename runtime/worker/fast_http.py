@@ -65,10 +65,10 @@ class FastClient(PlainClient):
         usual = super()._init_transport(*arguments, **options)
         return _Transport(usual, self._tls, destinations=self._destinations)
 
-    def _init_proxy_transport(
+    def _route_through(
         self, proxy: httpx.Proxy, *arguments: Any, **options: Any
     ) -> httpx.AsyncBaseTransport:
-        usual = super()._init_proxy_transport(proxy, *arguments, **options)
+        usual = super()._route_through(proxy, *arguments, **options)
         if proxy.url.scheme != "http" or not "".join(proxy.auth or ()).isascii():
             return usual
         url = _without_credentials(proxy.url)

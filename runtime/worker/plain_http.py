@@ -1,5 +1,5 @@
 """An httpx client that copies each response into the current transcript (transcripts.py), and
-connects only to its destinations (destinations.py) and to proxies.
+reaches only its destinations (destinations.py), directly or through a proxy.
 
 httpx has no option for either, so its pools get another network backend. A connection is not used again
 after a response with surplus bytes, which httpx would take for the start of the next one.
@@ -8,20 +8,26 @@ after a response with surplus bytes, which httpx would take for the start of the
 import asyncio
 import socket
 import ssl
+import time
 from contextlib import suppress
 from typing import Any, cast
+from urllib.parse import unquote
 
 import httpcore
 import httpx
 from attrs import define, field, frozen
 
 from ..errors import OperatorError
-from .destinations import Destinations
+from .destinations import Destinations, evident_address
 from .transcripts import current_transcript
 
 WITHOUT_BODY = frozenset((httpx.codes.NO_CONTENT, httpx.codes.NOT_MODIFIED))
 NEXT_ADDRESS_S = 2.0
 """If a host has further addresses, one that is silent for this long is passed over."""
+LOOKUP_S = 5.0
+"""Behind a proxy, a lookup that takes longer counts as failed."""
+CHECKED_S, CHECKED_MAX = 10.0, 1_000
+"""For how long a host that has passed is not looked up again, and for how many hosts."""
 
 
 class PlainClient(httpx.AsyncClient):
@@ -37,6 +43,11 @@ class PlainClient(httpx.AsyncClient):
         return _with_backend(usual, _DirectBackend(self._destinations))
 
     def _init_proxy_transport(
+        self, proxy: httpx.Proxy, *arguments: Any, **options: Any
+    ) -> httpx.AsyncBaseTransport:
+        return _ProxyCheck(self._route_through(proxy, *arguments, **options), self._destinations)
+
+    def _route_through(
         self, proxy: httpx.Proxy, *arguments: Any, **options: Any
     ) -> httpx.AsyncBaseTransport:
         return _with_backend(
@@ -77,6 +88,41 @@ class _Transport(httpx.AsyncBaseTransport):
 
     async def aclose(self) -> None:
         await self.usual.aclose()
+
+
+@define(eq=False)
+class _ProxyCheck(httpx.AsyncBaseTransport):
+    """Judges a request's host before its proxy hears of it."""
+
+    usual: httpx.AsyncBaseTransport
+    destinations: Destinations
+    _checked_until_s: dict[str, float] = field(factory=dict[str, float], init=False)
+
+    async def handle_async_request(self, request: httpx.Request) -> httpx.Response:
+        host = unquote(request.url.raw_host.decode())  # A proxy may undo the escapes.
+        is_checked = time.monotonic() < self._checked_until_s.get(host, 0)
+        if not is_checked and not self.destinations.allows_name(host):
+            self.destinations.check_for_proxy(host, await _addresses_of(host))
+            if len(self._checked_until_s) >= CHECKED_MAX:
+                self._checked_until_s.clear()
+            self._checked_until_s[host] = time.monotonic() + CHECKED_S
+        return await self.usual.handle_async_request(request)
+
+    async def aclose(self) -> None:
+        await self.usual.aclose()
+
+
+async def _addresses_of(host: str) -> list[str]:
+    """As far as this machine knows them."""
+    if address := evident_address(host):
+        return [address]
+    loop = asyncio.get_running_loop()
+    try:
+        async with asyncio.timeout(LOOKUP_S):
+            found = await loop.getaddrinfo(host, None, type=socket.SOCK_STREAM)
+    except OSError:  # That includes TimeoutError.
+        return []
+    return [str(address[0]) for *_, address in found]
 
 
 def _length_of(response: httpx.Response) -> int | None:

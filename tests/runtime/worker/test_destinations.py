@@ -43,3 +43,11 @@ def test_an_allowed_name_opens_no_other_name_and_the_refusal_hides_the_address()
 def test_a_value_that_would_not_mean_what_it_says_is_refused(text):
     with pytest.raises(OperatorError, match="--webhook-allow takes"):
         Destinations([text])
+
+
+@pytest.mark.parametrize("host", ["billing", "billing.", "billing.internal", "Printer.LOCAL."])
+def test_behind_a_proxy_a_private_name_is_refused_without_a_lookup(host):
+    Destinations().check_for_proxy("hooks.test", [])
+    Destinations(["10.0.5.0/24"]).check_for_proxy(host, ["10.0.5.1"])
+    with pytest.raises(PrivateAddressError, match="--webhook-allow"):
+        Destinations().check_for_proxy(host, [])

@@ -281,6 +281,7 @@ def test_a_proxys_answer_to_connect_is_no_result(answer, monkeypatch):
             monkeypatch.setenv("HTTPS_PROXY", f"http://{proxy.address}")
             return await send(Webhook("https://hooks.test/"))
 
+    resolve_to(monkeypatch, [])
     proxy = Mock(answer)
 
     assert isinstance(asyncio.run(main()), httpx.TransportError)
@@ -381,17 +382,42 @@ def test_the_allowed_addresses_of_one_lookup_are_tried_in_turn(monkeypatch):
     assert len(lookups) == 1
 
 
-@pytest.mark.parametrize(("scheme", "connections"), [("https", 1), ("http", 0)])
-def test_a_private_proxy_is_used_but_is_no_destination(scheme, connections, monkeypatch):
+@pytest.mark.parametrize("scheme", ["http", "https"])
+@pytest.mark.parametrize(
+    ("host", "answer", "allowed", "is_passed_on"),
+    [
+        *((host, None, [], False) for host in ("127.0.0.1", "[::1]", "2130706433", "0x7f.1")),
+        *((host, None, [], False) for host in ("localhost", "A.localhost.", "%6cocalhost.")),
+        ("127.0.0.1", None, ["127.0.0.1"], True),
+        ("localhost", None, ["127.0.0.1"], True),
+        ("hooks.test", ["127.0.0.1"], [], False),
+        ("hooks.test", ["127.0.0.1", "127.0.0.2"], ["127.0.0.1"], False),
+        ("hooks.test", ["127.0.0.1", "127.0.0.2"], ["127.0.0.0/8"], True),
+        ("hooks.test", ["127.0.0.1"], ["hooks.test"], True),
+        ("hooks.test", None, [], True),
+    ],
+)
+def test_a_host_is_checked_before_a_proxy_hears_of_it(
+    scheme, host, answer, allowed, is_passed_on, monkeypatch
+):
+    """The proxy forwards nothing. `answer` is the resolver's, and None if it knows no such name."""
+
+    def look_up(name, port, *_, **__):
+        addresses = [name] if name == "127.0.0.1" else answer
+        if addresses is None:
+            raise socket.gaierror
+        return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (each, port)) for each in addresses]
+
     async def main():
         async with proxy:
-            monkeypatch.setenv("HTTPS_PROXY", f"http://{proxy.address}")
-            return await send(Webhook(f"{scheme}://{proxy.address}/"), allowed=[])
+            monkeypatch.setenv("ALL_PROXY", f"http://{proxy.address}")
+            return await send(Webhook(f"{scheme}://{host}/"), allowed=allowed)
 
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
     proxy = Mock(REFUSED)
 
-    assert isinstance(asyncio.run(main()), httpx.ProxyError if connections else PrivateAddressError)
-    assert proxy.connections == connections
+    assert isinstance(asyncio.run(main()), PrivateAddressError) != is_passed_on
+    assert proxy.connections == is_passed_on
 
 
 @pytest.mark.parametrize(
