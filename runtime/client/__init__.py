@@ -27,6 +27,8 @@ positions.py            positions that know their cluster
 subscriptions.py        the events of a session's subscriptions
 codec.py                messages to requests, replies to messages
 default_marks.py        the arguments that a build may ignore if it lacks them
+carried_fields.py       the fields of a reply that this client's classes lack, and sends back
+record_notes.py         where a record keeps those
 callers.py              calls for a caller other than the session's
 log_ids.py              an App with the ids that a cluster has assigned
 pickling.py             how a client is passed to another process

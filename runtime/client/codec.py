@@ -15,6 +15,7 @@ from itertools import chain, islice
 from operator import attrgetter
 from typing import Any, ClassVar, Generic, NamedTuple, TypeAlias, TypeVar
 from uuid import UUID
+from weakref import WeakSet
 
 import msgspec
 from attrs import define, evolve, field, frozen
@@ -24,7 +25,6 @@ from ...actors.access.private_events import has_current_audience
 from ...actors.codec.integers import decoder
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.parser_limits import too_deep
-from ...actors.codec.subclasses import encode_request
 from ...actors.errors import Rejected, UnreadableVersion, UpcastFailed
 from ...actors.fields.annotations import prepare_annotations
 from ...actors.fields.text_keys import Key, TextKey, key_as_sent, text_key_of
@@ -46,6 +46,12 @@ from ...actors.replies.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
 from ..protocol import client_frames as frames
+from .carried_fields import (
+    encode_with_carried_fields,
+    keep_unknown_fields,
+    may_carry_fields,
+    on_new_carrier,
+)
 from .default_marks import default_entries, with_omissions_marked
 from .errors import (
     KeyOutOfRange,
@@ -198,22 +204,24 @@ class Route(NamedTuple):
 def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = "") -> None:
     """Let C encode the next calls like this one."""
     cls = encoded.message
-    may_lose_fields = "__record_types__" in vars(cls) and message_id(cls) != SYSTEM
+    holds_records = "__record_types__" in vars(cls) and message_id(cls) != SYSTEM
     if len(routes) >= ROUTES_MAX:
         routes.clear()
-    routes[cls] = Route(
+    route = routes[cls] = Route(
         key.__class__,
         encoded.message_id,
         encoded.version,
         encoded.key_type,
         _native_codec(cls),
-        encode_request if may_lose_fields else encode_body,
+        encode_with_carried_fields if holds_records else encode_body,
         _reply_readers(cls),
         evolve(encoded, key=b"", body=b""),
         _key_encoder(cls, key),
         name,
         default_entries(cls),
     )
+    if may_carry_fields(cls):  # Only now: another thread may have dropped the routes meanwhile.
+        routes[cls] = route._replace(codec=None, encode=encode_with_carried_fields)
 
 
 def _key_encoder(cls: type, key: Any) -> Callable[[Any], bytes] | None:
@@ -234,6 +242,9 @@ class Codec:
     """The ids of names, as far as the session has learned them (key_checks.py)."""
     routes_for_callers: dict[type, Route] = field(factory=dict[type, Route])
     """Like `routes`, for the calls that name a caller (callers.py)."""
+
+    def __attrs_post_init__(self) -> None:
+        _codecs.add(self)
 
     def request(self, key: Key, message: Command[Any], is_query: bool) -> Request:
         """Encode a message. Whatever is wrong with it is raised here, before it gets a number."""
@@ -256,6 +267,18 @@ class Codec:
         request.call = encoded
         add_route(self.routes, key, evolve(encoded, message_id=id, key_type=key_type))
         return request
+
+
+_codecs = WeakSet[Codec]()
+
+
+def _drop_all_routes() -> None:
+    for codec in _codecs.copy():
+        codec.routes.clear()
+        codec.routes_for_callers.clear()
+
+
+on_new_carrier.append(_drop_all_routes)
 
 
 def call(key: Key, message: Command[Any]) -> Call:
@@ -286,7 +309,7 @@ def _encoded_call(key: Key, message: Command[Any]) -> Call:
     if message_id(cls) is None:
         key_type = NAMED + message_names(cls)[0]
     encoded_key = encode_key(kind, key)
-    body = with_omissions_marked(message, encode_request(message))
+    body = with_omissions_marked(message, encode_with_carried_fields(message))
     return Call(id, encoded_key, body, cls, version, key_type)
 
 
@@ -356,8 +379,25 @@ def _native_codec(cls: type) -> _native.MessageCodec | None:
         return None
 
 
-def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
+def _keeping_decoder(cls: type) -> Callable[[bytes], Any]:
+    """Its records keep the fields that their classes lack. C decodes no body that has one."""
     decode: Any = decoder(_prepared(cls))
+    if message_id(cls) == SYSTEM or (is_boxed(cls) and "__record_types__" not in vars(cls)):
+        return decode
+    codec = _native_codec(cls)
+
+    def decoded(body: bytes) -> Any:
+        message = codec and codec.decode(body)
+        if message is None:
+            message = decode(body)
+            keep_unknown_fields(message, body)
+        return message
+
+    return decoded
+
+
+def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
+    decode = _keeping_decoder(cls)
     unwraps = is_boxed(cls)
 
     def decoded(body: bytes) -> Any:
@@ -372,7 +412,7 @@ def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
 def _decoder(cls: type) -> Callable[[int, bytes], Any]:
     """Decodes any version of the class, upcast to the current one."""
     versions = message_versions(cls)
-    decode: Any = decoder(_prepared(cls))
+    decode = _keeping_decoder(cls)
     unwraps = is_boxed(cls)
 
     def decoded(version: int, body: bytes) -> Any:

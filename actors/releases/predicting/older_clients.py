@@ -128,9 +128,9 @@ class _Walk:
                 yield f"{where} is no longer sent, so older clients {outcome}. {UPDATE_FIRST}"
         for name in (field["name"] for field in now["fields"] if field not in heirs.values()):
             self.resets[f"{owner}.{name}"] = (
-                f"{owner}.{name} is new, so an older client that reads {owner} and sends it back "
-                "resets that field. Update those clients before it holds values, or let commands "
-                "take only what changes."
+                f"{owner}.{name} is new, so an older page or HTTP client that reads {owner} and "
+                "sends it back may reset that field, as does a Python client before leftfold 0.12.0. "
+                "Update those clients before it holds values, or let commands take only what changes."
             )
 
     def _names(self, was: list[str], now: list[str], owner: str) -> Iterator[str]:
