@@ -31,6 +31,7 @@ idle.py          what it costs while no client uses it
 ring.py          messages between two processes
 
 Three replicas:
+secure.py        as deployed, with TLS: against the same without, and against PostgreSQL
 cluster.py       latency and throughput, against etcd and PySyncObj
 failover.py      a client's wait when the leader is killed or frozen
 far.py           distant zones and regions, against etcd

@@ -8,6 +8,7 @@ options_app.py   a transfer with each option
 millions_app.py  accounts with two indexes and a timer
 bank_client.py   calls through leftfold's clients   bank_app.py    the app that it calls
 plain_bank_app.py  the same app with plain methods
+turn_client.py   calls that app, or PostgreSQL, in short turns
 plain_ledger_app.py  the app that frames_load.py sends transfers to
 driver.py        applies commands to a state machine in this process
 everyday_app.py  the app of the benchmark of everyday handlers

@@ -10,4 +10,5 @@ slow_disk.py, .c    makes the syncs of servers take longer
 slow_network.py     delays and limits the traffic between servers
 distant_cluster.py  three replicas on such a network
 local_deployment.py the generated files and nginx, on loopback
+contenders.py       replicated banks that take turns, each with a client process
 """

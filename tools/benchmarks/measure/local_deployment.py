@@ -8,7 +8,7 @@ import shutil
 import socket
 import subprocess
 import sys
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, closing
 from http import HTTPStatus
 from http.client import HTTPConnection
@@ -68,17 +68,45 @@ class LocalDeployment:
         """The folder with the replicas' certificates and the tokens."""
         return self.project / "deploy/certificates"
 
-    def start_replicas(self, stack: ExitStack) -> list[Server]:
+    def omit_settings(self, prefix: str) -> None:
+        """Remove the replicas' settings whose names begin like this."""
+        for file in map(self._settings_of, self.hosts):
+            lines = file.read_text().splitlines(keepends=True)
+            file.write_text("".join(line for line in lines if not line.startswith(prefix)))
+
+    def start_replicas(self, stack: ExitStack, leftfold: Sequence[str] = LEFTFOLD) -> list[Server]:
         """Return once they and their web servers are ready."""
-        replicas: list[Server] = []
         for host in self.hosts:
-            file = self.project / "deploy" / host / "leftfold.toml"
+            file = self._settings_of(host)
             changes = self.ports | {'"::"': f'"{host}"', f"/var/lib/{NAME}": str(file.parent)}
             file.write_text(_replaced(file.read_text(), changes))
-            replicas.append(self.start(stack, host, [*LEFTFOLD, "run", "--config", str(file)]))
+        replicas = [self.start_replica(stack, host, leftfold) for host in self.hosts]
         for host, replica in zip(self.hosts, replicas, strict=True):
-            _wait_until_ready(replica, host, int(self.ports[HEALTH_PORT]))
+            self.wait_until_ready(replica, host)
         return replicas
+
+    def start_replica(self, stack: ExitStack, host: str, leftfold: Sequence[str]) -> Server:
+        """Start one of them again, with this `leftfold` command."""
+        return self.start(stack, host, [*leftfold, "run", "--config", str(self._settings_of(host))])
+
+    def wait_until_ready(self, replica: Server, host: str) -> None:
+        """Raises OperatorError if the replica does not become ready."""
+
+        async def probe() -> None:
+            self.probe(host, "/readyz")
+
+        uvloop.run(replica.once_ready(probe, OSError))
+
+    def probe(self, host: str, path: str) -> None:
+        """Raises OSError unless this health check of the replica passes."""
+        with closing(HTTPConnection(host, int(self.ports[HEALTH_PORT]))) as connection:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            if response.status != HTTPStatus.OK:
+                raise ConnectionError(response.read().decode())
+
+    def _settings_of(self, host: str) -> Path:
+        return self.project / "deploy" / host / "leftfold.toml"
 
     def start_nginx(self, stack: ExitStack, web_port: int) -> tuple[Server, str]:
         """A proxy for the servers that have this port on each host; also its URL."""
@@ -112,17 +140,6 @@ def wait_for_port(running: Server, host: str, port: int) -> None:
         socket.create_connection((host, port)).close()
 
     uvloop.run(running.once_ready(connect, OSError))
-
-
-def _wait_until_ready(replica: Server, host: str, health_port: int) -> None:
-    async def probe() -> None:
-        with closing(HTTPConnection(host, health_port)) as connection:
-            connection.request("GET", "/readyz")
-            response = connection.getresponse()
-            if response.status != HTTPStatus.OK:
-                raise ConnectionError(response.read().decode())
-
-    uvloop.run(replica.once_ready(probe, OSError))
 
 
 def _leftfold(project: Path, *arguments: str) -> None:

@@ -1,6 +1,7 @@
 """The systems that leftfold is compared with, and the code that starts them.
 
 postgresql_bank.py                the bank; bank_interface.py is its API
+postgresql_standbys.py            the same with TLS and two synchronous standbys
 postgresql_warehouse.py           runs postgresql_warehouse.sql; warehouse_interface.py is its API
 postgresql_tpcc.py                TPC-C's transactions, on the tables of postgresql_tpcc.sql
 etcd.py  pysyncobj.py             three nodes each

@@ -14,17 +14,19 @@ import signal
 import subprocess
 import sys
 import tempfile
-from collections.abc import AsyncGenerator, Awaitable, Callable
-from contextlib import AsyncExitStack, asynccontextmanager
+from collections.abc import AsyncGenerator, Awaitable, Callable, Generator
+from contextlib import AbstractContextManager, AsyncExitStack, asynccontextmanager, contextmanager
 from importlib import import_module
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
+
+from attrs import field, frozen
 
 from ....runtime.errors import OperatorError
 from ...replicas.local_cluster import free_ports
 from ..load.bank_client import CENT, OPENING_CENTS
-from .bank_interface import Bank, server
+from .bank_interface import Bank, Server, server
 
 CONNECTIONS = 16
 SCHEMA = """
@@ -64,51 +66,83 @@ def missing() -> str | None:
     return None if find_spec("psycopg") else "pip install 'psycopg[binary]'"
 
 
+@frozen
+class Installation:
+    """Runs PostgreSQL's programs in a directory, as a user that they accept."""
+
+    scratch: Path
+    user: int = field(factory=lambda: os.geteuid() or pwd.getpwnam("nobody").pw_uid)
+
+    @classmethod
+    @contextmanager
+    def temporary(cls, directory: Path | None) -> Generator[Self]:
+        """In a new directory within this one."""
+        with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
+            installation = cls(Path(scratch))
+            os.chown(scratch, installation.user, -1)
+            yield installation
+
+    async def run(self, program: str, *arguments: str) -> None:
+        """Raises OperatorError if it fails."""
+        command = self._command(program, *arguments)
+        done = await asyncio.to_thread(
+            subprocess.run, command, cwd=self.scratch, capture_output=True, text=True
+        )
+        if done.returncode:
+            raise OperatorError(f"PostgreSQL cannot use {self.scratch}: {done.stderr.strip()}")
+
+    async def create(self, name: str, *options: str) -> None:
+        """Make a data directory."""
+        await self.run("initdb", name, "--username=bank", "--no-locale", "-N", "-EUTF8", *options)
+
+    def serve(self, name: str, port: int, *settings: str) -> AbstractContextManager[Server]:
+        """Run a server on a data directory."""
+        options = ["-h127.0.0.1", f"-p{port}", "-k", "", *(f"-c{each}" for each in settings)]
+        command = self._command("postgres", f"-D{name}", *options)
+        return server(command, self.scratch / f"{name}.log", signal.SIGQUIT)
+
+    def _command(self, program: str, *arguments: str) -> list[str]:
+        initdb = _initdb()
+        assert initdb is not None
+        as_user = [sys.executable, "-P", "-c", START_AS_USER, str(os.getpid()), str(self.user)]
+        # Its clients look for certificates in the home directory, and fail if they may not.
+        at_home = ["/usr/bin/env", f"HOME={self.scratch}"]
+        return [*as_user, *at_home, str(initdb.with_name(program)), *arguments]
+
+
+async def connect_once_ready(postgres: Server, url: str) -> Any:
+    """A connection to a server that is starting."""
+    psycopg = import_module("psycopg")
+    return await postgres.once_ready(
+        lambda: psycopg.AsyncConnection.connect(url, autocommit=True), psycopg.OperationalError
+    )
+
+
 @asynccontextmanager
 async def empty_database(directory: Path | None) -> AsyncGenerator[tuple[str, Any]]:
     """A new server. Yields its URL and a connection."""
-    psycopg, initdb = import_module("psycopg"), _initdb()
-    assert initdb is not None
-    user = os.geteuid() or pwd.getpwnam("nobody").pw_uid  # It refuses to run as root.
-    as_user = [sys.executable, "-P", "-c", START_AS_USER, str(os.getpid()), str(user)]
-    with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
-        os.chown(scratch, user, -1)
-        create = [str(initdb), "data", "--username=bank", "--auth=trust", "--no-locale", "-N"]
-        created = await asyncio.to_thread(
-            subprocess.run,
-            [*as_user, *create, "-EUTF8"],
-            cwd=scratch,
-            capture_output=True,
-            text=True,
-        )
-        if created.returncode:
-            raise OperatorError(f"PostgreSQL cannot use {scratch}: {created.stderr.strip()}")
+    with Installation.temporary(directory) as installation:
+        await installation.create("data", "--auth=trust")
         (port,) = free_ports("127.0.0.1", 1)
         url = f"postgresql://bank@127.0.0.1:{port}/postgres"
-        command = [
-            str(initdb.with_name("postgres")),
-            "-Ddata",
-            "-h127.0.0.1",
-            f"-p{port}",
-            "-k",
-            "",
-        ]
-        with server([*as_user, *command], Path(scratch, "log"), signal.SIGQUIT) as postgres:
-            async with await postgres.once_ready(
-                lambda: psycopg.AsyncConnection.connect(url, autocommit=True),
-                psycopg.OperationalError,
-            ) as connection:
+        with installation.serve("data", port) as postgres:
+            async with await connect_once_ready(postgres, url) as connection:
                 yield url, connection
+
+
+async def open_accounts(connection: Any, names: list[str]) -> None:
+    """Create the bank in an empty database."""
+    await connection.execute(SCHEMA)
+    opening = "INSERT INTO accounts SELECT unnest(%s::text[]), %s"
+    await connection.execute(opening, (names, OPENING_CENTS * CENT))
+    await connection.execute("VACUUM ANALYZE accounts")
 
 
 @asynccontextmanager
 async def database(names: list[str], directory: Path | None) -> AsyncGenerator[tuple[str, Any]]:
     """A new server with these accounts. Yields its URL and a connection."""
     async with empty_database(directory) as (url, connection):
-        await connection.execute(SCHEMA)
-        opening = "INSERT INTO accounts SELECT unnest(%s::text[]), %s"
-        await connection.execute(opening, (names, OPENING_CENTS * CENT))
-        await connection.execute("VACUUM ANALYZE accounts")
+        await open_accounts(connection, names)
         yield url, connection
 
 
@@ -119,15 +153,17 @@ async def total_of(connection: Any) -> int:
 
 
 @asynccontextmanager
-async def pool(url: str) -> AsyncGenerator[Callable[[str, tuple[object, ...]], Awaitable[Any]]]:
+async def pool(
+    url: str, connections: int = CONNECTIONS
+) -> AsyncGenerator[Callable[[str, tuple[object, ...]], Awaitable[Any]]]:
     """Yields a function that runs a prepared statement on the next free connection."""
     connect = import_module("psycopg").AsyncConnection.connect
     async with AsyncExitStack() as stack:
         idle = [
             await stack.enter_async_context(await connect(url, autocommit=True))
-            for _ in range(CONNECTIONS)
+            for _ in range(connections)
         ]
-        available = asyncio.Semaphore(CONNECTIONS)
+        available = asyncio.Semaphore(connections)
 
         async def execute(statement: str, parameters: tuple[object, ...]) -> Any:
             async with available:

@@ -1,0 +1,163 @@
+"""The systems of the benchmark `secure`. Each has its own servers and its own client process
+(load/turn_client.py), which is idle between its turns."""
+
+import asyncio
+import json
+import subprocess
+import sys
+import time
+from contextlib import AsyncExitStack, ExitStack, suppress
+from pathlib import Path
+from typing import Any, Self
+
+from attrs import define
+
+from ....runtime.errors import OperatorError
+from ...replicas.child_process import tied_to_parent
+from ..load import plain_bank_app, turn_client
+from ..load.bank_client import Results, account_names
+from ..rivals.bank_interface import Server
+from ..rivals.postgresql_standbys import replicated_database
+from .cpu_time import process_tree, tree_cpu_ns
+from .local_deployment import CLIENT_PORT, LocalDeployment
+
+REPLICAS = 3
+RAMP_S = 0.02
+"""Before each turn, so that the servers are awake."""
+POLL_S = 0.3
+IDLE_BYTES_MAX = 100_000
+SETTLE_S_MAX = 10
+
+
+@define(eq=False)
+class Contender:
+    """Servers, and the process that calls them."""
+
+    servers: list[Server]
+    client: subprocess.Popen[str]
+
+    def turn(self, calls: str, tasks: int, seconds: float) -> Results:
+        """The rate, the latencies, and the CPU time of a call in the client and in the servers."""
+        self._order(calls, tasks, min(RAMP_S, seconds))
+        before_ns = self._cpu_ns()
+        results = self._order(calls, tasks, seconds)
+        return results | {"servers_us": (self._cpu_ns() - before_ns) / results["calls"] / 1e3}
+
+    def wait_until_disk_is_idle(self) -> None:
+        """A new journal fills its files with zeros meanwhile, which would slow the others' syncs."""
+        end_s = time.monotonic() + SETTLE_S_MAX
+        while time.monotonic() < end_s:
+            before_bytes = self._written_bytes()
+            time.sleep(POLL_S)
+            if self._written_bytes() - before_bytes < IDLE_BYTES_MAX:
+                return
+
+    def _order(self, *order: object) -> Any:
+        print(json.dumps(order), file=self.client.stdin, flush=True)
+        return _answer_of(self.client)
+
+    def _cpu_ns(self) -> int:
+        return sum(tree_cpu_ns(server.process.pid) for server in self.servers)
+
+    def _written_bytes(self) -> int:
+        total = 0
+        for pid in (pid for server in self.servers for pid in process_tree(server.process.pid)):
+            with suppress(OSError):
+                lines = Path(f"/proc/{pid}/io").read_text().splitlines()
+                total += int(dict(line.split(": ") for line in lines)["write_bytes"])
+        return total
+
+
+@define(eq=False)
+class Cluster(Contender):
+    """Three replicas as `leftfold deploy systemd` sets them up, but without backups."""
+
+    deployment: LocalDeployment
+    stack: ExitStack
+    leftfold: list[str]
+
+    @classmethod
+    def start(
+        cls, stack: ExitStack, project: Path, accounts: int, *, has_tls: bool, release: Path | None
+    ) -> Self:
+        """`release` is a directory with another leftfold. Raises OperatorError."""
+        project.mkdir()
+        Path(plain_bank_app.__file__).copy(project / "bank.py")
+        deployment = LocalDeployment.write(project, "bank:app", REPLICAS)
+        deployment.omit_settings("backup")
+        options = {"token": (deployment.certificates / "gateway.token").read_text().strip()}
+        if has_tls:
+            options["authority"] = str(deployment.certificates / "ca.pem")
+        else:
+            deployment.omit_settings("tls-")
+        python = _python(release)
+        leftfold = [*python, "-m", "leftfold.tools"]
+        replicas = deployment.start_replicas(stack, leftfold)
+        addresses = [f"{host}:{deployment.ports[CLIENT_PORT]}" for host in deployment.hosts]
+        target = {"accounts": accounts, "addresses": addresses, "options": options}
+        client = _start_client(stack, python, project, target)
+        return cls(replicas, client, deployment, stack, leftfold)
+
+    def wait_ms_after_kill(self) -> float:
+        """Kill the leader, and return how long a command then takes. The replica is restarted."""
+        leader = self._find_leader()
+        pids = [*process_tree(self.servers[leader].process.pid)]
+        wait_ms = self._order("wait_ms_after_kill", pids)
+        self.servers[leader].process.wait()
+        host = self.deployment.hosts[leader]
+        self.servers[leader] = self.deployment.start_replica(self.stack, host, self.leftfold)
+        self.deployment.wait_until_ready(self.servers[leader], host)
+        self.wait_until_disk_is_idle()
+        return wait_ms
+
+    def _find_leader(self) -> int:
+        async def find() -> int:
+            for index, host in enumerate(self.deployment.hosts):
+                with suppress(OSError):
+                    self.deployment.probe(host, "/leader")
+                    return index
+            raise ConnectionError("no replica leads")
+
+        return asyncio.run(self.servers[0].once_ready(find, ConnectionError))
+
+
+def start_postgresql(
+    stack: ExitStack,
+    cluster: Cluster,
+    accounts: int,
+    pools: tuple[int, ...],
+    directory: Path | None,
+) -> list[Contender]:
+    """One primary with the cluster's certificate, and a client for each size of the pool."""
+    runner, servers_stack = stack.enter_context(asyncio.Runner()), AsyncExitStack()
+    stack.callback(lambda: runner.run(servers_stack.aclose()))
+    deployment = cluster.deployment
+    database = replicated_database(account_names(accounts), deployment.certificates, directory)
+    url, servers = runner.run(servers_stack.enter_async_context(database))
+    targets = ({"accounts": accounts, "url": url, "connections": pool} for pool in pools)
+    clients = (_start_client(stack, _python(None), deployment.project, each) for each in targets)
+    return [Contender(servers, client) for client in clients]
+
+
+def _python(release: Path | None) -> list[str]:
+    environment = [] if release is None else ["/usr/bin/env", f"PYTHONPATH={release.absolute()}"]
+    return [*environment, sys.executable, "-P"]
+
+
+def _start_client(
+    stack: ExitStack, python: list[str], project: Path, target: dict[str, Any]
+) -> subprocess.Popen[str]:
+    command = tied_to_parent([*python, turn_client.__file__, json.dumps(target)])
+    pipe = subprocess.PIPE
+    client = subprocess.Popen(command, cwd=project, stdin=pipe, stdout=pipe, text=True)
+    stack.enter_context(client)
+    stack.callback(client.kill)
+    _answer_of(client)
+    return client
+
+
+def _answer_of(client: subprocess.Popen[str]) -> Any:
+    assert client.stdout is not None
+    if line := client.stdout.readline():
+        return json.loads(line)
+    raise OperatorError("A client process has failed; its error is above.")
