@@ -359,8 +359,12 @@ class ClusterClient:
 
     def _rejected(self, link: Link, refusal: frames.Refused) -> Departure | None:
         """The departure that this rejection calls for, or None to retry after a pause."""
-        several = self._addresses.several
-        decision = on_rejection(refusal, has_alternatives=several, retries=link.retries)
+        decision = on_rejection(
+            refusal,
+            has_alternatives=self._addresses.several,
+            retries=link.retries,
+            is_at_successor=self._addresses.is_at_successor,
+        )
         if not isinstance(decision, Retry):
             return decision
         self._note_outage(time.monotonic(), lambda: why(refusal))

@@ -4,6 +4,8 @@ The asyncio client, the blocking client and the web server all follow this one r
 perform the I/O for it:
 
     not the leader          go to the leader that it names, or else to the next address
+    the same, at the        retry after a pause, at most ELECTION_RETRIES_MAX times, while it names
+    expected successor      no leader: it is probably being elected
     draining                go to the next address
     not ready, disk full    retry after a pause; after RETRIES_MAX retries, go to the next address
     memory full, overload   stay, since no other replica would do better
@@ -27,6 +29,8 @@ from .reconnect import Addresses
 
 RETRIES_MAX = 3
 """How often a replica that is not ready is retried before the client tries another one."""
+ELECTION_RETRIES_MAX = 8
+"""With their pauses, these last about 0.15 s and eight round trips, which outlasts most elections."""
 
 FORBIDDEN = 17
 """The code of ERROR for a subscription that the token's role does not permit."""
@@ -91,12 +95,15 @@ NO_GREETING = TryNext("no answer in time", timed_out=True)
 
 
 def on_rejection(
-    frame: frames.Refused, *, has_alternatives: bool, retries: int
+    frame: frames.Refused, *, has_alternatives: bool, retries: int, is_at_successor: bool = False
 ) -> Redirect | TryNext | Retry:
     """Decide where to send a request that the replica did not accept.
 
     `retries` is the number of retries on this connection since the replica last answered.
     """
+    is_electing = is_at_successor and frame.reason == NOT_LEADER and not frame.hint
+    if is_electing and retries < ELECTION_RETRIES_MAX:
+        return Retry()
     if frame.reason == NOT_LEADER and (has_alternatives or frame.hint):
         return Redirect(why(frame), frame.hint)
     if frame.reason in (MEMORY_FULL, ANSWERS_UNREAD, OVERLOADED):

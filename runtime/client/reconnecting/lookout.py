@@ -25,7 +25,7 @@ from attrs import define, field
 from ...protocol import client_frames as frames
 from ...replica.host_address import address_text
 from ..transport.greeting import Greeting, Trust
-from .failover import Departure, Redirect, TryNext, depart, with_remedy
+from .failover import Closed, Departure, Redirect, TryNext, depart, with_remedy
 from .liveness import Liveness
 from .reconnect import Address, Addresses
 
@@ -192,10 +192,12 @@ class Lookout:
 
     def depart(self, departure: Departure, now_s: float) -> None:
         """The connection has ended, or could not be made."""
-        self.roster, self.is_scouting = None, False
+        roster, self.roster, self.is_scouting = self.roster, None, False
         self._end_second()
         advised = with_remedy(departure, has_token=self._has_token, may_need_tls=self._may_need_tls)
         depart(self.addresses, advised, now_s)
+        if isinstance(departure, Closed) and roster and roster.leader == self._replica_id:
+            self._expect_successor(roster)
         if isinstance(departure, TryNext):
             self._send_scouts(self.addresses.spare, now_s)
 
@@ -205,6 +207,10 @@ class Lookout:
             scout.end()
         self._scouts = {}
         self._end_second()
+
+    def _expect_successor(self, roster: frames.Roster) -> None:
+        if followers := roster.members.keys() - {roster.leader}:
+            self.addresses.expect_successor(min(followers))
 
     def _end_second(self) -> None:
         if self._second is not None:

@@ -9,6 +9,10 @@ that counts as an attempt, so a cycle of hints is as slow as any other failure. 
 timed out is avoided for a while, even if a replica names it. One that belongs to another
 cluster, or speaks another version, is never tried again.
 
+When the leader's connection closes, the others campaign in the order of their ids. So the client
+goes to the first of them, its expected *successor*, and waits there. It then connects, and makes its
+TLS handshake, once and during the election.
+
 The addresses in a replica's roster may be unreachable from here, as behind NAT. So they are only
 *spare*, and join the known ones once a scout has been greeted there (lookout.py). The address of a
 member that has left becomes spare if the client was given it, and is otherwise forgotten.
@@ -72,6 +76,7 @@ class Addresses:
     current: Address | None = field(default=None, init=False)
     _at: int = field(default=0, init=False)
     _hinted: Address | None = field(default=None, init=False)
+    _successor: Address | None = field(default=None, init=False)
     _attempts: int = field(default=0, init=False)
     _pause_s: float = field(default=PAUSE_S[0], init=False)
     _cold: dict[Address, _Cold] = field(factory=dict[Address, _Cold], init=False)
@@ -112,6 +117,16 @@ class Addresses:
         return len(self.known) > 1
 
     @property
+    def is_at_successor(self) -> bool:
+        """Whether the current replica is expected to replace a lost leader, and has not served yet."""
+        return self._successor is not None and self.current == self._successor
+
+    def expect_successor(self, id: int) -> None:
+        """The leader's connection has closed: try this member next, if it can be reached."""
+        if (address := self.address_of(id)) in self.known:
+            self._hinted = self._successor = address
+
+    @property
     def none_left(self) -> bool:
         """Every address was banned."""
         return not self.known
@@ -143,6 +158,7 @@ class Addresses:
         address = self.current
         assert address is not None
         self._attempts, self._pause_s, self._is_last_round = 0, PAUSE_S[0], False
+        self._successor = None
         self.confirm(address)
         if address in self.known:
             self._at = self.known.index(address)
@@ -274,6 +290,7 @@ class Addresses:
         return min(order, key=lambda address: self._cold[address].until_s)
 
     def _advance(self, address: Address) -> None:
+        self._successor = None
         if address in self.known:
             self._at = (self.known.index(address) + 1) % len(self.known)
 

@@ -292,7 +292,10 @@ class ClusterLink:
         (refused,) = frames.Decoder().receive(frame)
         assert isinstance(refused, frames.Refused)
         decision = failover.on_rejection(
-            refused, has_alternatives=self.addresses.several, retries=connection.retries
+            refused,
+            has_alternatives=self.addresses.several,
+            retries=connection.retries,
+            is_at_successor=self.addresses.is_at_successor,
         )
         if not isinstance(decision, failover.Retry):
             connection.leave(decision)

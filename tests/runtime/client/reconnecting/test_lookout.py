@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from attrs import evolve
-from harnesses.scripted_replicas import ScriptedCluster
+from harnesses.scripted_replicas import NOT_LEADER, ScriptedCluster
 from harnesses.socketless_connections import CLUSTER, WELCOME, SocketlessConnections, ping, run_of
 from processes.cluster_load import cells
 from services.certificates import Authority
@@ -18,6 +18,7 @@ from leftfold import BlockingClient, WrongCluster
 from leftfold.actors.ledger import Deposit, app
 from leftfold.runtime._native import lib
 from leftfold.runtime.client.reconnecting.asyncio_lookout import Watcher
+from leftfold.runtime.client.reconnecting.failover import ELECTION_RETRIES_MAX
 from leftfold.runtime.client.reconnecting.lookout import Scout
 from leftfold.runtime.client.reconnecting.reconnect import Addresses
 from leftfold.runtime.client.transport.blocking_socket import ScoutThreads
@@ -219,3 +220,43 @@ def test_another_cluster_at_a_given_address_voids_what_was_learned():
     addresses.confirm(("bank-3", 7700))
     addresses.greeted(("a", 1), frames.Welcome(1, OTHER_CLUSTER, 0, 0, 1))
     assert (addresses.known, addresses.spare) == ([("a", 1)], [])
+
+
+def lose_leader(cluster, leader):
+    cluster.leader = None
+    cluster.close(cluster.replicas.index(leader))
+
+
+def test_after_a_leaders_death_a_client_connects_once_and_waits_for_the_election():
+    with ScriptedCluster(app, 3) as cluster, ThreadPoolExecutor() as pool:
+        first, second, third = cluster.replicas
+        cluster.elect(second, 1, election_ms=600_000)
+        with BlockingClient.connect(
+            [second.text, third.text, first.text], patience_s=NEVER_S
+        ) as client:
+            deposit(client)
+
+            def win_at_third_refusal(slot):
+                if len(first.asked) == 3:
+                    cluster.leader = first
+                return [slot]
+
+            first.rewrite = win_at_third_refusal
+            lose_leader(cluster, second)
+
+            assert pool.submit(deposit, client).result(30) == 2
+        assert (first.accepted, third.accepted) == (1, 0)
+
+
+def test_a_client_leaves_an_expected_successor_that_finds_no_leader():
+    with ScriptedCluster(app, 3) as cluster:
+        first, second, third = cluster.replicas
+        cluster.elect(first, 1, election_ms=600_000)
+        with BlockingClient.connect(cluster.text, patience_s=NEVER_S) as client:
+            deposit(client)
+            second.refuses = (NOT_LEADER, "")
+            lose_leader(cluster, first)
+            cluster.leader = third
+
+            assert deposit(client) == 2
+        assert len(second.asked) == 1 + ELECTION_RETRIES_MAX
