@@ -100,7 +100,6 @@ struct accepted_client {
 struct gateway_report {
     /* The current state. */
     uint64_t listening;          /* bit i: clients of protocol i may be waiting to be accepted */
-    uint64_t doorbell;           /* the doorbell's descriptor is readable */
     uint64_t python_sockets;     /* the epoll of python_sockets.py is readable */
     uint64_t links;              /* bit i: WATCH_LINK + i is readable */
     uint64_t ready;              /* connections with something to receive, or a handshake to advance */
@@ -188,8 +187,8 @@ enum watched_descriptor {
     WATCH_PYTHON_SOCKETS = 9,
     WATCH_LINK = 16      /* plus the link's position in struct loop, up to 63 */
 };
-/* Watch a descriptor; gateway_report tells when it is readable. Listeners are edge-triggered, the
- * others level-triggered. Returns 0 or -errno. */
+/* Watch a descriptor; gateway_report tells when it is readable. Listeners and the doorbell are
+ * edge-triggered, the others level-triggered. Returns 0 or -errno. */
 int gateway_watch(struct gateway *gateway, int fd, int tag);
 int gateway_unwatch(struct gateway *gateway, int fd);
 /* Sleep until a descriptor is ready, for at most `timeout_ms`; -1: without limit. Returns the

@@ -52,7 +52,8 @@ static int64_t wait_for_work(struct gateway *gateway, struct loop *loop)
             return LOOP_BROKEN;
     }
     int seen = gateway_wait(gateway, armed ? sleep_ms(loop) : 0);
-    if (armed && calls->disarm(loop->doorbell, gateway->report.doorbell != 0) < 0)
+    /* Each ring of the doorbell is an edge, so its eventfd never needs to be read. */
+    if (armed && calls->disarm(loop->doorbell, 0) < 0)
         return LOOP_BROKEN;
     if (seen < 0)
         return seen == -EINTR ? LOOP_INTERRUPTED : seen;

@@ -34,7 +34,7 @@ static int epoll_of(struct gateway *gateway)
 int gateway_watch(struct gateway *gateway, int fd, int tag)
 {
     struct epoll_event event = {.events = EPOLLIN, .data.u64 = SPECIAL | (uint64_t)tag};
-    if (tag < WATCH_LISTENER + PROTOCOLS_MAX)
+    if (tag < WATCH_LISTENER + PROTOCOLS_MAX || tag == WATCH_DOORBELL)
         event.events |= EPOLLET;
     if (epoll_of(gateway) < 0 || epoll_ctl(gateway->epoll, EPOLL_CTL_ADD, fd, &event) != 0)
         return -errno;
@@ -113,7 +113,7 @@ int gateway_wait(struct gateway *gateway, int timeout_ms)
 {
     struct epoll_event events[EVENTS];
     int count = epoll_wait(gateway->epoll, events, EVENTS, timeout_ms);
-    gateway->report.doorbell = gateway->report.python_sockets = gateway->report.links = 0;
+    gateway->report.python_sockets = gateway->report.links = 0;
     if (count < 0)
         return -errno;
     for (int i = 0; i < count; i++) {
@@ -123,11 +123,9 @@ int gateway_wait(struct gateway *gateway, int timeout_ms)
             note_edges(gateway, name, events[i].events);
         else if (watched < WATCH_LISTENER + PROTOCOLS_MAX)
             gateway->report.listening |= UINT64_C(1) << (watched - WATCH_LISTENER);
-        else if (watched == WATCH_DOORBELL)
-            gateway->report.doorbell = 1;
         else if (watched == WATCH_PYTHON_SOCKETS)
             gateway->report.python_sockets = 1;
-        else
+        else if (watched >= WATCH_LINK)
             gateway->report.links |= UINT64_C(1) << (watched - WATCH_LINK);
     }
     return count;

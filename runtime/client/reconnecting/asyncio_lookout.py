@@ -10,7 +10,8 @@ from attrs import define, field
 
 from ...replica.host_address import is_numeric
 from ..codec import ATTEMPT_S
-from ..transport.asyncio_connection import set_done
+from ..transport.asyncio_connection import Connection, set_done
+from ..transport.asyncio_tls import Encryption
 from ..transport.host_names import look_up
 from .failover import CLOSED, Departure, on_exception
 from .liveness import SILENCE_S
@@ -77,11 +78,14 @@ class Watcher:
             lookup = look_up(address)
             await asyncio.wrap_future(lookup.done)
             hosts = lookup.take()
-        expected = None if self.tls is None else name
+        tls = self.tls
+        if tls is not None and isinstance(protocol, Connection):
+            protocol.encryption, tls = Encryption(tls, name), None
+        expected = None if tls is None else name
         for host in hosts:
             try:
                 await asyncio.get_running_loop().create_connection(
-                    lambda: protocol, host, port, ssl=self.tls, server_hostname=expected
+                    lambda: protocol, host, port, ssl=tls, server_hostname=expected
                 )
                 return
             except ssl.SSLError:

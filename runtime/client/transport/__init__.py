@@ -1,6 +1,7 @@
 """How the clients open, use and wait on their sockets.
 
 asyncio_connection.py  one connection of `Client`
+asyncio_tls.py         its TLS
 asyncio_batch.py       `ask_many` of `Client`
 asyncio_events.py      `subscribe` of `Client`
 deadlines.py           the deadlines of its calls, on one timer

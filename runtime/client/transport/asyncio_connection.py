@@ -3,11 +3,13 @@ ended. asyncio_client.py decides what is sent and where to connect next."""
 
 import asyncio
 import contextlib
+import ssl
 from typing import cast
 
 from ...protocol import client_frames as frames
 from ..cluster_client import Link
-from ..reconnecting.failover import Departure, on_exception
+from ..reconnecting.failover import CLOSED, Departure, on_exception
+from .asyncio_tls import Encryption
 lazy from ..asyncio_client import Client
 
 
@@ -18,6 +20,8 @@ class Connection(asyncio.BufferedProtocol):
         self.client = client
         self.link = Link()
         self.transport: asyncio.Transport | None = None
+        self.encryption: Encryption | None = None
+        """Set this before connecting."""
         self._is_paused = False
         self.loop = asyncio.get_running_loop()
         self.lost: asyncio.Future[None] = self.loop.create_future()
@@ -32,12 +36,14 @@ class Connection(asyncio.BufferedProtocol):
 
     @property
     def _is_open(self) -> bool:
+        if self.encryption is not None and not self.encryption.is_open:
+            return False
         return self.transport is not None and not self.transport.is_closing()
 
     def write(self, data: bytes) -> None:
         """Drop the data if the connection is closing: uvloop would raise."""
         if self.transport is not None and self._is_open:
-            self.transport.write(data)
+            self.transport.write(data if self.encryption is None else self.encryption.encrypt(data))
 
     def ping(self) -> None:
         """Ask for a sign of life, unless earlier output is still waiting."""
@@ -47,12 +53,50 @@ class Connection(asyncio.BufferedProtocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         # Other event loops, such as uvloop's, have transports that do not inherit from asyncio's.
         self.transport = cast(asyncio.Transport, transport)
+        if self.encryption is None:
+            self._greet()
+        else:
+            self._shake_hands(self.encryption)
+
+    def _greet(self) -> None:
         self.write(self.client._greet(self.link))  # pyright: ignore[reportPrivateUsage]
 
+    def _shake_hands(self, encryption: Encryption) -> None:
+        assert self.transport is not None
+        try:
+            encryption.shake_hands()
+        except ssl.SSLError as error:
+            self.departure = self.departure or on_exception(error)
+        if not self.transport.is_closing():
+            self.transport.write(encryption.take_output())
+        if self.departure is not None:
+            self.close()
+        elif encryption.is_open:
+            self._greet()
+
     def get_buffer(self, sizehint: int) -> memoryview:
-        return self.link.buffer
+        return self.link.buffer if self.encryption is None else self.encryption.buffer
 
     def buffer_updated(self, nbytes: int) -> None:
+        encryption = self.encryption
+        if encryption is None:
+            self._pass_on(nbytes)
+            return
+        encryption.receive(nbytes)
+        if not encryption.is_open:
+            self._shake_hands(encryption)
+        while encryption.has_input and self._is_open:
+            try:
+                count = encryption.decrypt(self.link.buffer)
+            except ssl.SSLError as error:
+                self.leave(on_exception(error))
+                return
+            if count:
+                self._pass_on(count)
+            elif count == 0:
+                self.leave(CLOSED)
+
+    def _pass_on(self, nbytes: int) -> None:
         self.client._received(self, nbytes)  # pyright: ignore[reportPrivateUsage]
         if self.link.unsent:
             self.write(self.link.unsent)
