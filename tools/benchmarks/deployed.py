@@ -109,7 +109,9 @@ def _start_starlette(stack: ExitStack, deployment: LocalDeployment, port: int) -
 
 def start_fronts(stack: ExitStack, project: Path, machines: int) -> dict[str, Front]:
     """Deploy a project, and Starlette beside it if that is installed."""
-    deployment = LocalDeployment.write(project, "tally:app", machines, "--site", SITE)
+    deployment = LocalDeployment.write(
+        project, "tally:app", machines, "--site", SITE, "--backup=beside-data"
+    )
     replicas = deployment.start_replicas(stack)
     nginx, url = deployment.start_nginx(stack, int(deployment.ports[WEB_PORT]))
     fronts = {LEFTFOLD: Front(url, [nginx, *replicas])}

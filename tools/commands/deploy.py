@@ -52,6 +52,7 @@ LOCAL_BACKUPS = {
     "compose": "on the machine that they protect",
     "kubernetes": "on the volumes that they protect",
 }
+BESIDE_DATA = "beside-data"
 NO_MEMBERS = '# The acceptors reload this file when it changes.\n# [BANK]\n# password = "..."'
 NEXT_STEPS = {
     "systemd": "On each machine: its folder becomes /etc/{name}, owned by the user {name}; the "
@@ -108,8 +109,8 @@ def deploy(
         With systemd: the name or IP address of a machine. Repeat it for each machine. Default:
         NAME-1 to NAME-3.
     backup
-        Where backups go: s3://BUCKET/PREFIX, or a directory (systemd only). Default: the setting
-        `backup`, or else next to the data.
+        Where backups go: s3://BUCKET/PREFIX, a directory (systemd only), or `beside-data`, where
+        they are lost with it. Default: the setting `backup`, if the replicas can reach that.
     image
         With Kubernetes: the image that you build from the Containerfile. Default: NAME:1.
     namespace
@@ -180,7 +181,7 @@ def deploy(
         app,
         name,
         hosts,
-        backup,
+        "" if backup == BESIDE_DATA else backup,
         services,
         shared,
         app_settings=file.table("app"),
@@ -192,8 +193,6 @@ def deploy(
         _refuse_broken_app(app)
     left_out = _left_out(settings, deployment)
     warnings = [*_warnings_about(app), *_warnings_about_proxy(deployment, platform, proxy)]
-    if not backup:
-        warnings.append(_warning_about_local_backups(platform))
     if platform != "systemd":
         deployment = _in_containers(deployment, spare_hosts=names[INITIAL_REPLICAS:])
         warnings += filter(None, [obstacle_to_installing()])
@@ -203,6 +202,8 @@ def deploy(
         )
         deployment = evolve(deployment, worker=found)
     files = _files(deployment, platform, to or Path("."), options)
+    if not backup:
+        raise _where_backups_go(platform)
     if to is not None:
         _write(to, files, deployment, platform)
     if json:
@@ -290,10 +291,11 @@ def _warnings_about_proxy(
         )
 
 
-def _warning_about_local_backups(platform: str) -> str:
-    return (
-        f"Backups will stay {LOCAL_BACKUPS[platform]}, and be lost with the data. Pass "
-        "--backup s3://BUCKET/PREFIX, or change `backup` in the new leftfold.toml."
+def _where_backups_go(platform: str) -> OperatorError:
+    folder = ", or a network folder that all machines mount" if platform == "systemd" else ""
+    return OperatorError(
+        f"Say where the backups go: pass --backup s3://BUCKET/PREFIX{folder}. To keep them "
+        f"{LOCAL_BACKUPS[platform]}, where they are lost with the data, pass --backup {BESIDE_DATA}."
     )
 
 

@@ -143,7 +143,7 @@ class Deployment:
         if self.backup.startswith("/"):
             raise OperatorError(
                 f"No volume is mounted at {self.backup}: give --backup s3://BUCKET/PREFIX, or "
-                f"leave it out for {backups}."
+                f"--backup beside-data for {backups}."
             )
         extras = self.requirement.removeprefix("leftfold")
         files = {

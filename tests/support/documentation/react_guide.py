@@ -76,7 +76,9 @@ class HelpDesk(ExitStack):
         self.leftfold("certificates", "tls", "--name", "desk")
 
     def nginx_configuration(self) -> str:
-        written = self.leftfold("deploy", "systemd", "desk:app", "--host", "desk-1", "--json")
+        written = self.leftfold(
+            "deploy", "systemd", "desk:app", "--host", "desk-1", "--backup=beside-data", "--json"
+        )
         actual = {
             "listen 443": f"listen 127.0.0.1:{self.port}",
             "desk-1:8000": f"127.0.0.1:{self.web_port}",

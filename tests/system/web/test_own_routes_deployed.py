@@ -69,7 +69,7 @@ class Machine(ExitStack):
 def test_a_user_pays_uploads_and_downloads_through_nginx(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     save_project(tmp_path)
-    deploy = f"deploy systemd --host {HOST} --site vault.example --to deploy"
+    deploy = f"deploy systemd --host {HOST} --site vault.example --backup beside-data --to deploy"
     subprocess.run([sys.executable, "-P", "-m", "leftfold.tools", *deploy.split()], check=True)
     content = os.urandom(10 * 1024 * 1024)
     with Machine() as machine:

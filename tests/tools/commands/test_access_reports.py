@@ -83,7 +83,7 @@ def test_schema_check_and_deploy_show_the_warnings_about_declarations(run):
     run(WITH_ACTOR, "schema", "freeze")
 
     assert "warning: W301" in run(WITH_ACTOR, "schema", "check")
-    assert "leftfold: W301" in run(WITH_ACTOR, "deploy", "systemd")
+    assert "leftfold: W301" in run(WITH_ACTOR, "deploy", "systemd", "--backup=beside-data")
 
 
 def upgrade(directory, cwd, *arguments):

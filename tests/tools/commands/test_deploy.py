@@ -27,6 +27,11 @@ def empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
 
 
+def deploy(*arguments: str) -> int:
+    backup = [] if "--backup" in arguments else ["--backup", "beside-data"]
+    return call(["deploy", *arguments, *backup])
+
+
 def checked(*command: str) -> str:
     process = subprocess.run(command, capture_output=True, text=True, check=False)
     assert process.returncode == 0, process.stdout + process.stderr
@@ -50,7 +55,7 @@ def test_systemd_finds_nothing_wrong_with_the_unit(name, capsys) -> None:
 
 def test_the_routes_have_their_own_user_and_see_no_secret_of_the_replica(capsys) -> None:
     Path("leftfold.toml").write_text(ROUTES)
-    assert call(["deploy", "systemd", "bank:app", "--json"]) == 0
+    assert deploy("systemd", "bank:app", "--json") == 0
     unit = json.loads(capsys.readouterr().out)["files"]["bank-routes.service"]
 
     assert {
@@ -59,15 +64,15 @@ def test_the_routes_have_their_own_user_and_see_no_secret_of_the_replica(capsys)
         "TemporaryFileSystem=/etc/bank:ro",
         "BindReadOnlyPaths=/etc/bank/leftfold.toml /etc/bank/ca.pem",
     } <= set(unit.splitlines())
-    assert call(["deploy", "systemd", "bank:app", "--name", "b" * 24]) == 0
-    assert call(["deploy", "systemd", "bank:app", "--name", "b" * 25]) == 1
+    assert deploy("systemd", "bank:app", "--name", "b" * 24) == 0
+    assert deploy("systemd", "bank:app", "--name", "b" * 25) == 1
     assert "shorter --name" in capsys.readouterr().err
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="needs GNU sed")
 def test_a_restore_under_kubernetes_stops_the_routes_and_brings_all_pods_back(capsys) -> None:
     Path("leftfold.toml").write_text(ROUTES)
-    assert call(["deploy", "kubernetes", "bank:app", "--worker", "--json"]) == 0
+    assert deploy("kubernetes", "bank:app", "--worker", "--json") == 0
     manifests = Path("kubernetes.yaml")
     manifests.write_text(json.loads(capsys.readouterr().out)["files"][manifests.name])
     runbook = PAGE["containers"].read_text().rpartition("### A restore")[2]
@@ -87,7 +92,7 @@ def test_a_restore_under_kubernetes_stops_the_routes_and_brings_all_pods_back(ca
 
 @pytest.mark.parametrize("platform", ["systemd", "kubernetes"])
 def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) -> None:
-    assert call(["deploy", platform, "bank:app", "--json"]) == 0
+    assert deploy(platform, "bank:app", "--json") == 0
     text = "\n".join(json.loads(capsys.readouterr().out)["files"].values())
     command = re.search(r"metrics /.*", text)[0].split()
 
@@ -99,7 +104,7 @@ def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) ->
 def test_the_manifests_fit_their_schemas() -> None:
     Path("leftfold.toml").write_text(ROUTES)
     for platform in ("compose", "kubernetes"):
-        assert call(["deploy", platform, "bank:app", "--web", "--worker", "--to", platform]) == 0
+        assert deploy(platform, "bank:app", "--web", "--worker", "--to", platform) == 0
 
     assert "ok" in checked(
         f"{sys.prefix}/bin/check-jsonschema",
@@ -118,7 +123,18 @@ def test_the_manifests_fit_their_schemas() -> None:
 
 @pytest.mark.campaign
 def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
-    command = ["deploy", "systemd", "bank:app", "--host", "a", "--host", "fd00::2", "--to", "d"]
+    command = [
+        "deploy",
+        "--backup=beside-data",
+        "systemd",
+        "bank:app",
+        "--host",
+        "a",
+        "--host",
+        "fd00::2",
+        "--to",
+        "d",
+    ]
     assert call(command) == 0
     token = Path("d/certificates/token").read_text()
 
@@ -152,8 +168,8 @@ def test_the_web_section_is_carried_over_without_its_secret(platform, config, ho
         'origin = ["https://bank.example"]\n'
     )
 
-    assert call(["deploy", platform, "bank:app", "--to", "d"]) == 0
-    assert call(["deploy", platform, "bank:app", "--no-web", "--to", "without"]) == 0
+    assert deploy(platform, "bank:app", "--to", "d") == 0
+    assert deploy(platform, "bank:app", "--no-web", "--to", "without") == 0
 
     options = cli.parse_args(["web", "--config", config])[1].arguments
     assert (options["host"], options["port"], options["static"]) == (host, 8000, Path(static))
@@ -179,7 +195,7 @@ def test_the_web_section_is_carried_over_without_its_secret(platform, config, ho
 def test_the_fix_section_gets_an_empty_list_of_members(platform, config, members, written):
     Path("leftfold.toml").write_text('[fix]\ncomp-id = "FX"\nmembers = "local.toml"\n')
 
-    assert call(["deploy", platform, "bank:app", "--to", "d"]) == 0
+    assert deploy(platform, "bank:app", "--to", "d") == 0
 
     options = cli.parse_args(["fix", "--config", f"{config}/leftfold.toml"])[1].arguments
     assert (options["comp_id"], options["port"]) == ("FX", 9878)
@@ -201,7 +217,7 @@ def test_the_fix_section_gets_an_empty_list_of_members(platform, config, members
 def test_the_fix_message_log_goes_where_the_acceptor_can_write(platform, config, writable):
     Path("leftfold.toml").write_text('[fix]\nmessage-log = "logs/fix"\n')
 
-    assert call(["deploy", platform, "bank:app", "--to", "d"]) == 0
+    assert deploy(platform, "bank:app", "--to", "d") == 0
 
     options = cli.parse_args(["fix", "--config", f"{config}/leftfold.toml"])[1].arguments
     assert options["message_log"] == Path(writable, "fix-log")
@@ -210,7 +226,7 @@ def test_the_fix_message_log_goes_where_the_acceptor_can_write(platform, config,
 @pytest.mark.campaign
 def test_the_manual_names_the_data_directory_and_how_to_pass_a_flag(monkeypatch):
     page = PAGE["deploy"].read_text()
-    assert call(["deploy", "systemd", "bank:app", "--to", "d"]) == 0
+    assert deploy("systemd", "bank:app", "--to", "d") == 0
     monkeypatch.setenv(*re.search(r"`(LEFTFOLD_SKIP)=(.*?)`", page).groups())
 
     options = cli.parse_args(["run", "--config", "d/bank-1/leftfold.toml"])[1].arguments
@@ -221,7 +237,7 @@ def test_the_manual_names_the_data_directory_and_how_to_pass_a_flag(monkeypatch)
 
 @pytest.mark.sampled
 def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> None:
-    assert call(["deploy", "compose", "bank:app", "--to", "d"]) == 0
+    assert deploy("compose", "bank:app", "--to", "d") == 0
     volumes = yaml.safe_load(Path("d/compose.yaml").read_text())["services"]["bank-1"]["volumes"]
     (folder,) = [
         Path("d", volume.split(":")[0]) for volume in volumes if ":/etc/leftfold/tls:" in volume
@@ -259,7 +275,7 @@ def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> Non
 def test_wrong_options_write_nothing(
     arguments: str, expected: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert call(["deploy", *arguments.split(), "--to", "d"]) == 1
+    assert deploy(*arguments.split(), "--to", "d") == 1
     assert expected in capsys.readouterr().err
     assert os.listdir() == []
 
@@ -272,7 +288,7 @@ def test_encryption_and_the_periods_of_forgetting_are_carried_over(platform, cap
         'backup-encrypt-to = ["age1a", "ssh-ed25519 AAAA ops@bank"]\n'
     )
 
-    assert call(["deploy", platform, "bank:app", "--json"]) == 0
+    assert deploy(platform, "bank:app", "--json") == 0
 
     files = json.loads(capsys.readouterr().out)["files"]
     config = next(text for name, text in files.items() if name.endswith("leftfold.toml"))
@@ -303,12 +319,12 @@ def test_every_setting_is_carried_over_or_named(platform, capsys, monkeypatch):
     assert platform != "kubernetes" or "limits: {memory: 12800Mi}" in files["kubernetes.yaml"]
 
     Path("leftfold.toml").write_text('[run]\nbackup = "local"')
-    assert call(["deploy", platform, "bank:app"]) == 0
+    assert deploy(platform, "bank:app") == 0
     assert capsys.readouterr().err.endswith("belong to this machine: backup.\n")
 
 
 def generated(capsys: pytest.CaptureFixture[str], arguments: str) -> dict[str, Any]:
-    assert call(["deploy", *arguments.split(), "--json"]) == 0
+    assert deploy(*arguments.split(), "--json") == 0
     return json.loads(capsys.readouterr().out)
 
 
@@ -316,16 +332,17 @@ def specs_by_kind(text: str) -> dict[str, Any]:
     return {each["kind"]: each["spec"] for each in yaml.safe_load_all(text)}
 
 
-@pytest.mark.campaign
 @pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
-def test_backups_that_stay_with_the_data_get_a_warning(platform, capsys):
-    command = f"{platform} leftfold.actors.ledger:app"
+def test_backups_stay_with_the_data_only_by_choice(platform, capsys):
+    command = ["deploy", platform, "bank:app", "--no-worker", "--to", "d"]
 
-    (warning,) = generated(capsys, command)["warnings"]
+    assert call(command) == 1
+    assert "--backup beside-data" in capsys.readouterr().err and not os.listdir()
 
-    assert "that they protect" in warning
-    assert generated(capsys, f"{command} --backup s3://b/p")["warnings"] == []
+    assert call([*command, "--backup", "beside-data"]) == 0
+    config = tomllib.loads(next(Path("d").rglob("leftfold.toml")).read_text())
+    assert config["run"]["backup"].endswith("/backups")
 
 
 @pytest.mark.parametrize(
@@ -443,7 +460,7 @@ def test_one_option_sets_both_grace_periods_and_a_longer_lease_is_named(capsys, 
 @pytest.mark.parametrize("choice", ["--worker", "--no-worker"])
 def test_a_broken_app_gets_files_only_if_its_need_for_a_worker_is_stated(choice, capsys) -> None:
     Path("broken_bank.py").write_text("import a_missing_library")
-    command = ["deploy", "systemd", "broken_bank:app", "--to=d"]
+    command = ["deploy", "--backup=beside-data", "systemd", "broken_bank:app", "--to=d"]
 
     assert call(command) == 1
     assert "needs a_missing_library" in capsys.readouterr().err and not Path("d").exists()

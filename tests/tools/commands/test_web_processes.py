@@ -199,7 +199,20 @@ def test_a_mistake_is_reported_once():
 
 
 def test_a_pod_gets_memory_for_each(capsys):
-    assert call(["deploy", "kubernetes", "bank:app", "--web", "--processes=3", "--json"]) == 0
+    assert (
+        call(
+            [
+                "deploy",
+                "--backup=beside-data",
+                "kubernetes",
+                "bank:app",
+                "--web",
+                "--processes=3",
+                "--json",
+            ]
+        )
+        == 0
+    )
 
     files = json.loads(capsys.readouterr().out)["files"]
     assert "processes = 3\n" in files["leftfold.toml"]

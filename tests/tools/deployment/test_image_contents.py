@@ -55,7 +55,7 @@ def test_only_what_the_app_needs_is_copied(tmp_path, monkeypatch, capsys):
     Path("leftfold.toml").write_text('[web]\nstatic = "site"\n')
     Path("site").mkdir()
 
-    assert call(["deploy", "compose", "priced:app", "--web", "--json"]) == 0
+    assert call(["deploy", "--backup=beside-data", "compose", "priced:app", "--web", "--json"]) == 0
 
     dockerignore = json.loads(capsys.readouterr().out)["files"]["Containerfile.dockerignore"]
     assert {path for path in (*NEEDED, *PRIVATE) if is_copied(path, dockerignore)} == {*NEEDED}

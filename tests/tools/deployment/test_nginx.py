@@ -49,7 +49,8 @@ def empty_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def generated(capsys, *arguments: str) -> dict:
-    assert call(["deploy", *arguments, "--json"]) == 0
+    backup = [] if "--backup" in arguments else ["--backup=beside-data"]
+    assert call(["deploy", *arguments, *backup, "--json"]) == 0
     return json.loads(capsys.readouterr().out)
 
 
@@ -96,7 +97,7 @@ def test_nginx_waits_for_as_long_as_a_page_may_be_silent(capsys):
 def test_a_wrong_setting_of_the_web_server_is_named(setting, capsys):
     Path("leftfold.toml").write_text(f"[web]\n{setting}")
 
-    assert call(["deploy", "systemd", "bank:app"]) == 1
+    assert call(["deploy", "--backup=beside-data", "systemd", "bank:app"]) == 1
     assert f"leftfold.toml:2: {setting.split()[0]}" in capsys.readouterr().err
 
 
@@ -134,7 +135,20 @@ class Site(contextlib.ExitStack):
 
     def __init__(self, platform: str = "systemd", changes: dict[str, str] | None = None):
         super().__init__()
-        assert call(["deploy", platform, "bank:app", "--web", "--site=bank.example", "--to=d"]) == 0
+        assert (
+            call(
+                [
+                    "deploy",
+                    "--backup=beside-data",
+                    platform,
+                    "bank:app",
+                    "--web",
+                    "--site=bank.example",
+                    "--to=d",
+                ]
+            )
+            == 0
+        )
         self.port, self.routes_port, *self.ports = free_ports("127.0.0.1", 5)
         self.requests = []
         text, certificates = Path("d/nginx.conf").read_text(), Path("d/certificates").absolute()

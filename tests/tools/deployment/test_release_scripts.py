@@ -36,7 +36,10 @@ def release(state, *arguments, **changes):
 
 @pytest.mark.sampled
 def test_a_second_release_of_the_same_code_keeps_the_image_for_a_rollback():
-    assert call(["deploy", "compose", "bank:app", "--no-worker", "--to", "d"]) == 0
+    assert (
+        call(["deploy", "--backup=beside-data", "compose", "bank:app", "--no-worker", "--to", "d"])
+        == 0
+    )
     state = {"tags": {}, "builds": 0, "containers": dict.fromkeys(docker_stand_in.REPLICAS, "1/0")}
 
     for arguments in ((), (), ("bank:previous",)):
@@ -48,7 +51,12 @@ def test_a_second_release_of_the_same_code_keeps_the_image_for_a_rollback():
 
 @pytest.fixture
 def pods():
-    assert call(["deploy", "kubernetes", "bank:app", "--no-worker", "--to", "d"]) == 0
+    assert (
+        call(
+            ["deploy", "--backup=beside-data", "kubernetes", "bank:app", "--no-worker", "--to", "d"]
+        )
+        == 0
+    )
     objects = yaml.safe_load_all(Path("d/kubernetes.yaml").read_text())
     (spec,) = (each["spec"] for each in objects if each["kind"] == "StatefulSet")
     return {
@@ -85,7 +93,10 @@ def test_pods_that_all_need_the_release_get_it_by_force(pods):
 
 @pytest.mark.sampled
 def test_a_container_of_a_worker_or_of_routes_gets_only_an_active_build():
-    assert call(["deploy", "compose", "bank:app", "--no-worker", "--to", "d"]) == 0
+    assert (
+        call(["deploy", "--backup=beside-data", "compose", "bank:app", "--no-worker", "--to", "d"])
+        == 0
+    )
     containers = dict.fromkeys([*docker_stand_in.REPLICAS, "worker", "routes-1"], "1/0")
     state = {"tags": {}, "builds": 0, "containers": containers}
 

@@ -13,7 +13,9 @@ SETTINGS = {"classes": ["Account"], "omit": ["Account.pin"], "to": "postgresql:/
 def deploy(folder, platform, settings=SETTINGS):
     lines = (f"{name} = {json.dumps(value)}\n" for name, value in settings.items())
     (folder / "leftfold.toml").write_text("[mirror]\n" + "".join(lines))
-    return leftfold("deploy", platform, "bank:app", "--no-worker", "--json", cwd=folder)
+    return leftfold(
+        "deploy", platform, "bank:app", "--backup=beside-data", "--no-worker", "--json", cwd=folder
+    )
 
 
 def files_for(folder, platform):
