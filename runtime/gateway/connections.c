@@ -408,7 +408,7 @@ static void expire_client(struct gateway *gateway, struct connection *connection
         connection_fail(gateway, connection, WIRE_NO_ANSWER);
     else if (wait == NOT_WAITING && connection_waits_for_reader(connection))
         check_slow_reader(gateway, connection, is_overdue);
-    else if (wait == WAITING || connection->in_ready)
+    else if (wait == WAITING || connection->in_ready || connection->in_handshakes)
         return; /* The replica has not answered, or the gateway has not read. */
     else if (connection_has_late_frame(gateway, connection))
         connection_fail(gateway, connection, WIRE_TOO_MANY_LARGE_FRAMES);

@@ -251,7 +251,7 @@ struct connection {
     uint32_t output_start, output_end, output_capacity;
     uint32_t parts_bytes;
     struct queued_frame *first_part, *last_part;  /* of large answers; not yet in `output` */
-    uint64_t since_ns;                   /* when it was accepted; while CLOSING, when that began */
+    uint64_t since_ns;                   /* when it was accepted, began TLS, or began CLOSING */
     uint64_t received_ns;
     uint64_t event_serial;               /* the last event that was sent on it */
     struct event_position progress;      /* of the last PROGRESS that was sent on it */

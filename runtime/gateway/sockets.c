@@ -212,6 +212,8 @@ static void close_after_failed_tls(struct gateway *gateway, struct connection *c
 
 static void step_handshake(struct gateway *gateway, struct connection *connection)
 {
+    if (connection->tls->state == TLS_NEW) /* Its wait in the queue does not count against it. */
+        connection->since_ns = gateway->now_ns;
     int64_t result = connection->tls->shake_hands(connection->tls);
     if (result > 0) {
         connection->readable = connection->writable = 1;

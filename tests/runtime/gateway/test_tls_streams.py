@@ -9,12 +9,12 @@ from contextlib import suppress
 import pytest
 from campaign_length import seeds
 from harnesses.encryption import HOSTS, contexts
-from harnesses.gateway_thread import Echo
+from harnesses.gateway_thread import PATIENCE_NS, Echo
 from harnesses.socketless_connections import HELLO, WELCOME, reply, request, session_id
 from harnesses.stepped_gateway import SteppedGateway
 from services.certificates import Authority
 
-from leftfold.runtime._native import lib
+from leftfold.runtime._native import ffi, lib
 from leftfold.runtime.gateway.tls import StreamBroken, TlsEngine, client_context
 from leftfold.runtime.gateway.tls_stream import TlsStream
 
@@ -161,3 +161,17 @@ def test_clients_that_have_given_up_cost_no_handshake():
 
         assert last.receive()
         assert gateway.gateway._report.connections == 1
+
+
+def test_the_wait_for_a_handshake_does_not_count_against_the_time_for_hello():
+    with SteppedGateway(has_tls=True) as gateway:
+        (client,) = begin_handshakes(gateway, 1)
+        native, late_ns = gateway.gateway._native, gateway.gateway.clock() + 2 * PATIENCE_NS
+        lib.gateway_wait(native, 0)
+
+        lib.gateway_expire(native, late_ns)
+        lib.gateway_receive(native, ffi.NULL, 0, late_ns)
+        lib.gateway_expire(native, late_ns)
+
+        gateway.settle(Echo(), client)
+        assert client.received[:8] == WELCOME[:8]

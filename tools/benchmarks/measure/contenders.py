@@ -83,7 +83,7 @@ class Cluster(Contender):
         """`release` is a directory with another leftfold. Raises OperatorError."""
         project.mkdir()
         Path(plain_bank_app.__file__).copy(project / "bank.py")
-        deployment = LocalDeployment.write(project, "bank:app", REPLICAS)
+        deployment = LocalDeployment.write(project, "bank:app", REPLICAS, "--backup=beside-data")
         deployment.omit_settings("backup")
         options = {"token": (deployment.certificates / "gateway.token").read_text().strip()}
         if has_tls:
