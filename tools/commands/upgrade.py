@@ -32,6 +32,7 @@ from .parts.upgrade_report import print_check
 from .parts.upgrade_start import check_start
 from .parts.upgrade_wait import build_named, wait_for_build
 from .schema import DEFAULT_FILE, read_schema
+lazy from ..mirror.release_check import mirror_warnings
 
 UNKNOWN = str(Build())
 """What replicas report for a build whose name they do not know."""
@@ -187,6 +188,8 @@ def _check(
         warnings = check_start(app, history)
         saved = read_schema(schema) if schema else _default_schema(warnings)
         result = check_upgrade(history, app, Path.cwd(), last, None, sample, saved)
+        if result.verdict == "accepted" and result.active != result.new:
+            warnings += mirror_warnings(history, result.active, app)
     result.warnings += warnings
     result.mistakes = mistakes
     if json:

@@ -12,11 +12,19 @@ layout.py       the tables and columns of a build
 column_types.py the type of each column, and its values as text for COPY
 rows.py         the rows of some actors
 statements.py   the SQL that stores them
+constraints.py  the foreign keys, unique indexes and policies that this SQL must allow for
 writer.py       one batch: whose tables these are, their position, and their rows
 alterations.py  changes the stored tables into those of a build
-session.py      the connection, and the lock that admits one mirror
+dependents.py   what users have built on a column, and whether that needs its values
+views.py        creates views again around a change of type
+table_locks.py  takes a batch's locks first, and spares the readers
+remedies.py     the cause and the remedy of each error of PostgreSQL's
+backoff.py      when to try a failed batch again
+claim.py        which of several mirrors writes
+session.py      the connection, directly or through a pooler
+release_check.py what a release would do to the tables, for `leftfold upgrade --check`
 target.py       where the tables are
 
-Only session.py and process.py import psycopg, which is the extra `postgresql`. The record behind
+psycopg is the extra `postgresql`, and release_check.py works without it. The record behind
 `leftfold status` and the metrics is in tools/replicas/mirror_record.py.
 """

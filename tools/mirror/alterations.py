@@ -1,43 +1,44 @@
 """Changes the stored tables into those that a build needs, within the caller's transaction.
 
 Guarantee: nothing that a user has made is dropped. Tables and columns are renamed and retyped in
-place, so views, indexes and grants survive. Whatever depends on one that has to go is an `Obstacle`,
-until its owner drops it. The caller must write all rows afterwards.
+place, so views, indexes and grants survive. A column that is no longer mirrored is emptied, and stays
+for as long as something refers to it. What cannot bear a change is an `Obstacle`, until its owner
+drops it. Planning finds those, and only reads. The caller must write all rows afterwards.
 """
 
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 import msgspec
 from attrs import define, field
 
-from .layout import Layout
-from .session import Obstacle, Session, quoted
+from .dependents import Kind, dependents_of, described, needing_values
+from .layout import Column, Layout, predecessors
+from .session import OWN, Obstacle, Session, quoted
+from .table_locks import ExclusiveLocks, lock_for_writing
+from .views import GRANTEE, View, collect_views
 
-OWN = "_mirror_own"
-"""Begins the name of each trigger, index and constraint that the mirror makes."""
 OWN_TABLES = f"""
-SELECT relname FROM pg_class JOIN pg_trigger ON tgrelid = pg_class.oid
+SELECT relname, pg_class.oid FROM pg_class JOIN pg_trigger ON tgrelid = pg_class.oid
 WHERE relnamespace = to_regnamespace(%s) AND tgname = '{OWN}'"""
-COLUMN_TYPES = """
-SELECT attname, format_type(atttypid, atttypmod) FROM pg_attribute
-WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped"""
-DEPENDENTS = """
-SELECT DISTINCT replace(pg_describe_object(classid, objid, 0), 'rule _RETURN on ', '')
-FROM pg_depend LEFT JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
-WHERE refclassid = 'pg_class'::regclass AND refobjid = to_regclass(%(table)s)
-    AND (%(column)s::name IS NULL OR attname = %(column)s) AND deptype IN ('a', 'n')
-    AND objid NOT IN (SELECT oid FROM pg_constraint WHERE contype = 'n')
-ORDER BY 1"""
+COLUMNS = """
+SELECT attname, format_type(atttypid, atttypmod), attnotnull FROM pg_attribute
+WHERE attrelid = %s AND attnum > 0 AND NOT attisdropped"""
+READERS = f"""
+SELECT string_agg(DISTINCT {GRANTEE}, ', ') FROM pg_class, aclexplode(relacl)
+WHERE oid = to_regclass(%s) AND privilege_type = 'SELECT' AND grantee <> relowner"""
+NUMBERS = "numeric", "double precision"
 FILL_PERCENT = 80
 """An update that finds room in its page touches no index."""
 
 
-class StoredTable(msgspec.Struct):
+class StoredTable(msgspec.Struct, omit_defaults=True):
     """The labels of a table as it was last written, and those of its columns by name."""
 
     labels: tuple[str, ...]
     columns: dict[str, tuple[str, ...]]
+    emptied: list[str] = []
+    """The columns among these that are no longer mirrored."""
 
 
 def guard_table(session: Session, name: str) -> None:
@@ -71,113 +72,284 @@ def create_indexes(session: Session, layout: Layout) -> None:
 
 
 @define(eq=False)
-class Alteration:
-    """One change of all tables."""
+class TableChange:
+    """The change of one table that stays. Columns have their stored names."""
 
     session: Session
-    created: set[str] = field(factory=set[str], init=False)
-    """The new tables, which still need `create_indexes`."""
-    added: list[str] = field(factory=list[str], init=False)
-    """The labels of the new tables and columns."""
+    name: str
+    oid: int
+    stored: StoredTable
+    layout: Layout
+    types: dict[str, str] = field(factory=dict[str, str], init=False)
+    """Of all columns, also those of users."""
+    former: dict[str, str] = field(factory=dict[str, str], init=False)
+    """For each column of the layout that is stored, its name there."""
+    retyped: dict[str, Column] = field(factory=dict[str, Column], init=False)
     dropped: list[str] = field(factory=list[str], init=False)
-    """The names of the tables and columns that are gone."""
+    kept: dict[str, str] = field(factory=dict[str, str], init=False)
+    """The columns that are no longer mirrored but stay, each with what refers to it."""
+    _not_null: set[str] = field(factory=set[str], init=False)
 
-    def apply(
-        self, stored: Mapping[str, StoredTable], layouts: Sequence[Layout]
-    ) -> dict[str, StoredTable]:
-        """Return what is stored afterwards. Raises Obstacle and psycopg.Error."""
+    def plan(self, views: dict[int, View]) -> None:
+        """Add the views that have to be created again. Raises Obstacle."""
+        for name, kind, is_not_null in self.session.run(COLUMNS, [self.oid]):
+            self.types[name] = kind
+            if is_not_null:
+                self._not_null.add(name)
+        before = {name: its for name, its in self.stored.columns.items() if name in self.types}
+        self.former = predecessors({one.name: one.labels for one in self.layout.columns}, before)
+        for name in sorted(before.keys() - self.former.values()):
+            self._plan_removal(name)
+        taken = self.types.keys() - self.former.values() - set(self.dropped)
+        for column in self.layout.columns:
+            if column.name in taken:
+                raise Obstacle(
+                    f"The column {self.name}.{column.name} is in the way of "
+                    f"{self.layout.labels_of(column)[0]}. Rename it, and the mirror goes on."
+                )
+            name = self.former.get(column.name)
+            if name is not None and self.types[name] != column.type.name:
+                self._plan_retyping(name, column, views)
+
+    @property
+    def added(self) -> list[Column]:
+        """The columns that are mirrored from now on."""
+        shown = {new for new, old in self.former.items() if old not in self.stored.emptied}
+        return [column for column in self.layout.columns if column.name not in shown]
+
+    @property
+    def emptied(self) -> list[str]:
+        """The columns that lose their values now."""
+        return [name for name in (*self.dropped, *self.kept) if name not in self.stored.emptied]
+
+    @property
+    def needs_exclusive_lock(self) -> bool:
+        """Whether it alters the table, and not only its rows."""
+        is_same = all(self.former.get(one.name) == one.name for one in self.layout.columns)
+        is_altered = self.dropped or self.retyped or self._not_null.intersection(self.emptied)
+        return bool(is_altered) or not is_same or self.name != self.layout.name
+
+    @property
+    def result(self) -> StoredTable:
+        """What is stored afterwards."""
+        columns = {one.name: one.labels for one in self.layout.columns}
+        columns |= {name: self.stored.columns[name] for name in self.kept}
+        return StoredTable(self.layout.labels, columns, list(self.kept))
+
+    def feign_retyping(self) -> None:
+        """Give the columns their new types without touching a row, for a trial."""
+        for number, (name, column) in enumerate(self.retyped.items()):
+            self._alter(f"RENAME COLUMN {quoted(name)} TO {OWN}_{number}")
+            self._alter(f"ADD COLUMN {quoted(name)} {column.type.name}")
+
+    def retype(self) -> None:
+        """The values are written anew, but a user's constraint may refuse NULL meanwhile."""
+        steps: list[str] = []
+        for name, column in self.retyped.items():
+            kind = column.type.name
+            value = f"{quoted(name)}::{kind}" if _converts(self.types[name], kind) else "NULL"
+            steps.append(f"ALTER COLUMN {quoted(name)} TYPE {kind} USING {value}")
+            if self._loses_rows(name, column):
+                self.session.run(f"DELETE FROM {self._table}")
+        if steps:
+            self._alter(", ".join(steps))
+
+    def change_columns(self) -> None:
+        """Remove, rename and add them."""
+        for name in self._not_null.intersection(self.emptied):
+            self._alter(f"ALTER COLUMN {quoted(name)} DROP NOT NULL")
+        # DROP only hides a column. Its values would stay in the live rows, which no vacuum erases.
+        if assignments := ", ".join(f"{quoted(name)} = NULL" for name in self.emptied):
+            self.session.run(f"UPDATE {self._table} SET {assignments}")
+        for name in self.dropped:
+            self._alter(f"DROP COLUMN {quoted(name)}")
+        for old, new in _renames(self.former):
+            self._alter(f"RENAME COLUMN {quoted(old)} TO {quoted(new)}")
+        for column in self.layout.columns:
+            if column.name not in self.former:
+                self._alter(f"ADD COLUMN {quoted(column.name)} {column.type.name}")
+
+    @property
+    def _table(self) -> str:
+        return self.session.qualified(self.name)
+
+    def _alter(self, action: str) -> None:
+        self.session.run(f"ALTER TABLE {self._table} {action}")
+
+    def _plan_removal(self, name: str) -> None:
+        dependents = dependents_of(self.session, self.oid, name)
+        if not dependents:
+            self.dropped.append(name)
+            return
+        is_empty = name in self.stored.emptied
+        if not is_empty and (needing := needing_values(self.session, self.oid, name)):
+            raise Obstacle(
+                f"The column {self.name}.{name} is no longer mirrored, but this needs its values: "
+                f"{described(needing)}. Drop that or define it without the column, and the mirror "
+                "goes on."
+            )
+        self.kept[name] = described(dependents)
+
+    def _plan_retyping(self, name: str, column: Column, views: dict[int, View]) -> None:
+        self.retyped[name] = column
+        change = f"The column {self.name}.{name} becomes {column.type.name}"
+        dependents = dependents_of(self.session, self.oid, name)
+        rigid = [each for each in dependents if each.kind is not Kind.ATTACHED]
+        if others := collect_views(self.session, rigid, views):
+            raise Obstacle(
+                f"{change}, which PostgreSQL refuses because of this: {described(others)}. Drop "
+                "that, and create it again once the mirror has gone on. It does so by itself for "
+                "plain views whose owner's role it has been granted."
+            )
+        foreign = sorted(self.types.keys() - self.stored.columns.keys())
+        if foreign and self._loses_rows(name, column):
+            raise Obstacle(
+                f"{change}, so all rows are replaced, and your columns would lose their values: "
+                f"{', '.join(foreign)}. Save and drop those, and the mirror goes on."
+            )
+
+    def _loses_rows(self, name: str, column: Column) -> bool:
+        return column == self.layout.keys[0] and not _converts(self.types[name], column.type.name)
+
+
+@define(eq=False)
+class Alteration:
+    """One change of all tables. Its methods raise Obstacle and psycopg.Error."""
+
+    session: Session
+    created: list[Layout] = field(factory=list[Layout], init=False)
+    """The new tables, which still need `create_indexes`."""
+    _changes: list[TableChange] = field(factory=list[TableChange], init=False)
+    _dropped: list[str] = field(factory=list[str], init=False)
+    _views: dict[int, View] = field(factory=dict[int, View], init=False)
+    """Those to create again, in the order in which they can be dropped."""
+
+    def plan(self, stored: Mapping[str, StoredTable], layouts: Sequence[Layout]) -> None:
+        """Find out what has to change, and whether it can."""
         session = self.session
-        existing = {name for (name,) in session.run(OWN_TABLES, [quoted(session.schema)])}
-        before = {name: table.labels for name, table in stored.items() if name in existing}
-        former = _predecessors({layout.name: layout.labels for layout in layouts}, before)
-        for name in sorted(before.keys() - former.values()):
-            self._drop_table(name, stored[name])
-        for old, new in _renames(former):
-            session.run(f"ALTER TABLE {session.qualified(old)} RENAME TO {quoted(new)}")
+        oids: dict[str, int] = dict(session.run(OWN_TABLES, [quoted(session.schema)]).fetchall())
+        before = {name: table.labels for name, table in stored.items() if name in oids}
+        lock_for_writing(session, before)
+        former = predecessors({layout.name: layout.labels for layout in layouts}, before)
+        self._dropped = sorted(before.keys() - former.values())
+        for name in self._dropped:
+            self._require_unused(name, oids[name], stored[name])
         for layout in layouts:
-            if layout.name in former:
-                self._alter_table(layout, stored[former[layout.name]])
+            table = session.qualified(layout.name)
+            if layout.name not in before and session.oid(table):
+                raise Obstacle(
+                    f"{table} exists, and is not the mirror's: rename it, or use another --schema."
+                )
+            if name := former.get(layout.name):
+                change = TableChange(session, name, oids[name], stored[name], layout)
+                change.plan(self._views)
+                self._changes.append(change)
             else:
-                self._create_table(layout)
-        return {
-            layout.name: StoredTable(
-                layout.labels, {one.name: one.labels for one in layout.columns}
-            )
-            for layout in layouts
-        }
+                self.created.append(layout)
 
-    def _create_table(self, layout: Layout) -> None:
+    @property
+    def staying(self) -> list[str]:
+        """The stored names of the tables that are not dropped."""
+        return [change.name for change in self._changes]
+
+    @property
+    def added(self) -> list[str]:
+        """The labels of the tables and columns that are mirrored from now on."""
+        return [label for _, label, _ in self._additions()]
+
+    def apply(self, locks: ExclusiveLocks) -> dict[str, StoredTable]:
+        """Carry out the plan, and return what is stored afterwards."""
+        session, changes = self.session, self._changes
+        altered = [change.name for change in changes if change.needs_exclusive_lock]
+        locks.take(session, altered + self._dropped, [view.name for view in self._views.values()])
+        # PostgreSQL alters no table that has checks pending.
+        session.run("SET CONSTRAINTS ALL IMMEDIATE")
+        self._retype()
+        for change in changes:
+            change.change_columns()
+        for name in self._dropped:
+            session.run(f"DROP TABLE {session.qualified(name)}")
+        for old, new in _renames({change.layout.name: change.name for change in changes}):
+            session.run(f"ALTER TABLE {session.qualified(old)} RENAME TO {quoted(new)}")
+        tables = {change.layout.name: change.result for change in changes}
+        return tables | {layout.name: self._create_table(layout) for layout in self.created}
+
+    def removals(self) -> Iterator[str]:
+        """A sentence for each table and column that is no longer mirrored."""
+        for name in self._dropped:
+            yield f"Dropped {name}, which is no longer mirrored."
+        for change in self._changes:
+            for name in change.dropped:
+                yield f"Dropped {change.name}.{name}, which is no longer mirrored."
+            for name, users in change.kept.items():
+                if name in change.emptied:
+                    yield (
+                        f"Emptied {change.name}.{name}, which is no longer mirrored. The column "
+                        f"stays for: {users}."
+                    )
+
+    def widenings(self) -> Iterator[str]:
+        """After `apply`, a sentence for each table and column that is mirrored from now on."""
+        for layout, label, place in self._additions():
+            readers = self.session.value(READERS, self.session.qualified(layout.name))
+            such_as = f", such as {readers}" if readers else ""
+            yield (
+                f"Access widens for {label}: it is now in {place}, for whoever may read that "
+                f"table{such_as}."
+            )
+
+    def _additions(self) -> Iterator[tuple[Layout, str, str]]:
+        for layout in self.created:
+            yield layout, layout.labels[0], f"the new table {layout.name}"
+        for change in self._changes:
+            layout = change.layout
+            for column in change.added:
+                place = f"the column {layout.name}.{column.name}"
+                yield layout, layout.labels_of(column)[0], place
+
+    def _retype(self) -> None:
+        """Before any rename, since the views' queries have the old names."""
+        if self._views:  # Retyping rewrites a table, so first see whether they can return.
+            with self.session.savepoint(is_trial=True):
+                for change in self._changes:
+                    change.feign_retyping()
+                self._create_views()
+        for change in self._changes:
+            change.retype()
+        self._create_views()
+
+    def _create_views(self) -> None:
+        for view in reversed(self._views.values()):
+            view.create(self.session)
+
+    def _create_table(self, layout: Layout) -> StoredTable:
         table = self.session.qualified(layout.name)
-        if self.session.value("SELECT to_regclass(%s)", table):
-            raise Obstacle(
-                f"{table} exists, and is not the mirror's: rename it, or use another --schema."
-            )
-        columns = ", ".join(f"{quoted(one.name)} {one.type.name}" for one in layout.columns)
-        self.session.run(f"CREATE TABLE {table} ({columns}) WITH (fillfactor = {FILL_PERCENT})")
+        self.session.run(
+            f"CREATE TABLE {table} ({definitions(layout)}) WITH (fillfactor = {FILL_PERCENT})"
+        )
         guard_table(self.session, layout.name)
-        self.created.add(layout.name)
-        self.added.append(layout.labels[0])
+        return StoredTable(layout.labels, {one.name: one.labels for one in layout.columns})
 
-    def _drop_table(self, name: str, stored: StoredTable) -> None:
-        foreign = sorted(self._column_types(name).keys() - stored.columns.keys())
-        self._require_unused(name, None, [f"column {column}" for column in foreign])
-        self.session.run(f"DROP TABLE {self.session.qualified(name)}")
-        self.dropped.append(name)
-
-    def _alter_table(self, layout: Layout, stored: StoredTable) -> None:
-        run, table = self.session.run, self.session.qualified(layout.name)
-        types = self._column_types(layout.name)
-        before = {name: labels for name, labels in stored.columns.items() if name in types}
-        former = _predecessors({one.name: one.labels for one in layout.columns}, before)
-        for name in sorted(before.keys() - former.values()):
-            self._require_unused(layout.name, name, [])
-            # DROP only hides a column. Its values would stay in the live rows, which no vacuum erases.
-            run(f"UPDATE {table} SET {quoted(name)} = NULL")
-            run(f"ALTER TABLE {table} DROP COLUMN {quoted(name)}")
-            self.dropped.append(f"{layout.name}.{name}")
-        for old, new in _renames(former):
-            run(f"ALTER TABLE {table} RENAME COLUMN {quoted(old)} TO {quoted(new)}")
-        for column in layout.columns:
-            name, kind = quoted(column.name), column.type.name
-            if column.name not in former:
-                run(f"ALTER TABLE {table} ADD COLUMN {name} {kind}")
-                self.added.append(layout.labels_of(column)[0])
-            elif types[former[column.name]] != kind:
-                if column in layout.keys:
-                    run(f"DELETE FROM {table}")
-                run(f"ALTER TABLE {table} ALTER COLUMN {name} TYPE {kind} USING NULL")
-
-    def _column_types(self, table: str) -> dict[str, str]:
-        return dict(self.session.run(COLUMN_TYPES, [self.session.qualified(table)]).fetchall())
-
-    def _require_unused(self, table: str, column: str | None, others: list[str]) -> None:
+    def _require_unused(self, name: str, oid: int, stored: StoredTable) -> None:
         """PostgreSQL would refuse a view itself, but drop an index or a trigger in silence."""
-        arguments = {"table": self.session.qualified(table), "column": column}
-        dependents = [
-            name for (name,) in self.session.run(DEPENDENTS, arguments) if OWN not in name
-        ]
-        if users := ", ".join(dependents + others):
-            what = f"column {table}.{column}" if column else f"table {table}"
+        columns = {column for column, _, _ in self.session.run(COLUMNS, [oid])}
+        users = [each.description for each in dependents_of(self.session, oid)]
+        users += [f"column {column}" for column in sorted(columns - stored.columns.keys())]
+        if users:
             raise Obstacle(
-                f"The {what} is no longer mirrored, but dropping it would take this along: {users}. "
-                "Drop that, and the mirror goes on."
+                f"The table {name} is no longer mirrored, but dropping it would take this along: "
+                f"{', '.join(dict.fromkeys(users))}. Drop that, and the mirror goes on."
             )
 
 
-def _predecessors(
-    wanted: Mapping[str, tuple[str, ...]], stored: Mapping[str, tuple[str, ...]]
-) -> dict[str, str]:
-    """For each wanted name, the stored one that shares a label with it. Stored labels include the
-    former ones, so a rollback undoes a rename."""
-    found: dict[str, str] = {}
-    free = dict(stored)
-    for count in (1, None):  # Current labels take precedence.
-        for name, labels in wanted.items():
-            same = [old for old in free if not set(labels[:count]).isdisjoint(free[old][:count])]
-            if same and name not in found:
-                found[name] = same[0]
-                del free[same[0]]
-    return found
+def definitions(layout: Layout) -> str:
+    """The columns, as CREATE TABLE takes them."""
+    return ", ".join(f"{quoted(one.name)} {one.type.name}" for one in layout.columns)
+
+
+def _converts(old: str, new: str) -> bool:
+    """Whether a cast between these types takes every value."""
+    return new == "text" or (new == "numeric" and old.startswith(NUMBERS))
 
 
 def _renames(former: Mapping[str, str]) -> list[tuple[str, str]]:

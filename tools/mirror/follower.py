@@ -92,15 +92,18 @@ class Follower:
         close_removed(history, self.machine.state.index)
         self._compare_with_snapshots()
 
-    def take_changes(self) -> dict[int, list[bytes]] | None:
-        """The keys of the actors that may have changed since the last call, by type; None for all."""
-        changed, self._changed = self._changed, set()
-        if changed is None:
+    def changes(self) -> dict[int, list[bytes]] | None:
+        """The keys of the actors that may have changed since `clear_changes`, by type; None for all."""
+        if self._changed is None:
             return None
         by_type: dict[int, list[bytes]] = defaultdict(list)
-        for actor_type, key in changed:
+        for actor_type, key in self._changed:
             by_type[actor_type].append(key)
         return by_type
+
+    def clear_changes(self) -> None:
+        """Count no actor as changed."""
+        self._changed = set()
 
     def forget_changes(self) -> None:
         """Count all actors as changed."""

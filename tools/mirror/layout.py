@@ -4,7 +4,7 @@ Each table and column also has *labels*: its names in the app, the current one f
 former ones. By these it is selected, and recognized after a release has renamed it.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from hashlib import sha256
 
 from attrs import frozen
@@ -75,6 +75,20 @@ def layouts_of(app: App) -> list[Layout]:
         names.prefixed(own, f"({own})", is_ours=True)
     tables = actor_tables(app, names).items()
     return [_layout(name, source) for name, source in tables if not source.actor.is_keyless]
+
+
+def predecessors(wanted: Mapping[str, Labels], stored: Mapping[str, Labels]) -> dict[str, str]:
+    """For each wanted name, the stored one that shares a label with it. Stored labels include the
+    former ones, so a rollback undoes a rename."""
+    found: dict[str, str] = {}
+    free = dict(stored)
+    for count in (1, None):  # Current labels take precedence.
+        for name, labels in wanted.items():
+            same = [old for old in free if not set(labels[:count]).isdisjoint(free[old][:count])]
+            if same and name not in found:
+                found[name] = same[0]
+                del free[same[0]]
+    return found
 
 
 def _layout(name: str, source: ActorTable) -> Layout:

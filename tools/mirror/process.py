@@ -1,7 +1,7 @@
 """The loop of a mirror: catch up with the replica, write a batch or stand by, and report.
 
 A mirror that cannot write says why, in `_mirror` and in its record beside the replica. It then gives
-up the lock, so that a standby gets its turn, and tries again. It exits only for what an operator has
+up its claim, so that a standby gets its turn, and tries again. It exits only for what an operator has
 to decide.
 """
 
@@ -17,14 +17,26 @@ from attrs import define, field
 from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import load_identity
 from ..replicas.mirror_record import MirrorRecord
+from .backoff import RETRY_S, Backoff, version_of_objects
+from .claim import Claim
 from .follower import Follower, StateDiffers
 from .freshness import Freshness
+from .remedies import explain
 from .selection import Selection
-from .session import Obstacle, Session, error_text
+from .session import Obstacle, Session
+from .table_locks import Locked
 from .target import Target
-from .writer import TablesAhead, Writer, check_cluster, note_problem, read_position
+from .writer import (
+    AnotherWrites,
+    Position,
+    TablesAhead,
+    Writer,
+    check_cluster,
+    note_problem,
+    read_position,
+)
 
-BATCH_S, RETRY_S, RECORD_S = 0.5, 2.0, 2.0
+BATCH_S, RECORD_S = 0.5, 2.0
 YOUNG_OBJECTS_MAX = 100_000
 """The threshold of the garbage collector. A batch makes many objects, and next to no cycles."""
 STANDING_BY = "Another mirror writes these tables."
@@ -46,16 +58,19 @@ class Mirror:
     replace: str
     report: Report
     _record: MirrorRecord = field(init=False)
-    _session: Session | None = field(default=None, init=False)
-    _has_lock: bool = field(default=False, init=False)
+    _claim: Claim | None = field(default=None, init=False)
+    """It has the session, while there is one."""
+    _backoff: Backoff = field(factory=Backoff, init=False)
+    _is_once: bool = field(default=False, init=False)
     _told: set[str] = field(factory=set[str], init=False)
 
     def __attrs_post_init__(self) -> None:
         self._record = MirrorRecord.resume(self.directory, str(self.target), time.time())
+        self._record.classes, self._record.omitted = self.selection.classes, self.selection.omitted
 
     def run_once(self) -> None:
         """Write one batch, and keep no record. Raises OperatorError and StartOver."""
-        self._record.difference = ""
+        self._record.difference, self._is_once = "", True
         try:
             writer, freshness = self._load(), Freshness(self.directory)
             self._round(writer, freshness)
@@ -90,7 +105,7 @@ class Mirror:
     def _load(self) -> Writer:
         # Loading takes long, and a service manager restarts a mirror that was refused.
         with suppress(psycopg.Error):
-            position = read_position(self._connected())
+            position = self._read_position()
             check_cluster(position, load_identity(self.directory), self.replace)
         self._disconnect()
         gc.disable()
@@ -128,46 +143,67 @@ class Mirror:
         try:
             self._write_or_stand_by(writer, complete_at_s, may_write=not difference)
         except psycopg.Error as error:
-            record.problem = record.problem or error_text(error)
+            record.problem = record.problem or explain(error)
             self._disconnect()
-        if not record.is_writing:
-            follower.forget_changes()
 
     def _write_or_stand_by(self, writer: Writer, complete_at_s: float, *, may_write: bool) -> None:
-        session, record = self._connected(), self._record
-        self._has_lock = self._has_lock or session.try_lock()
-        position = read_position(session)
+        claim, record, position = self._connected(), self._record, self._read_position()
         check_cluster(position, writer.follower.identity, self.replace)
         if position is not None and position.lag_s is not None:
             record.fresh_s = time.time() - position.lag_s
-        if not self._has_lock:
+        has_written = writer.has_written(position)
+        if not has_written:
+            writer.follower.forget_changes()
+        if self._backoff.problem and not self._backoff.is_due(
+            self._circumstances(writer, position)
+        ):
+            record.problem = self._backoff.problem
+            return
+        if not claim.take(position, may_skip_wait=has_written or self._is_once):
+            self._backoff = Backoff()
             return
         if may_write:
-            self._write(session, writer, complete_at_s)
+            self._write(claim.session, writer, position, complete_at_s)
         else:
-            note_problem(session, record.problem)
+            note_problem(claim.session, record.problem)
         if record.problem:
-            self._has_lock = False
-            session.unlock()
+            claim.release()
 
-    def _write(self, session: Session, writer: Writer, complete_at_s: float) -> None:
-        record = self._record
+    def _write(
+        self, session: Session, writer: Writer, position: Position | None, complete_at_s: float
+    ) -> None:
+        record, began_s = self._record, time.monotonic()
         try:
             writer.write(session, complete_at_s, record.problem, record.difference)
+        except AnotherWrites:
+            return
         except TablesAhead as ahead:  # That is no problem of the tables.
             record.problem = str(ahead)
             return
-        except Obstacle as obstacle:
-            record.problem = str(obstacle)
-        except psycopg.Error as error:
-            record.problem = session.explain(error)
+        except Locked as locked:
+            record.problem = str(locked)
+        except (Obstacle, psycopg.Error) as error:
+            attempt_s = time.monotonic() - began_s
+            record.problem = str(error) if isinstance(error, Obstacle) else explain(error, session)
+            circumstances = self._circumstances(writer, position)
+            self._backoff.note_failure(record.problem, circumstances, attempt_s)
         else:
+            self._backoff = Backoff()
             record.is_writing, record.warning = True, " ".join(writer.warnings)
             record.fresh_s = time.time() - (time.monotonic() - complete_at_s)
-            for name in writer.dropped:
-                self.report("info", f"Dropped {name}, which is no longer mirrored.")
+            for level, text in writer.notices:
+                self.report(level, text)
             return
         note_problem(session, record.problem)
+
+    def _circumstances(self, writer: Writer, position: Position | None) -> object:
+        objects = version_of_objects(self._connected().session)
+        return writer.follower.machine.build, position and position.batch, objects
+
+    def _read_position(self) -> Position | None:
+        session = self._connected().session
+        with session.transaction():
+            return read_position(session)
 
     def _tell(self, writer: Writer) -> bool:
         """Report what has changed since the last round, and return whether anything has."""
@@ -187,15 +223,15 @@ class Mirror:
                 self.report(level, text)
         return told != self._told
 
-    def _connected(self) -> Session:
-        if self._session is None:
-            self._session = Session.open(self.target)
-        return self._session
+    def _connected(self) -> Claim:
+        if self._claim is None:
+            self._claim = Claim(Session.open(self.target))
+        return self._claim
 
     def _disconnect(self) -> None:
-        if self._session is not None:
-            self._session.connection.close()
-        self._session, self._has_lock = None, False
+        if self._claim is not None:
+            self._claim.session.connection.close()
+        self._claim = None
 
     def _save_record(self) -> None:
         """A full disk does not stop a mirror. Its record then shows it as silent."""

@@ -45,7 +45,7 @@ class Removals:
 
 @define(eq=False)
 class Rows:
-    """It assumes that all of its earlier lines were stored. After a failure, make a new one."""
+    """It assumes that all of its earlier lines were stored. Otherwise, call `forget_lines`."""
 
     layout: Layout
     long_keys: dict[str, str] = field(factory=dict[str, str], init=False)
@@ -84,6 +84,10 @@ class Rows:
                 chunk, texts = list(compress(chunk, exists)), list(compress(texts, exists))
                 rows = list(compress(rows, exists))
             yield _text(self._lines(chunk, [texts], rows))
+
+    def forget_lines(self) -> None:
+        """Send each large dict whole when it next changes."""
+        self._hashes.clear()
 
     def warnings(self) -> Iterator[str]:
         """A sentence for each column that has misfits."""

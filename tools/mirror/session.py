@@ -1,44 +1,43 @@
-"""A mirror's connection to PostgreSQL, and the lock that admits one mirror to a schema.
+"""A mirror's connection to PostgreSQL, directly or through a pooler.
 
-The lock belongs to the session, so it ends with a mirror that dies. PostgreSQL also ends the session
-of one that is frozen or cut off, after a minute.
+Its settings override those that an administrator has made for the database's readers. A pooler may
+give each transaction another server process, and that process to other clients. So there, the
+session leaves no setting and no lock behind.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
-from contextlib import AbstractContextManager, suppress
+from collections.abc import Generator, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from typing import Any
 from zlib import crc32
 
 import psycopg
-from attrs import frozen
+from attrs import define, field
 
 from ...runtime.errors import OperatorError
 from ...runtime.streams.postgresql import LOGIN_REFUSED
 from .target import Target
 
+OWN = "_mirror_own"
+"""Begins the name of each trigger, index and constraint that the mirror makes."""
 SERVER_VERSION_MIN = 15
 """The first with MERGE."""
 CONNECT_TIMEOUT_S, NETWORK_TIMEOUT_S = 5, 30
+LOCK_TIMEOUT_MS = 250
 SETTINGS = {
     "leftfold.mirror": "on",  # The tables' trigger admits no other session.
-    "lock_timeout": "250ms",  # New readers queue behind an ALTER TABLE that waits.
+    "lock_timeout": str(LOCK_TIMEOUT_MS),
     "statement_timeout": "0",
+    "transaction_timeout": "0",
     "idle_session_timeout": "60s",
     "idle_in_transaction_session_timeout": "60s",
-    "default_transaction_isolation": "read committed",
     "bytea_output": "hex",
     "random_page_cost": "1.1",  # Or a small batch would scan a whole table.
     "work_mem": "64MB",
     "max_parallel_maintenance_workers": "0",
     "jit": "off",
 }
-LOCK_HOLDERS = """
-SELECT DISTINCT pid, application_name
-FROM pg_locks JOIN pg_stat_activity USING (pid) JOIN pg_class ON pg_class.oid = relation
-WHERE granted AND relnamespace = to_regnamespace(%s) AND datname = current_database()
-ORDER BY pid LIMIT 5"""
-BLAMING_AN_OBJECT = ("0A000", "2BP01")
-"""The SQLSTATEs whose detail names a view or the like. That of others may quote a row."""
+SINCE_VERSION = {"transaction_timeout": 17}
+SET_ALL = "SELECT set_config(name, value, %s) FROM unnest(%s::text[], %s::text[]) s(name, value)"
 
 
 class Obstacle(Exception):
@@ -50,12 +49,13 @@ def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
-@frozen
+@define(eq=False)
 class Session:
     """Its methods raise psycopg.Error."""
 
     connection: psycopg.Connection[Any]
     schema: str
+    is_pooled: bool = field(default=False, init=False)
 
     @classmethod
     def open(cls, target: Target) -> Session:
@@ -66,6 +66,7 @@ class Session:
                 autocommit=True,
                 prepare_threshold=None,  # A release changes the tables.
                 client_encoding="utf8",
+                target_session_attrs=target.url.parameter("target_session_attrs") or "primary",
                 fallback_application_name="leftfold mirror",
                 connect_timeout=CONNECT_TIMEOUT_S,
                 keepalives_idle=NETWORK_TIMEOUT_S,
@@ -95,8 +96,17 @@ class Session:
                 f"{target.url.location} cannot hold every string. Use a database that was created "
                 "with: createdb --encoding UTF8 --template template0"
             )
-        for setting in SETTINGS.items():
-            self.run("SELECT set_config(%s, %s, false)", setting)
+        self.connection.isolation_level = psycopg.IsolationLevel.READ_COMMITTED
+        self.connection.read_only = False
+        # A pooler makes up the process id that it gives its client.
+        self.is_pooled = self.value("SELECT pg_backend_pid()") != server.backend_pid
+        if not self.is_pooled:
+            self._configure()
+
+    def _configure(self) -> None:
+        version = self.connection.info.server_version // 10_000
+        names = [name for name in SETTINGS if SINCE_VERSION.get(name, 0) <= version]
+        self.run(SET_ALL, [self.is_pooled, names, [SETTINGS[name] for name in names]])
 
     def qualified(self, name: str) -> str:
         """The identifier of something in the mirror's schema."""
@@ -113,38 +123,40 @@ class Session:
         row = self.run(statement, arguments or None).fetchone()
         return row[0] if row else None
 
+    def oid(self, identifier: str) -> int | None:
+        """That of a table or a view; None if there is none."""
+        return self.value("SELECT to_regclass(%s)::oid", identifier)
+
     def copy(self, target: str, chunks: Iterable[str]) -> None:
         """Add lines to a table."""
         with self.connection.cursor().copy(f"COPY {target} FROM STDIN".encode()) as copy:
             for chunk in filter(None, chunks):
                 copy.write(chunk.encode())
 
-    def transaction(self) -> AbstractContextManager[object]:
+    @contextmanager
+    def transaction(self) -> Generator[None]:
         """Commits unless the block raises."""
-        return self.connection.transaction()
+        with self.connection.transaction():
+            if self.is_pooled:
+                self._configure()
+            yield
+
+    def savepoint(self, *, is_trial: bool = False) -> AbstractContextManager[object]:
+        """Within a transaction: undoes the block if it raises, or is only a trial."""
+        return self.connection.transaction(force_rollback=is_trial)
 
     def try_lock(self) -> bool:
-        """Become the schema's one mirror, unless another is."""
-        key = crc32(f"leftfold mirror {self.schema}".encode())
-        return self.value("SELECT pg_try_advisory_lock(%s)", key)
+        """Become the schema's one mirror, unless another is. Not for a pooled session."""
+        return self.value("SELECT pg_try_advisory_lock(%s)", self._lock_key)
+
+    def try_lock_for_transaction(self) -> bool:
+        """The same until the commit. It succeeds for the session that has the lock."""
+        return self.value("SELECT pg_try_advisory_xact_lock(%s)", self._lock_key)
 
     def unlock(self) -> None:
         """Let another mirror take over."""
         self.run("SELECT pg_advisory_unlock_all()")
 
-    def explain(self, error: psycopg.Error) -> str:
-        """The cause of an error, after its transaction was rolled back. It does not raise."""
-        if isinstance(error, psycopg.errors.LockNotAvailable):
-            with suppress(psycopg.Error):
-                rows = self.run(LOCK_HOLDERS, [quoted(self.schema)])
-                holders = ", ".join(f"process {pid} ({name or 'unnamed'})" for pid, name in rows)
-                return f"A table is locked by {holders or 'a session'}: waiting until that ends."
-        return error_text(error)
-
-
-def error_text(error: psycopg.Error) -> str:
-    """What PostgreSQL has said, on one line."""
-    text = error.diag.message_primary or str(error)
-    if error.sqlstate in BLAMING_AN_OBJECT and (detail := error.diag.message_detail):
-        text += f": {detail.replace('rule _RETURN on ', '')}. Drop that, and the mirror goes on."
-    return f"PostgreSQL: {' '.join(text.split())}"
+    @property
+    def _lock_key(self) -> int:
+        return crc32(f"leftfold mirror {self.schema}".encode())

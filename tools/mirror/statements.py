@@ -2,16 +2,26 @@
 
 Lines are copied to a temporary table and merged from there. A row that equals its line is not
 rewritten, so comparing all rows leaves no dead ones behind, and readers never wait.
+
+PostgreSQL checks a unique index row by row, so a value that changes hands may be there twice for a
+moment. Then all rows that give up a value do so first, in a way that no row of a user's notices.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from hashlib import sha256
 
 from attrs import frozen
+from psycopg.errors import ExclusionViolation, UniqueViolation
 
-from .alterations import create_indexes
+from .alterations import create_indexes, definitions
+from .constraints import TableConstraints, nullable_unique_columns
 from .layout import LONG_KEYS_TABLE, Column
 from .rows import Removals, Rows
-from .session import Session, quoted
+from .session import Obstacle, Session, quoted
+
+WRITABLE_COLUMNS = """
+SELECT attname FROM pg_attribute
+WHERE attrelid = to_regclass(%s) AND attnum > 0 AND NOT attisdropped AND attgenerated = ''"""
 
 
 @frozen
@@ -20,6 +30,7 @@ class Statements:
 
     session: Session
     rows: Rows
+    constraints: TableConstraints
 
     def fill(self, lines: Iterable[str]) -> None:
         """Load a table that this transaction has created."""
@@ -30,7 +41,7 @@ class Statements:
     def replace_all(self, lines: Iterable[str]) -> None:
         """Make the table equal to these lines."""
         self._stage(lines)
-        self.session.run(f"DELETE FROM {self._table} t WHERE {self._is_not_staged}")
+        self._delete_where(self._is_not_staged)
         self._merge()
         self._store_long_keys()
 
@@ -50,7 +61,10 @@ class Statements:
     @property
     def _staged(self) -> str:
         # A table of the same name would hide the real one from a user's trigger.
-        return f"pg_temp._mirror_{hash(self.rows.layout.name) % 2**64:x}"
+        # Behind a pooler, a server process may still have the table of an earlier build.
+        layout = self.rows.layout
+        digest = sha256(f"{self._table} {definitions(layout)}".encode()).hexdigest()
+        return f"pg_temp._mirror_{digest[:16]}"
 
     @property
     def _is_same_row(self) -> str:
@@ -63,8 +77,8 @@ class Statements:
 
     def _stage(self, lines: Iterable[str]) -> None:
         self.session.run(
-            f"CREATE TEMP TABLE IF NOT EXISTS {self._staged} ON COMMIT DELETE ROWS AS "
-            f"SELECT {_listed(self.rows.layout.columns)} FROM {self._table} WITH NO DATA"
+            f"CREATE TEMP TABLE IF NOT EXISTS {self._staged} ({definitions(self.rows.layout)}) "
+            "ON COMMIT DELETE ROWS"
         )
         self.session.copy(self._staged, lines)
 
@@ -72,10 +86,35 @@ class Statements:
         if not texts:
             return
         self._stage_pairs(f"{text}\t\n" for text in texts)
-        self.session.run(
-            f"DELETE FROM {self._table} t USING pg_temp._mirror_pairs p "
-            f"WHERE t.{quoted(column.name)} = p.key::{column.type.name} AND {self._is_not_staged}"
+        listed = f"SELECT key::{column.type.name} FROM pg_temp._mirror_pairs"
+        self._delete_where(
+            f"EXISTS (SELECT FROM ({listed}) p WHERE t.{quoted(column.name)} = p.key) "
+            f"AND {self._is_not_staged}"
         )
+
+    def _delete_where(self, condition: str) -> None:
+        session = self.session
+        for key in self.constraints.cascades:
+            assert key.child is not None
+            pairs = zip(key.columns, key.parent_columns, strict=True)
+            refers = " AND ".join(f"c.{quoted(own)} = t.{quoted(other)}" for own, other in pairs)
+            joined = f"{self._table} t JOIN {session.qualified(key.child)} c ON {refers}"
+            if session.value(f"SELECT true FROM {joined} WHERE {condition} LIMIT 1"):
+                raise Obstacle(
+                    f"The foreign key {key.name} would delete or change rows of {key.child}, which "
+                    "must equal the state. Drop it, and the mirror goes on."
+                )
+        session.run(f"DELETE FROM {self._table} t WHERE {condition}")
+        self._check_triggers(f"{self._table} t WHERE {condition}")
+
+    def _check_triggers(self, wrong_rows: str) -> None:
+        """A user's trigger can skip a row or change it, without an error."""
+        has_triggers = self.constraints.has_triggers
+        if has_triggers and self.session.value(f"SELECT true FROM {wrong_rows} LIMIT 1"):
+            raise Obstacle(
+                f"A trigger on {self.rows.layout.name} keeps a row from equalling the state. Let it "
+                "change only columns and tables of your own, and the mirror goes on."
+            )
 
     def _stage_pairs(self, lines: Iterable[str]) -> None:
         self.session.run(
@@ -85,14 +124,59 @@ class Statements:
         self.session.copy("pg_temp._mirror_pairs", ["".join(lines)])
 
     def _merge(self) -> None:
+        if self.constraints.has_unique_index:
+            self._merge_unique_values()
+        else:
+            self._merge_in_any_order()
+        self._check_triggers(
+            f"{self._staged} s LEFT JOIN {self._table} t ON {self._is_same_row} "
+            f"WHERE {_differ(self.rows.layout.columns)}"
+        )
+
+    def _merge_unique_values(self) -> None:
+        try:
+            with self.session.savepoint():
+                self._merge_in_any_order()
+        except UniqueViolation, ExclusionViolation:
+            if self.constraints.notices_deletions:
+                self._clear_unique_values()
+            else:
+                self._reinsert_changed_rows()
+            self._merge_in_any_order()
+
+    def _clear_unique_values(self) -> None:
+        """Set them to NULL, in the rows where they change. A foreign key would follow suit."""
+        layout = self.rows.layout
+        names = nullable_unique_columns(self.session, layout.name)
+        names = names.difference(*(key.parent_columns for key in self.constraints.references))
+        if columns := [column for column in layout.values if column.name in names]:
+            assignments = ", ".join(f"{quoted(column.name)} = NULL" for column in columns)
+            self.session.run(
+                f"UPDATE {self._table} t SET {assignments} FROM {self._staged} s "
+                f"WHERE {self._is_same_row} AND {_differ(columns)}"
+            )
+
+    def _reinsert_changed_rows(self) -> None:
+        """This suits every index, and keeps the values in a user's columns. The sort ends all
+        deletions before the first insertion, and foreign keys are checked after the last."""
+        layout = self.rows.layout
+        own = {column.name for column in layout.columns}
+        names = [name for (name,) in self.session.run(WRITABLE_COLUMNS, [self._table])]
+        values = ", ".join(f"{'s' if name in own else 't'}.{quoted(name)}" for name in names)
+        self.session.run(
+            f"WITH changed AS (DELETE FROM {self._table} t USING {self._staged} s "
+            f"WHERE {self._is_same_row} AND {_differ(layout.columns)} RETURNING {values}) "
+            f"INSERT INTO {self._table} ({', '.join(map(quoted, names))}) OVERRIDING SYSTEM VALUE "
+            f"SELECT * FROM changed ORDER BY {quoted(layout.keys[0].name)}"
+        )
+
+    def _merge_in_any_order(self) -> None:
         columns = self.rows.layout.columns
         update = ""
         if others := columns[1:]:
-            old, new = (f"ROW({_listed(others, side)})" for side in ("t.", "s."))
-            # Unlike <>, this tells 1.0 from 1.00.
             update = (
-                f"WHEN MATCHED AND record_image_ne({old}, {new}) "
-                f"THEN UPDATE SET ({_listed(others)}) = {new}"
+                f"WHEN MATCHED AND {_differ(others)} "
+                f"THEN UPDATE SET ({_listed(others)}) = ROW({_listed(others, 's.')})"
             )
         self.session.run(
             f"MERGE INTO {self._table} t USING {self._staged} s ON {self._is_same_row} {update} "
@@ -116,6 +200,11 @@ class Statements:
             f"JOIN {self._table} t ON t.{quoted(key.name)} = p.key::{key.type.name}",
             [layout.name],
         )
+
+
+def _differ(columns: Sequence[Column]) -> str:
+    """Whether a row differs from its line. Unlike <>, this tells 1.0 from 1.00."""
+    return f"record_image_ne(ROW({_listed(columns, 't.')}), ROW({_listed(columns, 's.')}))"
 
 
 def _listed(columns: Iterable[Column], prefix: str = "") -> str:

@@ -2,6 +2,7 @@
 
 Guarantee: the tables only ever move forward in one log. The row of `_mirror` says which log that is,
 and which batch was written last. Unless that was this writer's last batch, it compares all rows.
+After a batch that has failed, the next one has its actors too.
 """
 
 import secrets
@@ -9,24 +10,27 @@ import time
 from collections.abc import Iterable
 
 import msgspec
+import psycopg
 from attrs import define, field, frozen
 
 from ...runtime.errors import OperatorError
 from ...runtime.replica.identity import Identity
 from .alterations import Alteration, StoredTable, create_guard, guard_table
+from .constraints import prepare_constraints
 from .follower import Follower
 from .layout import LONG_KEYS_TABLE, POSITION_TABLE, layouts_of
 from .rows import Removals, Rows
 from .selection import Selection
 from .session import Obstacle, Session, quoted
 from .statements import Statements
+from .table_locks import ExclusiveLocks, lock_for_writing
 
 POSITION_COLUMNS = """
     id text PRIMARY KEY, cluster text, log_index bigint, log_time timestamptz, build text,
     fresh_at timestamptz, checked_index bigint, problem text, warning text,
     history text, log_time_ns bigint, batch text, layout jsonb"""
 READ_POSITION = """
-SELECT id, cluster, history, log_index, log_time_ns, batch,
+SELECT id, cluster, history, log_index, log_time_ns, batch, problem,
     extract(epoch FROM clock_timestamp() - fresh_at)::float FROM {}"""
 WRITE_POSITION = """
 UPDATE {} SET id = %(id)s, cluster = %(cluster)s, history = %(history)s, log_index = %(index)s,
@@ -34,6 +38,17 @@ UPDATE {} SET id = %(id)s, cluster = %(cluster)s, history = %(history)s, log_ind
     checked_index = %(checked)s, batch = %(batch)s, problem = nullif(%(problem)s, ''),
     warning = nullif(%(warning)s, ''),
     fresh_at = greatest(fresh_at, clock_timestamp() - make_interval(secs => %(lag_s)s))"""
+LACKS_IDENTITY = "SELECT relreplident = 'd' FROM pg_class WHERE oid = to_regclass(%s)"
+TABLES_CHANGED = (
+    psycopg.errors.UndefinedTable,
+    psycopg.errors.UndefinedColumn,
+    psycopg.errors.DatatypeMismatch,
+)
+"""Somebody may have dropped or retyped what is the mirror's, which writing all rows undoes."""
+
+
+class AnotherWrites(Exception):
+    """Another mirror is in the middle of a batch."""
 
 
 class TablesAhead(Exception):
@@ -51,6 +66,7 @@ class Position:
     index: int | None
     time_ns: int | None
     batch: str | None
+    problem: str | None
     lag_s: float | None
 
 
@@ -68,14 +84,18 @@ def read_position(session: Session, *, for_update: bool = False) -> Position | N
     table = session.qualified(POSITION_TABLE)
     if not session.value("SELECT to_regclass(%s)", table):
         return None
-    row = session.run(READ_POSITION.format(table) + " FOR UPDATE" * for_update).fetchone()
+    locking = " FOR UPDATE" if for_update else ""
+    row = session.run(READ_POSITION.format(table) + locking).fetchone()
     return Position(*row) if row else None
 
 
 def note_problem(session: Session, problem: str) -> None:
     """Tell the tables' readers why they are stale."""
-    if read_position(session) is not None:
-        session.run(f"UPDATE {session.qualified(POSITION_TABLE)} SET problem = %s", [problem])
+    table = session.qualified(POSITION_TABLE)
+    with session.transaction():
+        position = read_position(session)
+        if position and position.problem != problem and session.try_lock_for_transaction():
+            session.run(f"UPDATE {table} SET problem = %s", [problem])
 
 
 def check_cluster(position: Position | None, identity: Identity, replace: str) -> None:
@@ -103,47 +123,72 @@ class Writer:
     replace: str
     warnings: list[str] = field(factory=list[str], init=False)
     """What is missing from the tables after the last batch."""
-    dropped: list[str] = field(factory=list[str], init=False)
-    """The tables and columns that the last batch has dropped."""
-    _batch: str = field(default="", init=False)
-    """The random name of the last batch that was tried."""
+    notices: list[tuple[str, str]] = field(factory=list[tuple[str, str]], init=False)
+    """Which tables and columns the last batch has added or removed: a level and a sentence each."""
+    _stored_batch: str = field(default="", init=False)
+    """The random name of the last batch that is known to be stored."""
+    _tried_batch: str = field(default="", init=False)
+    """That of the last one that was tried. A connection may fail after the commit."""
+    _locks: ExclusiveLocks = field(factory=ExclusiveLocks, init=False)
     _tables: list[Rows] = field(factory=list[Rows], init=False)
     _absent_classes: list[str] = field(factory=list[str], init=False)
 
-    def write(self, session: Session, complete_at_s: float, problem: str, warning: str) -> None:
-        """Bring the tables to the follower's state. The session must have the lock.
+    def has_written(self, position: Position | None) -> bool:
+        """Whether the last batch in the tables is this writer's."""
+        return position is not None and position.batch in (self._stored_batch, self._tried_batch)
 
-        Raises TablesAhead, Obstacle, OperatorError and psycopg.Error.
+    def write(self, session: Session, complete_at_s: float, problem: str, warning: str) -> None:
+        """Bring the tables to the follower's state.
+
+        Raises AnotherWrites, TablesAhead, Obstacle, OperatorError and psycopg.Error.
         """
-        follower, self.dropped = self.follower, []
-        machine, changes = follower.machine, follower.take_changes()
-        last_batch, self._batch = self._batch, secrets.token_hex(8)
-        with session.transaction():
-            position = read_position(session, for_update=True) or _set_up(session)
-            is_replaced = position.id == self.replace
-            if position.batch != last_batch:
-                changes = None
-                if not is_replaced:
-                    self._check_history(position)
-            if changes is None:
-                self._write_all(session)
-            else:
-                self._write_changes(session, changes)
-            self.warnings = [*filter(None, [warning]), *self._table_warnings()]
-            values = {
-                "id": secrets.token_hex(4) if is_replaced else position.id,
-                "cluster": follower.identity.cluster_id.hex(),
-                "history": machine.state.history and machine.state.history.value,
-                "index": machine.state.index,
-                "time_ns": machine.state.time_ns,
-                "build": machine.build and machine.build.name,
-                "checked": follower.checked_index,
-                "batch": self._batch,
-                "problem": problem,
-                "warning": " ".join(self.warnings),
-                "lag_s": time.monotonic() - complete_at_s,
-            }
-            session.run(WRITE_POSITION.format(session.qualified(POSITION_TABLE)), values)
+        self.notices = []
+        try:
+            with session.transaction():
+                if not session.try_lock_for_transaction():
+                    raise AnotherWrites
+                self._write_batch(session, complete_at_s, problem, warning)
+        except Exception as error:
+            for rows in self._tables:
+                rows.forget_lines()
+            if isinstance(error, TABLES_CHANGED):
+                self.follower.forget_changes()
+            raise
+        self.follower.clear_changes()
+        self._locks = ExclusiveLocks()
+
+    def _write_batch(
+        self, session: Session, complete_at_s: float, problem: str, warning: str
+    ) -> None:
+        follower, machine = self.follower, self.follower.machine
+        position = read_position(session, for_update=True) or _set_up(session)
+        is_replaced = position.id == self.replace
+        if position.batch and self.has_written(position):
+            self._stored_batch = position.batch
+        else:
+            follower.forget_changes()
+            if not is_replaced:
+                self._check_history(position)
+        self._tried_batch = secrets.token_hex(8)
+        if (changes := follower.changes()) is None:
+            self._write_all(session)
+        else:
+            self._write_changes(session, changes)
+        self.warnings = [*filter(None, [warning]), *self._table_warnings()]
+        values = {
+            "id": secrets.token_hex(4) if is_replaced else position.id,
+            "cluster": follower.identity.cluster_id.hex(),
+            "history": machine.state.history and machine.state.history.value,
+            "index": machine.state.index,
+            "time_ns": machine.state.time_ns,
+            "build": machine.build and machine.build.name,
+            "checked": follower.checked_index,
+            "batch": self._tried_batch,
+            "problem": problem,
+            "warning": " ".join(self.warnings),
+            "lag_s": time.monotonic() - complete_at_s,
+        }
+        session.run(WRITE_POSITION.format(session.qualified(POSITION_TABLE)), values)
 
     def _check_history(self, position: Position) -> None:
         """A directory that was copied back, or emptied, keeps its cluster's id."""
@@ -170,30 +215,47 @@ class Writer:
         selection = self.selection.learning(stored.aliases, layouts + self.follower.local_layouts)
         chosen, absent = selection.chosen(layouts), selection.absent(layouts)
         alteration = Alteration(session)
-        tables = alteration.apply(stored.tables, chosen)
+        alteration.plan(stored.tables, chosen)
         _refuse_successors(selection, set(stored.omitted) & set(absent), alteration.added)
+        _identify_long_keys(session, self._locks)
+        prepare_constraints(session, self._locks, alteration.staying)  # It may have to wait too.
+        tables = alteration.apply(self._locks)
         omitted = [name for name in selection.omitted if name not in absent]
         layout = StoredLayout(tables, stored.aliases | dict(selection.aliases), omitted)
         session.run(f"UPDATE {position} SET layout = %s", [msgspec.json.encode(layout).decode()])
         session.run(f"DISCARD TEMP; DELETE FROM {session.qualified(LONG_KEYS_TABLE)}")
         self._tables = list(map(Rows, chosen))
-        for rows in self._tables:
-            statements = Statements(session, rows)
+        created = {layout.name for layout in alteration.created}
+        for statements in self._statements(session):
+            rows = statements.rows
             lines = rows.all_lines(machine.state.actors[rows.layout.source.actor.id])
-            if rows.layout.name in alteration.created:
+            if rows.layout.name in created:
                 statements.fill(lines)
             else:
                 statements.replace_all(lines)
-        self.dropped = alteration.dropped
+        self.notices = [("info", text) for text in alteration.removals()]
+        if encoded:  # The first tables are what the user has asked for.
+            self.notices += [("warning", text) for text in alteration.widenings()]
         self._absent_classes = [name for name in selection.classes if name in absent]
 
     def _write_changes(self, session: Session, changes: dict[int, list[bytes]]) -> None:
-        for rows in self._tables:
-            actor_type, removals = rows.layout.source.actor.id, Removals()
+        layouts = (rows.layout for rows in self._tables)
+        changed = [layout.name for layout in layouts if layout.source.actor.id in changes]
+        if not changed:
+            return
+        lock_for_writing(session, changed)
+        for statements in self._statements(session):
+            rows, removals = statements.rows, Removals()
+            actor_type = rows.layout.source.actor.id
             if keys := changes.get(actor_type):
                 actors = self.follower.machine.state.actors[actor_type]
-                lines = rows.changed_lines(actors, keys, removals)
-                Statements(session, rows).replace_some(lines, removals)
+                statements.replace_some(rows.changed_lines(actors, keys, removals), removals)
+
+    def _statements(self, session: Session) -> list[Statements]:
+        """For each table, in the order in which to write them."""
+        tables = {rows.layout.name: rows for rows in self._tables}
+        constraints = prepare_constraints(session, self._locks, tables)
+        return [Statements(session, tables[name], its) for name, its in constraints.items()]
 
     def _table_warnings(self) -> Iterable[str]:
         for name in self._absent_classes:
@@ -213,7 +275,15 @@ def _set_up(session: Session) -> Position:
         guard_table(session, name)
     id = secrets.token_hex(4)
     session.run(f"INSERT INTO {session.qualified(POSITION_TABLE)} (id) VALUES (%s)", [id])
-    return Position(id, None, None, None, None, None, None)
+    return Position(id, None, None, None, None, None, None, None)
+
+
+def _identify_long_keys(session: Session, locks: ExclusiveLocks) -> None:
+    """That table has no primary key, so a publication of all tables would forbid deleting from it."""
+    table = session.qualified(LONG_KEYS_TABLE)
+    if session.value(LACKS_IDENTITY, table):
+        locks.take(session, [LONG_KEYS_TABLE])
+        session.run(f"ALTER TABLE {table} REPLICA IDENTITY FULL")
 
 
 def _refuse_successors(selection: Selection, vanished: set[str], added: list[str]) -> None:

@@ -31,6 +31,9 @@ class MirrorRecord:
     """What is missing from the tables, or may have been wrong."""
     difference: str = ""
     """Why the mirror has started over, until it next agrees with a snapshot."""
+    classes: tuple[str, ...] = ()
+    omitted: tuple[str, ...] = ()
+    """With `classes`, what the mirror was started with, for `leftfold upgrade --check`."""
 
     @classmethod
     def resume(cls, directory: Path, target: str, now_s: float) -> MirrorRecord:
@@ -58,12 +61,16 @@ def _load(path: Path) -> MirrorRecord | None:
     return None
 
 
+def mirror_records(directory: Path) -> dict[Path, MirrorRecord]:
+    """The readable records in a replica's directory."""
+    paths = sorted(directory.glob("mirror-*.json"))
+    return {path: record for path in paths if (record := _load(path))}
+
+
 def mirror_status(directory: Path, now_s: float) -> list[dict[str, Any]]:
     """For `leftfold status --json`: one object for each mirror."""
     mirrors: list[dict[str, Any]] = []
-    for path in sorted(directory.glob("mirror-*.json")):
-        if (record := _load(path)) is None:
-            continue
+    for path, record in mirror_records(directory).items():
         problem, silent_s = record.problem, now_s - record.written_s
         if is_silent := silent_s > SILENT_S:
             silence = f"It has not reported for {silent_s:,.0f} s: start it, or delete {path}."

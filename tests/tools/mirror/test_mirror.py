@@ -5,11 +5,9 @@ import os
 import re
 import signal
 import threading
-from contextlib import ExitStack
 from datetime import UTC, datetime, time, timedelta, timezone
 from decimal import Decimal
 from functools import reduce
-from itertools import count
 from random import Random
 
 import psycopg
@@ -21,7 +19,8 @@ from paths import APPS
 from processes.cluster import cluster
 from processes.command import leftfold
 from processes.replica import DEADLINE_S, replica, wait_until
-from services import external_services
+from services.external_services import Postgresql
+from services.mirror_site import RELEASE, Site, replace_with
 
 from leftfold import BlockingClient
 from leftfold.runtime.errors import OperatorError
@@ -34,58 +33,12 @@ pytestmark = pytest.mark.campaign
 APP = "mirrored:app"
 SMALL_SEGMENTS = evolve(TransportLimits.smallest(), segment_bytes=64 << 10)
 FAR_EAST = timezone(timedelta(hours=23))
-_numbers = count()
 
 
 @pytest.fixture(scope="module")
 def server(tmp_path_factory):
-    with external_services.Postgresql(tmp_path_factory.mktemp("postgresql")) as server:
+    with Postgresql(tmp_path_factory.mktemp("postgresql")) as server:
         yield server
-
-
-class Site(ExitStack):
-    """A schema of its own, and the mirrors that write to it."""
-
-    def __init__(self, server, folder):
-        super().__init__()
-        self.server, self.folder, self.schema = server, folder, f"site{next(_numbers)}"
-        self.directory, self.cwd, self.logs = folder / "data", APPS, []
-
-    def arguments(self, *words, directory=None):
-        where = "--to", self.server.url, "--schema", self.schema
-        return "mirror", *(words or ["Account"]), *where, "--dir", directory or self.directory
-
-    def once(self, *words, **options):
-        return leftfold(*self.arguments(*words, **options), "--once", cwd=self.cwd)
-
-    def start(self, *words, directory=None, **variables):
-        self.logs.append(log := self.folder / f"mirror-{next(_numbers)}.log")
-        arguments = self.arguments(*words, directory=directory)
-        command = external_services.leftfold(log, *arguments, cwd=self.cwd, **variables)
-        return self.enter_context(command)
-
-    def sql(self, statement):
-        with psycopg.connect(self.server.url, options=f"-c search_path={self.schema}") as session:
-            cursor = session.execute(statement)
-            return cursor.fetchall() if cursor.description else []
-
-    def output(self):
-        return "\n".join(log.read_text() for log in self.logs)
-
-    def shows(self, statement, *rows):
-        seen = []
-
-        def is_shown():
-            try:
-                seen[:] = self.sql(statement)
-            except psycopg.Error as error:
-                seen[:] = [error]
-            return seen == [*rows]
-
-        wait_until(is_shown, f"{statement}: {rows}", lambda: f"{seen}\n{self.output()}")
-
-    def says(self, column, words):
-        self.shows(f"SELECT position('{words}' IN {column}) > 0 FROM _mirror", (True,))
 
 
 @pytest.fixture
@@ -225,29 +178,15 @@ def test_it_refuses_a_restored_cluster_until_the_operator_consents(site, client)
 def test_it_drops_nothing_of_a_users_and_refuses_a_misspelled_name(site, client):
     assert "Did you mean Account.pin?" in site.once("Account", "--omit", "Account.pim").stderr
     assert site.once().returncode == 0
-    site.sql("CREATE INDEX by_pin ON account (pin); CREATE VIEW v AS SELECT pin FROM account")
+    site.sql("CREATE INDEX by_pin ON account (pin)")
+    site.sql("CREATE VIEW v AS SELECT key FROM account WHERE pin > ''")
     site.sql("CREATE TABLE login (x int)")
+    assert re.search(r"index \S*by_pin, view \S*v\b", site.once("Login").stderr)
     assert "is not the mirror's" in site.once("Account", "Login").stderr
-    for words in ["Login"], ["Account", "--omit", "Account.pin"]:
-        assert re.search(r"index \S*by_pin, view \S*v\b", site.once(*words).stderr)
-    site.says("problem", "by_pin")
+    assert re.search(r"values: view \S*v\.", site.once("Account", "--omit", "Account.pin").stderr)
+    site.says("problem", "account.pin")
     site.sql("DROP INDEX by_pin; DROP VIEW v")
     assert "Dropped account.pin" in site.once("Account", "--omit", "Account.pin").stdout
-
-
-RELEASE = """
-from typing import Annotated
-from leftfold import Actor, App, Was, command
-
-class {header}:
-    {fields}
-
-    @command
-    def open(self) -> None:
-        pass
-
-app = App(actors=[{name}])
-"""
 
 
 def test_views_and_omissions_survive_a_release_and_a_rollback(site):
@@ -368,26 +307,11 @@ def test_a_password_is_taken_only_from_the_environment(address, monkeypatch):
     assert str(Target.parse(address.replace("pw", "$SECRET"), "leftfold")) == "db/x/leftfold"
 
 
-def replace_with(site, header, fields, *options):
-    """Mirror a new cluster, whose one actor has the key 7, over the site's tables."""
-    site.cwd = site.folder / f"app{next(_numbers)}"
-    site.cwd.mkdir()
-    source = RELEASE.format(header=header, name="Wallet", fields="\n    ".join(fields))
-    (site.cwd / "shop.py").write_text(f"from datetime import *\nfrom decimal import *{source}")
-    site.directory = site.cwd / "data"
-    with replica(site.directory, "shop:app", app_directory=str(site.cwd)):
-        opened = leftfold("call", "Wallet", "7", "open", "--dir", site.directory, cwd=site.cwd)
-        assert opened.returncode == 0, opened.stderr
-    if site.sql("SELECT to_regclass('_mirror')") != [(None,)]:
-        options += "--replace", site.sql("SELECT id FROM _mirror")[0][0]
-    return site.once("Wallet", *options)
-
-
 def test_keys_and_columns_change_their_types_in_place(site):
     replace_with(site, "Wallet(Actor[int])", ["xmin: int = 1", "items: dict[int, int] = {1: 2}"])
-    site.sql("CREATE INDEX mine ON wallet (_xmin); CREATE VIEW v AS SELECT _xmin FROM wallet")
+    site.sql("CREATE INDEX mine ON wallet (_xmin); CREATE VIEW v AS SELECT -_xmin FROM wallet")
     fields = ["xmin: str = 'a'", "items: dict[str, int] = {'b': 2}"]
-    assert re.search(r"view \S*v depends", replace_with(site, "Wallet(Actor[str])", fields).stderr)
+    assert re.search(r"view \S*v cannot", replace_with(site, "Wallet(Actor[str])", fields).stderr)
     site.sql("DROP VIEW v")
     assert replace_with(site, "Wallet(Actor[str])", fields).returncode == 0
     rows = site.sql("SELECT key, _xmin, item_key FROM wallet JOIN wallet_items USING (key)")

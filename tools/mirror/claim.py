@@ -1,0 +1,44 @@
+"""Decides which of several mirrors writes. It only saves work: writer.py is right with any number.
+
+A direct connection holds a lock, which ends with a mirror that dies. PostgreSQL also ends the session
+of one that is frozen or cut off, after a minute. Behind a pooler no lock outlasts a transaction, so a
+mirror stands by for as long as it sees another one write.
+"""
+
+import time
+
+from attrs import define, field
+
+from .session import Session
+from .writer import Position
+
+SILENCE_S = 10.0
+"""The mirror that writes does so twice a second, even while the cluster is idle."""
+
+
+@define(eq=False)
+class Claim:
+    """That of one session."""
+
+    session: Session
+    _has_lock: bool = field(default=False, init=False)
+    _batch: str | None = field(default=None, init=False)
+    _batch_seen_s: float = field(default=0.0, init=False)
+
+    def take(self, position: Position | None, *, may_skip_wait: bool) -> bool:
+        """Whether this mirror is to write now. Behind a pooler, it need not wait for silence if it
+        has written the last batch, or writes only one."""
+        if not self.session.is_pooled:
+            self._has_lock = self._has_lock or self.session.try_lock()
+            return self._has_lock
+        if position is None or position.problem or may_skip_wait:
+            return True
+        if position.batch != self._batch:
+            self._batch, self._batch_seen_s = position.batch, time.monotonic()
+        return time.monotonic() - self._batch_seen_s >= SILENCE_S
+
+    def release(self) -> None:
+        """Let another mirror take over."""
+        if self._has_lock:
+            self._has_lock = False
+            self.session.unlock()

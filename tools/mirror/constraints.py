@@ -1,0 +1,145 @@
+"""The foreign keys, unique indexes, triggers and policies that users have put on mirrored tables.
+
+They are read anew for each batch, under its locks. A batch leads from one state to another, so a
+constraint that both satisfy must not fail halfway: foreign keys are checked at the commit, and
+statements.py lets unique values change hands.
+"""
+
+from collections.abc import Collection
+from contextlib import suppress
+from graphlib import CycleError, TopologicalSorter
+
+from attrs import frozen
+
+from .session import OWN, Obstacle, Session, quoted
+from .table_locks import ExclusiveLocks
+
+NO_ACTION, RESTRICT = "a", "r"
+COLUMN_NAMES = """ARRAY(
+    SELECT attname::text FROM unnest({}) WITH ORDINALITY k(attnum, place)
+    JOIN pg_attribute USING (attnum) WHERE attrelid = {} ORDER BY place)"""
+FOREIGN_KEYS = f"""
+SELECT conname, CASE WHEN child.relnamespace = parent.relnamespace THEN child.relname END,
+    parent.relname, {COLUMN_NAMES.format("conkey", "conrelid")},
+    {COLUMN_NAMES.format("confkey", "confrelid")}, condeferrable, confdeltype, confupdtype,
+    (SELECT indisprimary FROM pg_index WHERE indexrelid = conindid)
+FROM pg_constraint JOIN pg_class child ON child.oid = conrelid
+    JOIN pg_class parent ON parent.oid = confrelid
+WHERE parent.relnamespace = to_regnamespace(%s) AND parent.relname = ANY (%s)"""
+TABLES = f"""
+SELECT relname, row_security_active(t.oid),
+    EXISTS (SELECT FROM pg_index WHERE indrelid = t.oid AND NOT indisprimary
+        AND (indisunique OR indisexclusion)),
+    EXISTS (SELECT FROM pg_trigger WHERE tgrelid = t.oid AND NOT tgisinternal AND tgname <> '{OWN}')
+FROM pg_class t WHERE relnamespace = to_regnamespace(%s) AND relname = ANY (%s)"""
+UNIQUE_COLUMNS = """
+WITH indexes AS (
+    SELECT * FROM pg_index
+    WHERE indrelid = %(oid)s AND NOT indisprimary AND (indisunique OR indisexclusion)
+), indexed AS (
+    SELECT unnest(indkey::int2[]) AS attnum FROM indexes
+    UNION SELECT refobjsubid FROM pg_depend JOIN indexes ON objid = indexrelid
+    WHERE classid = 'pg_class'::regclass AND refobjid = indrelid
+), sources AS (
+    SELECT refobjsubid AS attnum FROM pg_depend JOIN pg_attrdef d ON objid = d.oid
+    WHERE classid = d.tableoid AND refobjid = adrelid AND adrelid = %(oid)s
+        AND adnum IN (TABLE indexed)
+)
+SELECT attname FROM pg_attribute
+WHERE attrelid = %(oid)s AND NOT attnotnull AND attnum IN (TABLE indexed UNION TABLE sources)"""
+
+
+@frozen
+class ForeignKey:
+    """One that refers to a mirrored table, its *parent*."""
+
+    name: str
+    child: str | None
+    """The table that has it; None if that is in another schema."""
+    parent: str
+    columns: list[str]
+    parent_columns: list[str]
+    is_deferrable: bool
+    on_delete: str
+    on_update: str
+    refers_to_primary_key: bool
+
+
+@frozen
+class TableConstraints:
+    """What the statements for one table must allow for."""
+
+    has_unique_index: bool
+    has_triggers: bool
+    references: list[ForeignKey]
+    """All foreign keys that refer to it."""
+    cascades: list[ForeignKey]
+    """Those by which a deletion would delete or change other mirrored rows."""
+
+    @property
+    def notices_deletions(self) -> bool:
+        """Whether deleting a row and inserting it again would leave a trace in other rows, or fail."""
+        return self.has_triggers or any(key.on_delete != NO_ACTION for key in self.references)
+
+
+def prepare_constraints(
+    session: Session, locks: ExclusiveLocks, tables: Collection[str]
+) -> dict[str, TableConstraints]:
+    """Defer the checks that can be, and return the constraints of each table, in the order in which
+    to write them. Raises Obstacle."""
+    arguments = [quoted(session.schema), list(tables)]
+    keys = [ForeignKey(*row) for row in session.run(FOREIGN_KEYS, arguments)]
+    inner = [key for key in keys if key.child in tables]
+    found: dict[str, TableConstraints] = {}
+    for name, is_filtered, has_unique_index, has_triggers in session.run(TABLES, arguments):
+        if is_filtered:
+            raise Obstacle(
+                f"The policies of the table {name} apply to the mirror too, and may hide rows from "
+                f"it. Run ALTER TABLE {session.qualified(name)} NO FORCE ROW LEVEL SECURITY, or "
+                "give the mirror's role BYPASSRLS."
+            )
+        references = [key for key in keys if key.parent == name]
+        cascades = [key for key in references if key in inner and _acts(key.on_delete)]
+        found[name] = TableConstraints(has_unique_index, has_triggers, references, cascades)
+    _defer(session, locks, inner)
+    # If somebody has dropped a table, its first statement says so.
+    plain = TableConstraints(has_unique_index=False, has_triggers=False, references=[], cascades=[])
+    return {name: found.get(name, plain) for name in _children_first(tables, inner)}
+
+
+def nullable_unique_columns(session: Session, table: str) -> set[str]:
+    """The columns that decide a row's entries in the unique indexes, and that may be NULL."""
+    oid = session.oid(session.qualified(table))
+    return {name for (name,) in session.run(UNIQUE_COLUMNS, {"oid": oid})}
+
+
+def _acts(action: str) -> bool:
+    return action not in (NO_ACTION, RESTRICT)
+
+
+def _defer(session: Session, locks: ExclusiveLocks, inner: list[ForeignKey]) -> None:
+    """For all other sessions, a deferrable key is the same as before."""
+    for key in inner:
+        if _acts(key.on_update) and not key.refers_to_primary_key:
+            raise Obstacle(
+                f"The foreign key {key.name} would change rows of {key.child}, which must equal the "
+                "state. Declare it without ON UPDATE, and the mirror goes on."
+            )
+    strict = [(key.child, key.name) for key in inner if key.child and not key.is_deferrable]
+    locks.take(session, {table for table, _ in strict})
+    for table, name in strict:
+        session.run(
+            f"ALTER TABLE {session.qualified(table)} ALTER CONSTRAINT {quoted(name)} DEFERRABLE"
+        )
+    session.run("SET CONSTRAINTS ALL DEFERRED")
+
+
+def _children_first(tables: Collection[str], inner: list[ForeignKey]) -> list[str]:
+    """ON DELETE acts at once, so it must find the rows that refer to a table in their new state."""
+    children: dict[str, set[str]] = {name: set() for name in tables}
+    for key in inner:
+        if key.child and key.child != key.parent and key.on_delete != NO_ACTION:
+            children[key.parent].add(key.child)
+    with suppress(CycleError):
+        return list(TopologicalSorter(children).static_order())
+    return list(tables)

@@ -1,0 +1,111 @@
+"""What users have built on a table or a column, and which changes of that column it can bear.
+
+It only reads PostgreSQL's catalog. In doubt, a dependent bears nothing: a report that is stale is
+noticed, and one that is wrong, or shows rows that it used to hide, is not.
+"""
+
+import re
+from enum import StrEnum
+
+from attrs import frozen
+
+from .session import OWN, Session
+
+DEPENDENTS = """
+SELECT DISTINCT
+    CASE WHEN rulename = '_RETURN' THEN pg_describe_object('pg_class'::regclass, ev_class, 0)
+        WHEN adnum <> refobjsubid
+            THEN 'generated ' || pg_describe_object('pg_class'::regclass, adrelid, adnum)
+        ELSE pg_describe_object(classid, objid, objsubid) END,
+    CASE WHEN rulename = '_RETURN' THEN 'view'
+        WHEN adnum = refobjsubid OR classid = 'pg_statistic_ext'::regclass THEN 'attached'
+        WHEN classid = 'pg_class'::regclass AND objsubid = 0 THEN 'attached'
+        WHEN contype = 'f' AND confrelid = refobjid AND refobjsubid = ANY (confkey) THEN 'other'
+        WHEN contype IS NOT NULL THEN 'attached'
+        WHEN classid = 'pg_trigger'::regclass THEN 'watcher'
+        WHEN prrelid IS NOT NULL AND prqual IS NULL THEN 'watcher'
+        ELSE 'other' END,
+    ev_class
+FROM pg_depend
+    LEFT JOIN pg_attribute ON (attrelid, attnum) = (refobjid, refobjsubid)
+    LEFT JOIN pg_rewrite r ON (classid, objid) = (r.tableoid, r.oid)
+    LEFT JOIN pg_attrdef d ON (classid, objid) = (d.tableoid, d.oid)
+    LEFT JOIN pg_constraint c ON (classid, objid) = (c.tableoid, c.oid)
+    LEFT JOIN pg_publication_rel p ON (classid, objid) = (p.tableoid, p.oid)
+WHERE deptype IN ('a', 'n') AND contype IS DISTINCT FROM 'n'
+    AND (ev_class, rulename) IS DISTINCT FROM (refobjid, '_RETURN'::name)
+    AND CASE refclassid
+        WHEN 'pg_class'::regclass
+            THEN refobjid = %(oid)s AND (%(column)s::name IS NULL OR attname = %(column)s)
+        WHEN 'pg_type'::regclass THEN %(column)s::name IS NULL
+            AND refobjid = (SELECT reltype FROM pg_class WHERE oid = %(oid)s) END
+ORDER BY 1"""
+NAME = r'(?:\w+|"(?:[^"]|"")+")'
+
+
+class Kind(StrEnum):
+    """How a dependent uses a column."""
+
+    VIEW = "view"
+    """Also a materialized one."""
+    ATTACHED = "attached"
+    """An index, a constraint, a default or statistics. PostgreSQL adapts these to a new type."""
+    WATCHER = "watcher"
+    """A trigger or a publication that lists the column."""
+    OTHER = "other"
+    """A policy, a generated column, a function, or a foreign key that refers to the column."""
+
+
+@frozen
+class Dependent:
+    """An object of a user's."""
+
+    description: str
+    """Such as `view finance.debtors`."""
+    kind: Kind
+    view: int | None
+    """The oid of a view."""
+
+
+def dependents_of(session: Session, oid: int, column: str | None = None) -> list[Dependent]:
+    """Those of a table or a view, or only of one of its columns."""
+    rows = session.run(DEPENDENTS, {"oid": oid, "column": column})
+    return [Dependent(text, Kind(kind), view) for text, kind, view in rows if OWN not in text]
+
+
+def described(dependents: list[Dependent]) -> str:
+    """For a message."""
+    return ", ".join(dict.fromkeys(each.description for each in dependents))
+
+
+def needing_values(session: Session, oid: int, column: str) -> list[Dependent]:
+    """The dependents that would go wrong if the column were empty. A view that only shows the column
+    does not, unless something that is built on that view does."""
+    needing: list[Dependent] = []
+    for each in dependents_of(session, oid, column):
+        if each.kind is Kind.OTHER:
+            needing.append(each)
+        elif each.kind is Kind.VIEW:
+            assert each.view is not None
+            names = _names_shown(session, each.view, column)
+            if not names:
+                needing.append(each)
+            for name in names:
+                needing += needing_values(session, each.view, name)
+    return needing
+
+
+def _names_shown(session: Session, view: int, column: str) -> list[str]:
+    """The names under which a view shows a column; none if it also filters or computes with it.
+
+    The catalog does not tell these uses apart, but PostgreSQL prints each item of a select list on a
+    line of its own.
+    """
+    definition = session.value("SELECT pg_get_viewdef(%s::oid)", view)
+    name = session.value("SELECT quote_ident(%s)", column)
+    item = re.compile(rf"(?m)(?:^ *|SELECT )(?:{NAME}\.)?{re.escape(name)}(?: AS ({NAME}))?,?$")
+    shown = {alias or name for alias in item.findall(definition)}
+    words = set(re.findall(NAME, item.sub("", definition)))
+    if name in words or shown & words:
+        return []
+    return [session.value("SELECT (parse_ident(%s))[1]", each) for each in sorted(shown)]

@@ -1,0 +1,98 @@
+"""Drops views and creates them again, since PostgreSQL retypes no column that a view uses.
+
+Guarantee: a view returns with its owner, options, grants and comments, in the same transaction. One
+that has more than that, or that the mirror's role does not own, is never touched.
+"""
+
+from collections.abc import Iterable
+
+import psycopg
+from attrs import frozen
+
+from .dependents import Dependent, Kind, dependents_of
+from .session import Obstacle, Session
+
+VIEW = """
+SELECT (pg_identify_object(tableoid, oid, 0)).identity, relowner::regrole::text,
+    array_to_string(reloptions, ', '), pg_get_viewdef(oid)
+FROM pg_class c
+WHERE oid = %s AND relkind = 'v' AND relpersistence = 'p' AND pg_has_role(relowner, 'USAGE')
+    AND NOT EXISTS (SELECT FROM pg_seclabel WHERE (classoid, objoid) = (c.tableoid, c.oid))"""
+GRANTEE = "CASE grantee WHEN 0 THEN 'PUBLIC' ELSE grantee::regrole::text END"
+GRANTS = f"""
+SELECT privilege_type, {GRANTEE}, is_grantable
+FROM pg_class, aclexplode(coalesce(relacl, acldefault('r', relowner))) WHERE oid = %(oid)s
+UNION ALL
+SELECT privilege_type || ' (' || quote_ident(attname) || ')', {GRANTEE}, is_grantable
+FROM pg_attribute, aclexplode(attacl) WHERE attrelid = %(oid)s"""
+COMMENTS = """
+SELECT quote_ident(attname), quote_literal(description)
+FROM pg_description LEFT JOIN pg_attribute ON (attrelid, attnum) = (objoid, objsubid)
+WHERE classoid = 'pg_class'::regclass AND objoid = %s"""
+
+
+@frozen
+class View:
+    """All that it takes to create a view again."""
+
+    name: str
+    """With its schema, and quoted."""
+    definition: list[str]
+    details: list[str]
+    """The statements that restore its grants and comments."""
+
+    @classmethod
+    def read(cls, session: Session, oid: int) -> View | None:
+        """None if the mirror could not restore it."""
+        row = session.run(VIEW, [oid]).fetchone()
+        if row is None:
+            return None
+        name, owner, options, query = row
+        with_options = f"WITH ({options})" if options else ""
+        definition = [
+            f"CREATE VIEW {name} {with_options} AS {query}",
+            f"ALTER VIEW {name} OWNER TO {owner}",
+        ]
+        details: list[str] = []
+        for privilege, grantee, is_grantable in session.run(GRANTS, {"oid": oid}):
+            option = "WITH GRANT OPTION" if is_grantable else ""
+            details.append(f"GRANT {privilege} ON {name} TO {grantee} {option}")
+        for column, comment in session.run(COMMENTS, [oid]):
+            subject = f"COLUMN {name}.{column}" if column else f"VIEW {name}"
+            details.append(f"COMMENT ON {subject} IS {comment}")
+        return cls(name, definition, details)
+
+    def create(self, session: Session) -> None:
+        """Raises Obstacle if its query no longer works."""
+        try:
+            for statement in self.definition:
+                session.run(statement)
+        except (psycopg.ProgrammingError, psycopg.DataError) as error:
+            raise Obstacle(
+                f"A column changes its type, and the view {self.name} cannot be created again: "
+                f"{error.diag.message_primary}. Drop that view, and the mirror goes on."
+            ) from None
+        # Default privileges may have let in others than before.
+        grants = session.run(GRANTS, {"oid": session.oid(self.name)})
+        grantees = ", ".join({grantee for _, grantee, _ in grants})
+        session.run(f"REVOKE ALL ON {self.name} FROM {grantees}")
+        for statement in self.details:
+            session.run(statement)
+
+
+def collect_views(
+    session: Session, dependents: Iterable[Dependent], views: dict[int, View]
+) -> list[Dependent]:
+    """Add these dependents to `views`, each after the views that are built on it. Return whatever
+    among or above them is not a view that the mirror can restore."""
+    others: list[Dependent] = []
+    for each in dependents:
+        if each.view in views:
+            continue
+        view = View.read(session, each.view) if each.view and each.kind is Kind.VIEW else None
+        if each.view is None or view is None:
+            others.append(each)
+        else:
+            others += collect_views(session, dependents_of(session, each.view), views)
+            views[each.view] = view
+    return others
