@@ -12,6 +12,7 @@ secret.py        the secret in the console's link
 queries.py       the page's queries, answered from the index and the checkpoints
 replicas.py      which replica's log and metrics are shown
 live.py          one replica's metrics, for the live tab
+index_lag.py     whether the index is behind a running replica
 index_files.py   the layout of the index, and the copy of the log's entries next to it
 indexer.py       the process that replays the log and follows it
 field_changes.py which fields each step has changed

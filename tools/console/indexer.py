@@ -49,6 +49,7 @@ from .values import text_of
 UNPUBLISHED_STEPS_MAX = 500_000
 """While it catches up, the indexer publishes its steps whenever they have doubled, or with these."""
 POLL_S = 0.25
+REPORT_S = 0.5
 START_WAIT_S_MAX = 3.0
 """A start that takes longer may be stuck, and then the newest entries matter most."""
 EXIT_LOG_REWRITTEN = 4
@@ -108,6 +109,7 @@ class Indexer:
     def catch_up(self, *, as_json: bool = False) -> None:
         """Index the entries that are new."""
         first, last = self.machine.state.index + 1, self._last
+        report_at_s = time.monotonic() + REPORT_S
         with progress("indexing", last - first + 1, "entries", as_json=as_json) as advance:
             for entry, body in self.history.entries(first, last):
                 self._index(entry, body)
@@ -115,6 +117,9 @@ class Indexer:
                     self._checkpoint()
                 if self._batch_bytes >= BATCH_BYTES or len(self._batch.others) >= BATCH_OTHERS:
                     self._write()
+                if time.monotonic() >= report_at_s:
+                    self._report_progress()
+                    report_at_s = time.monotonic() + REPORT_S
                 advance(entry.index - first)
         self._warning = self._warning or self.machine.warning()
         self._publish()
@@ -263,6 +268,15 @@ class Indexer:
         write_metadata(database, self._metadata().items())
         self._commit()
 
+    def _report_progress(self) -> None:
+        """Slow handlers make few steps in that time, and those are cheap to publish as well."""
+        if self.step - self._published < self.checkpoints.interval:
+            self._publish()
+            return
+        reached = {"replayed_entry": self.machine.state.index, "last_entry": self._last}
+        write_metadata(self._write(), reached.items())
+        self._commit()
+
     def _commit(self) -> None:
         self.copy.flush()
         if self._database is not None:
@@ -281,6 +295,7 @@ class Indexer:
             "first_entry": self._start,
             "first_time_s": self._start_ns // NS_PER_S,
             "indexed_entry": self.machine.state.index,
+            "replayed_entry": self.machine.state.index,
             "last_entry": self._last,
             "steps": self.step,
             "build": build.name if build else "",

@@ -206,7 +206,7 @@ class Queries:
             "step between :first and min(:last, :indexed)": True,
             OF_THE_APP: not internal,
             "actor = :actor": actor and key is None,
-            "caller = :caller": caller,
+            "instr(lower(caller), lower(:caller))": caller,
             "instr(lower(message), lower(:message))": message,
             "status != 'OK'": failed or error,
             "status != 'DUPLICATE'": failed,

@@ -34,6 +34,7 @@ from ..history.log_reader import BEGINNING
 from ..replicas.temporary_directory import temporary_directory
 from ..sql import run_sql
 from .index_files import DATABASE, create_index
+from .index_lag import IndexLag
 from .indexer import EXIT_LOG_REWRITTEN
 from .ordering import Sorted
 from .queries import Grid, Queries
@@ -43,6 +44,7 @@ from .values import Row
 HOST = "127.0.0.1"
 HOST_NAMES = (HOST, "localhost", "::1")
 WRONG_LINK = "Open the link that `leftfold console` or `leftfold dev` printed when it last started."
+NO_SUCH_PAGE = b"There is no such page: remove the last part of the address."
 PAGE = Path(__file__).parent / "page"
 FILES = {
     "/": ("index.html", "text/html"),
@@ -124,6 +126,7 @@ class ConsoleServer(ThreadingHTTPServer):
     def service_actions(self) -> None:
         """Called on the main thread, which matters: the indexer dies with its parent thread."""
         self.replicas.sample()
+        self._lag.sample()
         directory = self.directory if self.kept else self.replicas.source
         if self._indexer.poll() == EXIT_LOG_REWRITTEN or directory != self.directory:
             with self._lock:
@@ -143,7 +146,7 @@ class ConsoleServer(ThreadingHTTPServer):
         with self._lock:
             work, generation, code = self._work, self.generation, self._indexer.poll()
             database = sqlite3.connect(work / DATABASE, timeout=60)
-            queries = Queries(database, work, self._orders)
+            queries, lag = Queries(database, work, self._orders), self._lag
         with closing(database):
             database.execute("begin")
             response = _call(getattr(queries, name), arguments)
@@ -152,6 +155,9 @@ class ConsoleServer(ThreadingHTTPServer):
                 response.setdefault(
                     "error", f"The indexer exited with code {code}: see the terminal."
                 )
+            if "indexed_entry" in response:
+                due = lag.last_entry(response["indexed_entry"])
+                response["last_entry"] = max(response["last_entry"], due)
             about = {"app": self.identity.app, "directory": str(self.directory)}
             response |= about | {"generation": generation}
             note = (
@@ -190,6 +196,7 @@ class ConsoleServer(ThreadingHTTPServer):
         self._work = self._files.enter_context(temporary_directory("leftfold-console"))
         create_index(self._work)
         self._orders: dict[Grid, Sorted] = {}
+        self._lag = IndexLag(self.directory)
         self.generation += 1
         arguments = (
             self.directory,
@@ -240,7 +247,7 @@ class _Handler(BaseHTTPRequestHandler):
             elif not self._route:
                 self._redirect_to_page()  # Its relative links need the final slash.
             else:
-                self._refuse(HTTPStatus.NOT_FOUND, "There is no such page.")
+                self._send(HTTPStatus.NOT_FOUND, NO_SUCH_PAGE, "text/plain")
 
     def do_POST(self) -> None:
         if not self._is_allowed():
@@ -273,7 +280,7 @@ class _Handler(BaseHTTPRequestHandler):
         prefix = f"/{self.server.secret}".encode()
         has_secret = secrets.compare_digest(self.path.encode()[: len(prefix)], prefix)
         if name not in HOST_NAMES or not has_secret:
-            self._refuse(HTTPStatus.FORBIDDEN, WRONG_LINK)
+            self._refuse_link()
         elif self.headers.get("Origin", f"http://{host}") != f"http://{host}":
             self._refuse(HTTPStatus.FORBIDDEN, "Only the console's own page may use it.")
         else:
@@ -282,6 +289,13 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _refuse(self, status: HTTPStatus, reason: str) -> None:
         self._send(status, json.dumps({"error": reason}).encode(), "application/json")
+
+    def _refuse_link(self) -> None:
+        """A person reads the answer to a GET, and an open page that to a POST."""
+        if self.command == "GET":
+            self._send(HTTPStatus.FORBIDDEN, (PAGE / "refused.html").read_bytes(), "text/html")
+        else:
+            self._refuse(HTTPStatus.FORBIDDEN, WRONG_LINK)
 
     def _redirect_to_page(self) -> None:
         self._send(HTTPStatus.SEE_OTHER, b"", "text/plain", Location=f"/{self.server.secret}/")

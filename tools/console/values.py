@@ -35,6 +35,9 @@ COMPARED_BYTES_MAX = 2 << 20
 _decode_parts = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
 OTHER_LABEL = re.compile(r"None|True|False|nan|-?inf|-?\d+[.e][-+.e\d]+|-?0x\w+|[\[{].*|.* \(\w+\)")
 """The label of a key that a union may hold beside strings, integers or bytes."""
+_NOT_ASCII = re.compile(r"(?!(?<=[^ -~])[\u200c\u200d][^ -~])[^ -~]")
+"""Except for a joiner within a word or an emoji, which changes how its neighbors look."""
+_SPACE_BEFORE_SPACE = re.compile(" (?= )")
 SET_EXTENSION = 127
 """In a fingerprint, the msgpack extension that holds the array of a set's members."""
 ARRAY_32, MAP_32 = b"\xdd", b"\xdf"
@@ -215,16 +218,27 @@ def text_of(value: Any, depth: int = 0) -> str | None:
     if not is_container(value):
         scalar = to_plain(value, STATE)
         text = json.dumps(scalar, ensure_ascii=False) if isinstance(scalar, str) else str(scalar)
-        return text if len(text) <= TEXT_MAX or not depth else f"{text[:TEXT_MAX]}…"
+        return _visible(text if len(text) <= TEXT_MAX or not depth else f"{text[:TEXT_MAX]}…")
     is_named = isinstance(value, Mapping) or is_record(value.__class__)
     first = list(islice(children(value), PREVIEW_ITEMS + 1 if depth < 2 else 1))
     parts = [
-        f"{label}: " * is_named + str(text_of(item, depth + 1))
+        (f"{_visible(label)}: " if is_named else "") + str(text_of(item, depth + 1))
         for label, item in first[: PREVIEW_ITEMS if depth < 2 else 0]
     ]
     if len(first) > len(parts):
         parts.append("…")
     return ("{%s}" if is_named else "[%s]") % ", ".join(parts)
+
+
+def _visible(text: str) -> str:
+    """Escape what a browser would not show, or show as one plain space, as JSON would."""
+    if not text.isprintable():
+        text = _NOT_ASCII.sub(_escape_unless_printable, text)
+    return _SPACE_BEFORE_SPACE.sub(r"\\u0020", text) if "  " in text else text
+
+
+def _escape_unless_printable(match: re.Match[str]) -> str:
+    return match[0] if match[0].isprintable() else json.dumps(match[0])[1:-1]
 
 
 def size_of(value: Any) -> int:

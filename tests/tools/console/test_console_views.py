@@ -69,6 +69,7 @@ def test_an_item_of_a_set_leads_to_the_command_that_added_it(page):
     click(page, "#actors .row", "ann")
     lists(page, "#fields mark", '"a"')
     click(page, "#fields .link", "7 \u203a")
+    page.wait("document.querySelectorAll('#fields .row').length === 7")
     lists(page, "#fields mark", '"a"')
 
     click(page, "#fields .row", '"c"')

@@ -28,6 +28,9 @@ const ARRIVALS = {
   operator: "by an operator",
 };
 const now = () => Math.min(state.at ?? Infinity, overview.steps);
+const isIndexing = () => !overview.error && (overview.indexed_entry ?? -1) !== overview.last_entry;
+const WAITING = "Waiting for the index, which has not reached the end of the log yet.";
+const isWaiting = () => state.at === null && isIndexing();
 
 class ApiError extends Error {}
 
@@ -128,10 +131,13 @@ function showInputs() {
   }
 }
 
+// The lists show whole seconds, so a time without a fraction includes all of its second.
+const lastMsOf = (text) => Date.parse(text) + (/:\d\d\.\d/.test(text) ? 0 : 999);
+
 function filters(form) {
   const entries = [...form.elements].filter((input) => (input.type === "checkbox" ? input.checked : input.value));
-  const read = { checkbox: () => true, "datetime-local": (text) => new Date(text).getTime() };
-  return Object.fromEntries(entries.map(({ name, type, value }) => [name, (read[type] ?? String)(value)]));
+  const read = { failed: () => true, internal: () => true, from_ms: Date.parse, to_ms: lastMsOf };
+  return Object.fromEntries(entries.map(({ name, value }) => [name, (read[name] ?? String)(value)]));
 }
 
 // Actors
@@ -152,9 +158,10 @@ const drawTypes = pane("#types", async ({ at, type }) => {
   ];
 });
 
-const drawActors = pane("#actors", async ({ query }) => {
+const drawActors = pane("#actors", async ({ query, waits }) => {
+  if (!query) return empty(WAITING);
   const { rows, fields, button } = await paged("actors", query, (before) => ({ skip: before.length }));
-  if (!rows.length) return empty("No actors match at this position.");
+  if (!rows.length) return empty(waits ? WAITING : "No actors match at this position.");
   const heading = (order, label) => {
     const isSorted = order === query.order, descending = isSorted && !query.descending;
     return h("th", { ariaSort: isSorted ? (query.descending ? "descending" : "ascending") : "none" },
@@ -206,11 +213,11 @@ const labels = (path) =>
   path.map(named).flatMap((label, at) => [at > 0 && " › ", h("span.label", { title: label }, label)]);
 const marked = (text, was) => [h("mark", {}, text ?? "(removed)"), was && " ", was && h("del", {}, was)];
 
-const drawFields = pane("#fields", async ({ field, ...query }) => {
+const drawFields = pane("#fields", async ({ field, waits, ...query }) => {
   if (query.actor === null) return [];
   const { exists, rows, size, step } = await api("actor", query);
   $("#item-search").hidden = size < 20 && !query.search;
-  if (!exists) return empty("It does not exist at this position.");
+  if (!exists) return empty(waits ? WAITING : "It does not exist at this position.");
   const item = ({ path, text, was }) => h("span.item", {}, labels(path), ": ", marked(text, was));
   const value = ({ text, changed, was, items, more_items }) => (items
     ? [items.map(item), more_items && h("span.item.dim", {}, "and more changes"), h("span.item", {}, text)].flat()
@@ -241,13 +248,14 @@ function stepRow(step, isWide) {
   const row = h("button.row", { title: step.text, onclick: () => go({ step: step.step, field: null }) },
     h("span.fixed.mono.dim.position", {}, step.position),
     isWide && h("span.fixed.dim.time", {}, time(step.time_ms).slice(11, 19)),
-    isWide && h("span.caller", { title: step.caller ?? "" }, step.caller ?? h("span.dim", {}, "–")),
+    isWide && h("span.caller", { title: step.caller ?? "" },
+      step.caller ? named(step.caller) : h("span.dim", {}, "–")),
     (isWide || step.key !== state.key) && h("span.actor", {},
       (isWide || step.actor !== state.actor) && h("span.dim", {}, `${step.actor} `),
       step.actor && named(step.key)),
     h("span.grow.mono", {},
       step.text.startsWith(`${step.actor}.`) ? step.text.slice(step.actor.length + 1) : step.text),
-    !isWide && step.caller && h("span.caller.dim", { title: step.caller }, step.caller),
+    !isWide && step.caller && h("span.caller.dim", { title: step.caller }, named(step.caller)),
     ARRIVALS[step.via] && h("span.fixed.dim", {}, ARRIVALS[step.via]),
     step.status !== "OK" && badge(step.status));
   row.dataset.step = step.step;
@@ -294,13 +302,13 @@ async function jobRow({ job, position, time_ms }, at) {
   return h("div.job", {}, row, details);
 }
 
-const stepList = (query, isWide) => pagedSteps(
+const stepList = (query, isWide, waits) => pagedSteps(
   "steps",
   { ...query, jobs_at: query.at },
   (step) => (step.job ? jobRow(step, query.at) : stepRow(step, isWide)),
-  "No commands match up to this position.",
+  waits ? WAITING : "No commands match up to this position.",
 );
-const drawSteps = pane("#steps", ({ query }) => stepList(query, true));
+const drawSteps = pane("#steps", async ({ query, waits }) => (query ? stepList(query, true, waits) : empty(WAITING)));
 const drawHistory = pane("#history", async ({ query }) =>
   query.actor === null ? [] : [h("h3", {}, "Commands that reached it"), await stepList(query, false)]);
 
@@ -335,7 +343,7 @@ const drawDetail = pane("#detail", async ({ step, field, actor, key, path }, isW
       `${["timer", "effect"].includes(detail.kind) ? ARRIVALS[detail.via] : detail.kind} ${detail.position}`,
       detail.kind === "command" && ARRIVALS[detail.via] && ` (${ARRIVALS[detail.via]})`,
       detail.actor && [" to ", actorLink(detail)],
-      detail.caller && ` from ${detail.caller}`, ` at ${time(detail.time_ms)}`),
+      detail.caller && ` from ${named(detail.caller)}`, ` at ${time(detail.time_ms)}`),
     detail.result && h("p", {},
       detail.via === "operator" ? detail.result : ["It was given ", h("code", {}, detail.result)]),
     h("p", {}, badge(detail.status), " ", h("code", {}, detail.outcome)),
@@ -478,18 +486,23 @@ function render() {
   Object.assign($("#slider"), { max: overview.steps, value: at });
   $("#latest").ariaPressed = state.at === null;
   if (tab === "live") drawLive({ replica: state.replica, tick: Math.floor(Date.now() / POLL_MS) });
-  if (overview.indexed_entry === undefined) return; // The other tabs need the index.
+  const waits = isWaiting();
+  if (overview.indexed_entry === undefined) { // The other tabs need the index.
+    if (isIndexing()) for (const draw of [drawActors, drawSteps]) draw({});
+    return;
+  }
   drawMoment(at);
   if (tab === "actors") {
     const { order, descending } = state;
     const type = state.type ?? defaultType ?? overview.largest_type ?? "";
     drawTypes({ at, type });
-    drawActors({ query: { at, actor: type, order, descending, ...filters($("#actor-filters")) }, expansions });
+    const query = { at, actor: type, order, descending, ...filters($("#actor-filters")) };
+    drawActors({ query, expansions, waits });
     drawTitle({ actor, key, path });
-    drawFields({ at, actor, key, path, field, search: $("#item-search").value });
+    drawFields({ at, actor, key, path, field, search: $("#item-search").value, waits });
     drawHistory({ query: { at, actor, key }, expansions });
   }
-  if (tab === "commands") drawSteps({ query: { at, ...filters($("#step-filters")) }, expansions });
+  if (tab === "commands") drawSteps({ query: { at, ...filters($("#step-filters")) }, expansions, waits });
   if (tab === "actors" || tab === "commands") {
     drawDetail(field === null ? { step, field } : { step, field, actor, key, path });
   }
@@ -518,14 +531,14 @@ async function poll() {
     const before = overview;
     overview = await api("overview");
     const { app, directory, types, error, warning } = overview;
-    const { first_entry: first = 0, indexed_entry: done = 0, last_entry: last } = overview;
-    if (!types.includes(defaultType)) defaultType = done === last ? overview.largest_type : null;
+    const { first_entry: first = 0, replayed_entry: done = 0, last_entry: last } = overview;
+    if (!types.includes(defaultType)) defaultType = isIndexing() ? null : overview.largest_type;
     showProblem(error ?? warning);
     document.title = `${app} · leftfold console`;
     $("#app").textContent = app;
     Object.assign($("#directory"), { textContent: directory.split("/").at(-1), title: directory });
     showReach(first, overview.first_time_s);
-    $("#indexing").hidden = Boolean(error) || done === last;
+    $("#indexing").hidden = !isIndexing();
     $("#indexing-text").textContent = last ? `Indexing entry ${count(done)} of ${count(last)}` : "Reading the log";
     if (last > first) $("progress").value = (done - first) / (last - first);
     if (String(types) !== String(before.types)) {
@@ -558,7 +571,7 @@ function moveBy(forward) {
 
 async function jump(text) {
   const isPosition = /^\d+(\.\d+)?$/.test(text);
-  const time_ms = new Date(/^\d\d?:/.test(text) ? `${time(Date.now()).slice(0, 10)} ${text}` : text).getTime();
+  const time_ms = lastMsOf(/^\d\d?:/.test(text) ? `${time(Date.now()).slice(0, 10)} ${text}` : text);
   $("#position").setCustomValidity("");
   try {
     if (!isPosition && Number.isNaN(time_ms)) throw new Error("Write INDEX, INDEX.ORDINAL or a time such as 14:00.");
@@ -578,7 +591,10 @@ function onKey(event) {
   if (event.ctrlKey || event.metaKey || target.matches("input:not([type=range]), textarea, select")) return;
   const neighbor = { ArrowDown: 1, ArrowUp: -1 }[key];
   const rows = [...(target.closest(".list")?.querySelectorAll(".row") ?? [])];
-  if (neighbor && rows.length) rows[rows.indexOf(target) + neighbor]?.focus();
+  // By itself, the slider would also stop at each internal request.
+  const isForward = { ArrowRight: true, ArrowUp: true, ArrowLeft: false, ArrowDown: false }[key];
+  if (target.id === "slider" && isForward !== undefined && !event.altKey) moveBy(isForward);
+  else if (neighbor && rows.length) rows[rows.indexOf(target) + neighbor]?.focus();
   else if (key === "[" || key === "]") moveBy(key === "]");
   else if (key === "/") $("section:not([hidden]) :is(input, textarea)")?.focus();
   else if (TABS[key - 1] && !event.altKey) go({ tab: TABS[key - 1] });

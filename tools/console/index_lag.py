@@ -1,0 +1,45 @@
+"""Whether the index is behind a running replica, judged without the indexer's help.
+
+The indexer knows the log only as it last read it, and one slow handler can keep it from reading or
+reporting for long. So the server notes what the replica has acknowledged, and compares.
+"""
+
+import time
+from pathlib import Path
+
+from attrs import define, field
+
+from ...runtime.replica.acknowledged import Acknowledged
+from ..replicas.admin_client import is_running
+
+GRACE_S = 1.0
+"""An indexer that keeps up has each entry within half of this."""
+AHEAD_MAX = 1 << 30
+"""The replica stores only the low 32 bits of an index."""
+
+
+@define(eq=False)
+class IndexLag:
+    """`sample` runs on the main thread, and `last_entry` on any."""
+
+    directory: Path
+    _due: Acknowledged = field(factory=Acknowledged, init=False)
+    """What the replica had acknowledged at least GRACE_S ago."""
+    _newest: Acknowledged = field(factory=Acknowledged, init=False)
+    _sampled_s: float = field(default=0.0, init=False)
+
+    def sample(self) -> None:
+        """Call this several times a second. Of a stopped replica, the indexer has the whole log."""
+        if (now_s := time.monotonic()) - self._sampled_s < GRACE_S:
+            return
+        self._sampled_s = now_s
+        if is_running(self.directory):
+            self._due, self._newest = self._newest, Acknowledged.read(self.directory)
+        else:
+            self._due = self._newest = Acknowledged()
+
+    def last_entry(self, indexed: int) -> int:
+        """The entry that an index has yet to reach; `indexed` if it is not late."""
+        if not self._due.reaches(indexed + 1):
+            return indexed
+        return self._newest.index_up_to(indexed + AHEAD_MAX)
