@@ -103,6 +103,30 @@ def test_the_sale_says_why_a_name_is_refused(chromium, sale_url):
     assert (page.run("problem.textContent"), page.errors) == ("", [])
 
 
+def test_the_sale_has_no_outline_after_a_reload(chromium, sale_url):
+    with buyer(chromium, sale_url, "cy") as page:
+        page.reload()
+        page.wait("document.activeElement === sale")
+        assert page.run("getComputedStyle(sale).outlineStyle") == "none"
+
+
+def test_the_starter_keeps_the_focus_when_another_user_votes(chromium, tmp_path):
+    new(project := tmp_path / "lunch")
+    with (
+        replica(tmp_path / "data", "lunch:app", app_directory=str(project)) as running,
+        web_server(tmp_path, f"127.0.0.1:{running.port}", app="lunch:app", cwd=project) as web,
+    ):
+        other, page = chromium.open(web.url), chromium.open(web.url)
+        submit(page, "login", "ann")
+        submit(page, "vote", "soup")
+        page.wait("results.children.length === 1")
+        page.run("results.querySelector('button').focus()")
+        submit(other, "login", "bob")
+        submit(other, "vote", "pizza")
+        page.wait("results.children.length === 2")
+        assert page.run("document.activeElement.textContent") == "soup"
+
+
 def test_the_starter_takes_any_name_and_keeps_each_error_at_its_form(chromium, tmp_path):
     new(project := tmp_path / "lunch")
     with (

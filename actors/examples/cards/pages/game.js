@@ -137,6 +137,8 @@ function draw() {
 }
 
 function drawLobby(tables) {
+  // The buttons are replaced, so the keyboard's focus has to follow its table.
+  const focused = [...ui.tables.children].find(button => button === document.activeElement)?.value;
   ui.tables.replaceChildren(...[...tables].map(([key, players]) => {
     const button = element(
       "button",
@@ -144,9 +146,11 @@ function drawLobby(tables) {
       key,
       element("small", "", players.map(one => nameOf(one, players)).join(", ")),
     );
+    button.value = key;
     button.onclick = () => { location.hash = encodeURIComponent(key); };
     return button;
   }));
+  [...ui.tables.children].find(button => button.value === focused)?.focus({ preventScroll: true });
 }
 
 function drawLeaders(leaders) {
