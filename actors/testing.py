@@ -93,6 +93,7 @@ from .schema.routes import encode_key as encode_key  # noqa: PLC0414 (a released
 from .snapshot.reader import LoadBuild
 from .system_messages import system_requests as requests
 from .system_messages.job_requests import CancelJob, DiscardJob, ResumeJob, RetryJob
+from .transaction.sent_values import refuse_mistaken
 
 A = TypeVar("A")
 K = TypeVar("K")
@@ -480,6 +481,7 @@ class Folded:
         except RecursionError:
             raise RecursionError(f"{type(command).__qualname__} is {too_deep()}") from None
         refuse_subclasses(command)
+        refuse_mistaken(command, body)
         encoded = self.app.route_for(type(command)).actor.encode_key(key)
         type_, request, unanswered = SlotType.COMMAND, self._requests[caller] + 1, 1
         if self.app.is_query(type(command)):

@@ -12,7 +12,6 @@ from typing import Any, cast, get_origin
 
 from msgspec import inspect
 
-from .integers import encode
 from .json_input import alternatives, item_types, type_info
 from .message_codec import CLASSES_MAX
 from .records import HOOKS, field_names, is_record
@@ -117,9 +116,3 @@ def _describe(message: type, sent: type, base: type) -> str:
         f"{lost and f', without {lost}'}: declare `{base.__name__} | {sent.__name__}`, or pass a "
         f"{base.__name__}"
     )
-
-
-def encode_request(message: object) -> bytes:
-    """Encode a client's command or query. Raises TypeError for an instance of a subclass."""
-    refuse_subclasses(message)
-    return encode(message)

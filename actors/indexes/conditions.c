@@ -8,16 +8,45 @@ enum { TEST_FIELD, TEST_OPERATION, TEST_WANTED, TEST_CONDITION, TEST_ITEMS };
 
 static PyObject *value_name, *holds_for_name, *is_nan_name;
 
+static int is_member(const struct compared_types *types, PyObject *value)
+{
+    return !kind_of(value) && PyObject_TypeCheck(value, types->enum_class);
+}
+
+/* The value of a member that is among `members`; anything else as it is. */
+static PyObject *new_known_value(const struct compared_types *types, PyObject *members, PyObject *value)
+{
+    if (!members || !is_member(types, value))
+        return Py_NewRef(value);
+    PyObject *new_id = PyLong_FromVoidPtr(value);
+    if (!new_id)
+        return NULL;
+    PyObject *known = PyDict_GetItem(members, new_id);
+    Py_DECREF(new_id);
+    return Py_NewRef(known ? known : value);
+}
+
+PyObject *new_with_known_values(const struct compared_types *types, PyObject *members, PyObject *value)
+{
+    if (!members || !PyTuple_CheckExact(value) || !PyDict_GET_SIZE(members))
+        return new_known_value(types, members, value);
+    PyObject *new_parts = PyTuple_New(Py_SIZE(value));
+    for (Py_ssize_t at = 0; new_parts && at < Py_SIZE(value); at++) {
+        PyObject *new_part = new_known_value(types, members, PyTuple_GET_ITEM(value, at));
+        if (new_part)
+            PyTuple_SET_ITEM(new_parts, at, new_part);
+        else
+            Py_CLEAR(new_parts);
+    }
+    return new_parts;
+}
+
 PyObject *new_comparable(const struct compared_types *types, PyObject *members, PyObject *value)
 {
-    if (kind_of(value) || !PyObject_TypeCheck(value, types->enum_class))
-        return Py_NewRef(value);
-    PyObject *new_id = members ? PyLong_FromVoidPtr(value) : NULL;
-    if (members && !new_id)
-        return NULL;
-    PyObject *known = new_id ? PyDict_GetItem(members, new_id) : NULL;
-    Py_XDECREF(new_id);
-    return known ? Py_NewRef(known) : PyObject_GetAttr(value, value_name);
+    PyObject *new_value = new_with_known_values(types, members, value);
+    if (new_value == value && is_member(types, value))
+        Py_SETREF(new_value, PyObject_GetAttr(value, value_name));
+    return new_value;
 }
 
 int is_nan(const struct compared_types *types, PyObject *value)
@@ -34,16 +63,21 @@ int is_plain_value(const struct compared_types *types, PyObject *value)
 {
     if (!PyTuple_CheckExact(value))
         return PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
-    for (Py_ssize_t at = 0; at < Py_SIZE(value); at++)
-        if (!(kind_of(PyTuple_GetItem(value, at)) & (HOLDS_INT | HOLDS_STR)))
-            return 0;
-    return 1;
+    int is_plain = 1;
+    for (Py_ssize_t at = 0; is_plain > 0 && at < Py_SIZE(value); at++) {
+        PyObject *part = PyTuple_GetItem(value, at);
+        if (kind_of(part))
+            is_plain = (kind_of(part) & (HOLDS_INT | HOLDS_STR)) != 0;
+        else
+            is_plain = Py_TYPE(part) == types->decimal_class ? 0 : PySet_Contains(types->plain, (PyObject *)Py_TYPE(part));
+    }
+    return is_plain;
 }
 
 static enum finding compare(const struct compared_types *types, PyObject *value, int operation, PyObject *wanted)
 {
     int is_alike = operation != OPERATION_IN && Py_TYPE(value) == Py_TYPE(wanted);
-    int is_plain = is_alike ? !PyTuple_CheckExact(value) || is_plain_value(types, value) : PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
+    int is_plain = is_alike ? !PyTuple_CheckExact(value) || is_plain_value(types, value) > 0 : PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
     if (is_plain <= 0)
         return is_plain ? FAILED : UNDECIDED;
     int has_no_order = is_nan(types, value);

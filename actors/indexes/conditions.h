@@ -19,9 +19,11 @@ struct test {
     PyObject *members; /* `Domain.members`, or NULL */
 };
 
-/* `comparable` in criteria.py. `members` may be NULL. */
+/* `comparable` in criteria.py, except that a tuple keeps any enum that `members` lacks. That may be NULL. */
 PyObject *new_comparable(const struct compared_types *types, PyObject *members, PyObject *value);
-/* Whether it has a plain type, or is a tuple of integers and strings; -1: an exception is set. */
+/* The same, but only for the enums in `members`. */
+PyObject *new_with_known_values(const struct compared_types *types, PyObject *members, PyObject *value);
+/* Whether it has a plain type, or is a tuple of such parts as keys have; -1: an exception is set. */
 int is_plain_value(const struct compared_types *types, PyObject *value);
 /* `is_nan` in sortable.py, for a value of a plain type; -1: an exception is set. */
 int is_nan(const struct compared_types *types, PyObject *value);

@@ -2,12 +2,17 @@
 
 Such a lookup would find nothing, although its author means a value that is there. None and NaN are let
 through, since they stand for a value that is missing. The check runs none of the app's code.
+
+Lookups compare enums by their values. So they also fail for a member of another enum, and for a range
+or an order if an enum's own comparisons disagree with its values.
 """
 
 from datetime import date
 from decimal import Decimal
 from enum import Enum, Flag
 from functools import lru_cache
+from itertools import chain, pairwise, permutations
+from types import FunctionType
 from typing import Any, NamedTuple, cast, get_origin
 
 from msgspec import inspect
@@ -19,8 +24,10 @@ from ..codec.message_codec import CLASSES_MAX, MOMENT
 from ..errors import ContextMisuse
 from ..fields.required_fields import Unset
 from ..protocol.plain_text import shown
+from ..transaction.conversion import is_namesake
 from .sortable import ENCODERS, is_nan
 
+COMPARISONS = ("__lt__", "__le__", "__gt__", "__ge__")
 NUMBERS = frozenset({bool, int, float, Decimal})
 """They compare with each other, but a fraction seldom equals one of the other kind."""
 
@@ -34,7 +41,13 @@ class Domain(NamedTuple):
     choices: frozenset[object]
     """The values of its enums and literals."""
     members: dict[int, object]
-    """The values of its enums by the `id` of their members, since `value` runs Python."""
+    """The values of its enums by the `id` of their members, since `value` runs Python. Those in its
+    tuples are included."""
+    enums: tuple[type[Enum], ...]
+    misordered: tuple[type[Enum], ...]
+    """Its enums, and those in its tuples, whose own order is not that of their values."""
+    tuples: tuple[tuple[Domain, ...], ...]
+    """The parts of each alternative that is a tuple of a fixed length."""
     others: tuple[inspect.Type, ...]
     """The alternatives of its type that are not scalars."""
     items: Domain | None
@@ -54,6 +67,31 @@ class Domain(NamedTuple):
             remedy = "pass a value of the field's type"
         raise ContextMisuse(f"find: {self.where} never equals {given}: {remedy}")
 
+    def check_members(self, value: object) -> None:
+        """Raise for a member of another enum, which would pass for the one with its value."""
+        if isinstance(value, tuple):
+            for parts in self.tuples if len(self.tuples) == 1 else ():
+                for domain, part in zip(parts, cast(tuple[object, ...], value), strict=False):
+                    domain.check_members(part)
+        elif isinstance(value, Enum) and self.enums and not self._has_member_like(value):
+            given = f"{type(value).__name__}.{value.name}"
+            raise ContextMisuse(
+                f"find: {self.where} holds a {self.enums[0].__name__}, and {given} is none: pass "
+                "a value of the field's type"
+            )
+
+    def _has_member_like(self, value: Enum) -> bool:
+        alike = (member for cls in self.enums for member in cls if member.value == value.value)
+        return type(value) in self.enums or any(is_namesake(value, member) for member in alike)
+
+    def check_order(self) -> None:
+        """Raise if a range or an order would differ from Python's comparison."""
+        for cls in self.misordered:
+            raise ContextMisuse(
+                f"find: {cls.__name__} has an order of its own, but lookups would order {self.where} "
+                "by its values. Use an IntEnum, or list the members with `__in`"
+            )
+
     def admits(self, value: Any) -> bool:
         """An enum compares as its value does."""
         value = value.value if isinstance(value, Enum) else value
@@ -70,25 +108,34 @@ class Domain(NamedTuple):
             return float(value) == value == Decimal(str(value))
         if isinstance(value, bytearray):
             return bytes in self.classes
-        return any(self._may_be(value, info) for info in self.others)
+        if isinstance(value, tuple) and any(_admit(parts, value) for parts in self.tuples):
+            return True
+        return any(_may_be(value, info) for info in self.others)
 
     def sure_classes(self) -> frozenset[object]:
         """For reader_ranges.c: the classes whose instances are all admitted, and for a tuple those of
         its parts. A datetime may lack a zone."""
         fixed = (info for info in self.others if type(info) is inspect.TupleType)
-        tuples = (tuple(map(scalar_class, info.item_types)) for info in fixed)
+        tuples = (tuple(map(_class_of_part, info.item_types)) for info in fixed)
         return self.classes - {MOMENT} | {parts for parts in tuples if MOMENT not in parts}
 
-    def _may_be(self, value: Any, info: inspect.Type) -> bool:
-        if isinstance(info, inspect.TupleType) and isinstance(value, tuple):
-            parts = cast(tuple[Any, ...], value)
-            domains = [_domain(self.where, [each], has_items=False) for each in info.item_types]
-            return len(parts) == len(domains) and all(map(Domain.admits, domains, parts))
-        cls = class_of_values(info)
-        cls = get_origin(cls) or cls
-        if cls in (set, frozenset):
-            return isinstance(value, set | frozenset)
-        return isinstance(value, dict if isinstance(info, inspect.DictType) else cls)
+
+def _class_of_part(info: inspect.Type) -> type | None:
+    return info.cls if isinstance(info, inspect.EnumType) else scalar_class(info)
+
+
+def _admit(domains: tuple[Domain, ...], parts: Any) -> bool:
+    return len(parts) == len(domains) and all(map(Domain.admits, domains, parts))
+
+
+def _may_be(value: Any, info: inspect.Type) -> bool:
+    if isinstance(info, inspect.TupleType):
+        return False  # Its parts decide.
+    cls = class_of_values(info)
+    cls = get_origin(cls) or cls
+    if cls in (set, frozenset):
+        return isinstance(value, set | frozenset)
+    return isinstance(value, dict if isinstance(info, inspect.DictType) else cls)
 
 
 @lru_cache(CLASSES_MAX)
@@ -103,8 +150,10 @@ def domains_of(cls: type) -> dict[str, Domain]:
 def _domain(where: str, types: list[inspect.Type], *, has_items: bool = True) -> Domain:
     classes, choices = set[type](), set[Any]()
     values, others = dict[int, object](), list[inspect.Type]()
+    enums = list[type[Enum]]()
     for info in (member for each in types for member in alternatives(each)):
         if isinstance(info, inspect.EnumType):
+            enums.append(info.cls)
             values |= {id(member): member.value for member in info.cls}
         if isinstance(info, inspect.EnumType) and issubclass(info.cls, Flag):
             classes.add(int)  # Its members can be combined.
@@ -122,7 +171,33 @@ def _domain(where: str, types: list[inspect.Type], *, has_items: bool = True) ->
         classes |= NUMBERS
     inner = [item for info in others for item in _item_types(info)] if has_items else []
     items = _domain(f"an item of {where}", inner, has_items=False) if inner else None
-    return Domain(where, frozenset(classes), frozenset(choices), values, tuple(others), items)
+    tuples = tuple(
+        tuple(_domain(where, [part], has_items=False) for part in info.item_types)
+        for info in others
+        if isinstance(info, inspect.TupleType)
+    )
+    misordered = tuple(filter(_has_own_order, enums))
+    for part in chain.from_iterable(tuples):
+        values |= part.members
+        misordered += part.misordered
+    scalars = frozenset(classes), frozenset(choices), values
+    return Domain(where, *scalars, tuple(enums), misordered, tuples, tuple(others), items)
+
+
+@lru_cache(CLASSES_MAX)
+def _has_own_order(cls: type[Enum]) -> bool:
+    """Whether a comparison that its author has written disagrees with that of the values."""
+    own = [name for name in COMPARISONS if isinstance(getattr(cls, name), FunctionType)]
+    try:
+        neighbors = pairwise(sorted(cls, key=lambda member: member.value)) if own else ()
+        return any(
+            getattr(first, name)(second) != getattr(first.value, name)(second.value)
+            for pair in neighbors
+            for first, second in permutations(pair)
+            for name in own
+        )
+    except Exception:  # noqa: BLE001 (then Python has no such order either)
+        return True
 
 
 def _item_types(info: inspect.Type) -> tuple[inspect.Type, ...]:

@@ -69,7 +69,8 @@ class IndexedField:
     def reducer(self) -> Callable[[Any], bytes | int | None]:
         """See `REDUCERS`."""
         if self.parts:
-            return partial(_native.encode_parts, tuple(part.kind for part in self.parts))
+            parts = tuple((part.kind, part.constants, ENCODERS[part.kind]) for part in self.parts)
+            return partial(_native.encode_parts, parts)
         return REDUCERS[self.kind]
 
     def serves(self, field: str, operator: str) -> bool:

@@ -197,6 +197,7 @@ class Lookup:
             if (field := term.removeprefix("-")) == "key":
                 return Order(tuple(fields), tuple(descending), self._by_key.rank_key)
             self._check_field(field)
+            self._check_order(field)
             fields.append(field)
         if not fields:
             return self._by_key
@@ -233,6 +234,8 @@ class Lookup:
         for name, value in filters.items():
             conditions.append(test := self._condition(name, value))
             domain = self._domain(test.field, test.operator)
+            if test.operator != IN:
+                self._check_members(domain, [value])
             if domain is not None and self.rules.values_unchanged:
                 for choice in test.choices or ():
                     domain.check(choice)
@@ -254,11 +257,15 @@ class Lookup:
         field, _, suffix = name.rpartition("__")
         if field and suffix == IN and self.is_planned and name not in self._fields:
             self._check_field(field)
-            return Condition(field, IN, tuple(map(comparable, _choices(name, value))))
+            choices = tuple(_choices(name, value))
+            self._check_members(self._domain(field, IN), choices)
+            return Condition(field, IN, tuple(map(comparable, choices)))
         is_by_part = suffix in (CONTAINS, STARTS_WITH) and self.rules.lookups_by_item
         if not field or not (suffix in OPERATORS or is_by_part):
             field, suffix = name, ""
         self._check_field(field)
+        if suffix and suffix in OPERATORS:
+            self._check_order(field)
         if suffix and value is None:
             raise ContextMisuse(f"find: {name} needs a value other than None")
         if suffix == CONTAINS and field in self._scalar_fields:
@@ -267,6 +274,15 @@ class Lookup:
                 "text, use __startswith, or keep its words in a frozenset with an index"
             )
         return Condition(field, suffix, value)
+
+    def _check_members(self, domain: Domain | None, values: Iterable[object]) -> None:
+        if domain is not None and domain.members and self.rules.mistaken_values_refused:
+            for value in values:
+                domain.check_members(value)
+
+    def _check_order(self, field: str) -> None:
+        if (domain := self.actor.domains.get(field)) and self.rules.mistaken_values_refused:
+            domain.check_order()
 
     def _is_operator(self, name: str) -> bool:
         field, _, suffix = name.rpartition("__")
@@ -318,7 +334,13 @@ class Lookup:
         plan = Plan.of(terms, order, chosen, outlines)
         limits = FEW, min(self.scan_max, COUNT_MAX)
         reader = reader_for(
-            plan, self._keys, self._own_indexes, self._read_ranges, *limits, is_count=is_count
+            plan,
+            self._keys,
+            self._own_indexes,
+            self._read_ranges,
+            *limits,
+            rules=self.rules,
+            is_count=is_count,
         )
         return attrs.evolve(plan, reader=reader)
 

@@ -60,7 +60,7 @@ static PyObject *classes_of(struct lookup *lookup, PyObject *value)
 static PyObject *usual_value(struct lookup *lookup, const struct term *term, PyObject *given)
 {
     const struct compared_types *types = &lookup->reader->types;
-    PyObject *value = keep(lookup, new_comparable(types, term->members == Py_None ? NULL : term->members, given));
+    PyObject *value = keep(lookup, new_with_known_values(types, term->members == Py_None ? NULL : term->members, given));
     if (!value || is_plain_value(types, value) <= 0 || is_nan(types, value))
         return NULL;
     int is_whole = term->operation == Py_EQ || term->operation == OPERATION_IN;
@@ -68,7 +68,7 @@ static PyObject *usual_value(struct lookup *lookup, const struct term *term, PyO
         return NULL;
     if (term->classes == Py_None || !(is_whole || term->operation == OPERATION_CONTAINS))
         return value;
-    PyObject *classes = classes_of(lookup, value);
+    PyObject *classes = classes_of(lookup, PyTuple_CheckExact(given) ? given : value);
     int may_be_held = classes ? PySet_Contains(term->classes, classes) : -1;
     return (may_be_held ? may_be_held : PySet_Contains(term->choices, value)) > 0 ? value : NULL;
 }

@@ -6,6 +6,7 @@ from sys import intern
 from typing import Any
 
 from .. import _native
+from ..protocol.rules import Rules
 from .criteria import IN_PYTHON, OPERATIONS, compared_types
 from .index_paths import FIRST_BATCH, RANGES_MAX
 from .indexes import KEY
@@ -21,6 +22,7 @@ def reader_for(
     few: int,
     scan_max: int,
     *,
+    rules: Rules,
     is_count: bool,
 ) -> _native.Reader | None:
     """None if the plan is too large. `read_ranges` gets what a live query has read."""
@@ -30,7 +32,7 @@ def reader_for(
         types=compared_types(),
         cls=keys.actor.cls,
         type_id=keys.actor.id,
-        terms=tuple(_term(term, keys) for term in plan.terms),
+        terms=tuple(_term(term, keys, rules) for term in plan.terms),
         outlines=tuple(_outline(each, indexes[each.name], plan) for each in plan.outlines),
         is_direct=plan.is_direct,
         ordered=bytes(plan.ordered),
@@ -48,12 +50,16 @@ def reader_for(
     )
 
 
-def _term(term: Term, keys: KeyOrder) -> tuple[Any, ...]:
+def _term(term: Term, keys: KeyOrder, rules: Rules) -> tuple[Any, ...]:
     """A `struct term`."""
     name, field, operator, domain = term
     if field == KEY:
         return name, KEY, IN_PYTHON, None, None, None, partial(_key_set, keys, operator)
-    values = (domain.sure_classes(), domain.choices, domain.members) if domain else (None,) * 3
+    if domain is None:
+        return name, intern(field), OPERATIONS[operator], None, None, None, None
+    # Before that rule, an enum in a tuple did not compare as its value.
+    members = domain.members if rules.lookups_by_item or not domain.tuples else None
+    values = domain.sure_classes(), domain.choices, members
     return name, intern(field), OPERATIONS[operator], *values, None
 
 

@@ -91,23 +91,57 @@ static size_t encode_part(PyObject *part, uint8_t bytes[SHORT_BYTES])
     return overflow ? 0 : encode_integer(number, bytes);
 }
 
+enum { PART_KIND, PART_CONSTANTS, PART_ENCODER, PART_ITEMS };
+
+/* The bytes of an enum's member, a date or a UUID. None: it is not of its declared type. */
+static PyObject *new_rare_part(PyObject *declared, PyObject *part)
+{
+    if ((PyObject *)Py_TYPE(part) == PyTuple_GetItem(declared, PART_KIND))
+        return PyObject_CallOneArg(PyTuple_GetItem(declared, PART_ENCODER), part);
+    PyObject *new_id = part == Py_None ? Py_NewRef(Py_None) : PyLong_FromVoidPtr(part);
+    if (!new_id)
+        return NULL;
+    PyObject *constant = PyDict_GetItem(PyTuple_GetItem(declared, PART_CONSTANTS), new_id);
+    Py_DECREF(new_id);
+    return Py_NewRef(constant ? constant : Py_None);
+}
+
+/* The length of its bytes. 0: it takes Python. -1: an exception is set. */
+static Py_ssize_t encode_declared_part(PyObject *declared, PyObject *part, uint8_t bytes[SHORT_BYTES])
+{
+    if (!PyTuple_Check(declared) || Py_SIZE(declared) != PART_ITEMS)
+        return 0;
+    if (PyLong_CheckExact(part) || PyUnicode_CheckExact(part)) {
+        int is_declared = (PyObject *)Py_TYPE(part) == PyTuple_GetItem(declared, PART_KIND);
+        return is_declared ? (Py_ssize_t)encode_part(part, bytes) : 0;
+    }
+    PyObject *new_encoded = new_rare_part(declared, part);
+    if (!new_encoded)
+        return -1;
+    int fits = PyBytes_CheckExact(new_encoded) && Py_SIZE(new_encoded) < SHORT_BYTES;
+    Py_ssize_t length = fits ? Py_SIZE(new_encoded) : 0;
+    if (fits)
+        memcpy(bytes, PyBytes_AsString(new_encoded), (size_t)length);
+    Py_DECREF(new_encoded);
+    return length;
+}
+
 static PyObject *encode_parts(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2 || !PyTuple_Check(arguments[0]) || !PyTuple_Check(arguments[1]))
         return PyErr_Format(PyExc_TypeError, "it takes two tuples");
-    PyObject *kinds = arguments[0], *parts = arguments[1];
-    if (Py_SIZE(parts) != Py_SIZE(kinds))
+    PyObject *declared = arguments[0], *parts = arguments[1];
+    if (Py_SIZE(parts) != Py_SIZE(declared))
         Py_RETURN_NONE;
     uint8_t bytes[2 * SHORT_BYTES] = {PRESENT};
     size_t total = 1;
     for (Py_ssize_t at = 0; at < Py_SIZE(parts); at++) {
-        PyObject *part = PyTuple_GetItem(parts, at);
-        if ((PyObject *)Py_TYPE(part) != PyTuple_GetItem(kinds, at) || total > SHORT_BYTES)
+        if (total > SHORT_BYTES)
             Py_RETURN_NONE;
-        size_t length = encode_part(part, bytes + total);
-        if (!length)
-            Py_RETURN_NONE;
-        total += length;
+        Py_ssize_t length = encode_declared_part(PyTuple_GetItem(declared, at), PyTuple_GetItem(parts, at), bytes + total);
+        if (length <= 0)
+            return length ? NULL : Py_NewRef(Py_None);
+        total += (size_t)length;
     }
     return bytes_from(bytes, total);
 }
@@ -140,7 +174,7 @@ int add_reducers(PyObject *module)
     static PyMethodDef functions[] = {
         {"encode_decimal", encode_decimal, METH_O, "(Decimal): its bytes in an index; None if it is long or not finite."},
         {"encode_parts", (PyCFunction)(void (*)(void))encode_parts, METH_FASTCALL,
-         "(the types of a tuple's parts, such a tuple): the same; None unless it has only small integers and short strings."},
+         "((type, constants, encoder) for each part, a tuple): the same; None if a part is long, or of another type."},
         {"rank_first_parts", (PyCFunction)(void (*)(void))rank_first_parts, METH_FASTCALL,
          "(`KeyOrder.parts`, a key or its first parts): their rank; None for any other or unusual value."},
         {"microseconds_in", microseconds_in, METH_O, "(timedelta): None if it is huge."},

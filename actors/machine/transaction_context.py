@@ -47,7 +47,7 @@ from ..limits import LARGE_OUTPUTS_BYTES_MAX, OUTPUTS_MAX, SMALL_MESSAGE_BYTES_M
 from ..machine_state.jobs import Origin
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.timers import Timer
-from ..message import is_boxed
+from ..message import is_boxed, is_message
 from ..plain.missing_actor import MissingActor
 from ..plain.unsent import unsent_error
 from ..protocol.client_errors import Forbidden
@@ -58,6 +58,7 @@ from ..protocol.plain_text import shown
 from ..schema.declared_values import may_gain_fields, without_subclasses
 from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
 from ..transaction.finalizers import release_locals
+from ..transaction.sent_values import refuse_mistaken
 from ..transaction.shapes import message_shape
 from . import lost_writes
 from .cancellations import Cancellations
@@ -123,6 +124,8 @@ class TransactionContext(Context):
         if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
             passed = _passed_classes(self._app) if self._rules.values_unchanged else set[type]()
             self._encode_body = partial(_encode_records, passed)
+        if self._rules.mistaken_values_refused:
+            self._encode_body = partial(_encode_unmistaken, self._encode_body)
         if self._checks_outgoing:
             classes = (cls for cls in _outgoing_classes(self._app) if _may_need_python(cls))
             self._message_shapes = {cls: message_shape(cls) for cls in classes}
@@ -700,6 +703,14 @@ def _encode_records(passed: set[type], message: object) -> bytes:
     reduced = without_subclasses(message)
     # Unlike the classes that a process has loaded, the instances are the same on each replica.
     return encode_body(reduced) if reduced is not message and holds_subclass(message) else body
+
+
+def _encode_unmistaken(encode: Callable[[object], bytes], message: object) -> bytes:
+    """A boxed reply was checked when its method returned."""
+    body = encode(message)
+    if is_message(cls := type(message)) and not is_boxed(cls):
+        refuse_mistaken(message, body, WrongValue)
+    return body
 
 
 def _unboxed(reply: Any) -> Any:

@@ -536,6 +536,10 @@ class Rules:
     limits_named = Rule(16)
     """A reason or a note that is cut ends with its limit, and a refusal for deep nesting or for an
     integer's digits gives the number (codec/parser_limits.py). Before, none of them did."""
+    mistaken_values_refused = Rule(17)
+    """A command fails if an enum's member, or a record, would be sent or stored as an unrelated one
+    (transaction/sent_values.py). So does a lookup by a member of another enum, and a range or an order
+    that would ignore an enum's own. Before, only the values and the fields counted."""
 
     sources_logged = Rule(17)
     """The log answers the app's calls of the clock, `random` and `uuid4` (determinism/logged_sources.py).

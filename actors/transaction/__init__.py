@@ -15,6 +15,7 @@ trial_rollback.c   a rollback without a machine, for the self-test
 shapes.py          an app's declared types, for C; shape.c is their class
 check_value.c      whether a snapshot can hold a written value
 conversion.py      gives a value its declared type, unless a later command could tell
+sent_values.py     refuses a message whose receiver would take an enum or a record for another
 shared_objects.c   finds a mutable object in two places of an actor
 used_items.c       the items that a command has used, which guide that search
 hook_runs.py       runs validators and `__post_init__` on what has changed

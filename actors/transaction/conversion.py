@@ -10,12 +10,14 @@ Older cluster versions convert more (`lossy_values_refused`, `values_unchanged`)
 from collections import deque
 from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, time, timedelta
+from enum import Enum
 from functools import cache
 from itertools import repeat
 from typing import Annotated, Any, Union, cast, get_args, get_origin
 
 import msgspec
 
+from .. import _native
 from ..checks.notices.app_warnings import running_handler
 from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS, MOMENT
@@ -93,15 +95,22 @@ def converter(
             return value
         stored = restored(value)
         # Outside of a command, there is nothing to fail.
-        if stored is not value and is_state and (creation.actor or running_handler()):
-            rules = RUNNING_ENTRY.rules
-            if rules.values_unchanged:
-                check_unchanged(value, stored, is_field=is_field)
-            elif rules.lossy_values_refused:
-                _check_lossless(value, stored)
+        if stored is not value and (creation.actor or running_handler()):
+            _check_conversion(value, stored, is_state=is_state, is_field=is_field)
         return stored
 
     return convert
+
+
+def _check_conversion(value: Any, stored: Any, *, is_state: bool, is_field: bool) -> None:
+    rules = RUNNING_ENTRY.rules
+    if is_state and rules.values_unchanged:
+        check_unchanged(value, stored, is_field=is_field)
+    elif is_state and rules.lossy_values_refused:
+        _check_lossless(value, stored)
+    for before, after in changes(value, stored) if rules.mistaken_values_refused else ():
+        if mistake := mistake_of(before, after):
+            raise TypeError(mistake)
 
 
 def _check_lossless(value: Any, stored: Any) -> None:
@@ -195,6 +204,29 @@ def loss_of(before: Any, after: Any) -> str | None:
     elif has_own_behavior(before):
         return f"{stored}: declare its own type, or convert it with {new.__name__}()"
     return None
+
+
+def mistake_of(before: object, after: object) -> str | None:
+    """How a value has become an unrelated one of another class, and the remedy; None if it has not.
+    A namesake is no mistake, and neither is a record that keeps only a part of another's fields."""
+    old, new = type(before), type(after)
+    if isinstance(before, Enum) and isinstance(after, Enum) and not is_namesake(before, after):
+        members = f"{old.__name__}.{before.name} would become {new.__name__}.{after.name}"
+        return f"{members}: use a member of {new.__name__}"
+    are_records = is_record(old) and is_record(new) and _native.ActorBase not in old.__mro__
+    is_unrelated = are_records and old.__name__ != new.__name__ and new not in old.__mro__
+    if is_unrelated and set(field_names(old)) == set(field_names(new)):
+        return f"a {old.__name__} would become a {new.__name__}: make a {new.__name__} of it"
+    return None
+
+
+def is_namesake(member: Enum, other: Enum) -> bool:
+    """Whether two members of different enums share a name, which may be an alias or that of the enum."""
+    if type(member).__name__ == type(other).__name__:
+        return True
+    name, other_name = member.name or "", other.name or ""
+    is_alias = type(other).__members__.get(name) is other
+    return name == other_name or is_alias or type(member).__members__.get(other_name) is member
 
 
 def has_own_behavior(value: object) -> bool:

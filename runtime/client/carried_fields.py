@@ -16,9 +16,9 @@ from typing import Any, cast
 from ...actors.codec.former_names import former_names_of
 from ...actors.codec.integers import decode_any, decoder, encode
 from ...actors.codec.records import HOOKS, field_names, is_open, is_record
-from ...actors.codec.subclasses import encode_request
 from ...actors.codec.unions import TAG, UNTOUCHED
 from ...actors.table import Table
+from ...actors.transaction.sent_values import encode_request
 from .record_notes import RecordNotes
 
 Plain = dict[str, Any]

@@ -45,6 +45,7 @@ from ...actors.protocol.slot_layout import Status
 from ...actors.replies.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
+from ...actors.transaction.sent_values import may_be_mistaken
 from ..protocol import client_frames as frames
 from .carried_fields import (
     encode_with_carried_fields,
@@ -204,7 +205,8 @@ class Route(NamedTuple):
 def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = "") -> None:
     """Let C encode the next calls like this one."""
     cls = encoded.message
-    holds_records = "__record_types__" in vars(cls) and message_id(cls) != SYSTEM
+    is_of_app = message_id(cls) != SYSTEM
+    holds_classes = is_of_app and ("__record_types__" in vars(cls) or may_be_mistaken(cls))
     if len(routes) >= ROUTES_MAX:
         routes.clear()
     route = routes[cls] = Route(
@@ -213,7 +215,7 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         encoded.version,
         encoded.key_type,
         _native_codec(cls),
-        encode_with_carried_fields if holds_records else encode_body,
+        encode_with_carried_fields if holds_classes else encode_body,
         _reply_readers(cls),
         evolve(encoded, key=b"", body=b""),
         _key_encoder(cls, key),

@@ -1,0 +1,67 @@
+"""Refuses a message whose receiver would take one of its values for another.
+
+Only an enum's value and a record's fields travel, and the receiver gives them the declared class. So
+two swapped arguments would arrive as two other members, without an error. Clients and handlers check
+what C has not encoded, since C takes only the declared classes.
+"""
+
+from collections.abc import Callable
+from enum import Enum
+from functools import lru_cache
+from numbers import Number
+
+from msgspec import inspect
+
+from ..codec.field_types import has_only_scalars
+from ..codec.integers import decoder, encode
+from ..codec.json_input import type_info
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.subclasses import refuse_subclasses
+from ..fields.constraints import all_members
+from ..protocol.plain_text import shown
+from .conversion import changes, mistake_of
+from .shapes import message_shape
+
+_shape_of = lru_cache(CLASSES_MAX)(message_shape)
+_decoder_of: Callable[[type], Callable[[bytes], object]] = lru_cache(CLASSES_MAX)(decoder)
+
+
+@lru_cache(CLASSES_MAX)
+def may_be_mistaken(cls: type) -> bool:
+    """Whether a message of this class declares an enum or a record."""
+    if has_only_scalars(cls):
+        return False
+    _, *inner = all_members(type_info(cls))
+    return any(isinstance(each.info, inspect.EnumType | inspect.DataclassType) for each in inner)
+
+
+def encode_request(message: object) -> bytes:
+    """Encode a client's command or query. Raises TypeError if an argument would not stay itself."""
+    refuse_subclasses(message)
+    body = encode(message)
+    refuse_mistaken(message, body)
+    return body
+
+
+def refuse_mistaken(message: object, body: bytes, error: type[TypeError] = TypeError) -> None:
+    """Raise if decoding the message's `body` would turn a value into an unrelated one."""
+    cls = type(message)
+    if not may_be_mistaken(cls) or ((shape := _shape_of(cls)) and shape.fits(message)):
+        return
+    try:
+        decoded: object = _decoder_of(cls)(body)
+    except MemoryError:
+        raise
+    except Exception:  # noqa: BLE001 (its receiver refuses it, and says why)
+        return
+    for sent, received in changes(message, decoded):
+        if problem := mistake_of(sent, received) or _loss_of_member(sent, received):
+            raise error(f"in {cls.__qualname__}, {problem}")
+
+
+def _loss_of_member(sent: object, received: object) -> str | None:
+    """As when a member and a quantity are swapped, since a number may stand for a member."""
+    if isinstance(sent, Enum) and not isinstance(sent, Number) and isinstance(received, Number):
+        member = f"{type(sent).__name__}.{sent.name}"
+        return f"{member} would arrive as the number {shown(received)}: pass its `value`"
+    return None
