@@ -66,6 +66,7 @@ def check_body(cls: type, kind: str) -> None:
         raise DefinitionError(
             f"{name}: __del__ runs at different moments on each replica; remove it"
         )
+    _check_no_field_is_overridden(cls)
     annotations = own_annotations(cls)
     for attribute, value in vars(cls).items():
         if attribute.startswith(("__", "_abc_")) or attribute in annotations:
@@ -78,6 +79,28 @@ def check_body(cls: type, kind: str) -> None:
             f"{name}.{attribute} has no annotation, so it would not be encoded; "
             f"write `{attribute}: <type> = ...`, or ClassVar for a constant"
         )
+
+
+def _check_no_field_is_overridden(cls: type) -> None:
+    """attrs puts an inherited field's slot in the place of any other member with its name."""
+    records = [base for base in cls.__mro__ if "__attrs_attrs__" in vars(base)]
+    holders = {field.name: base for base in reversed(records) for field in attrs.fields(base)}
+    for name, holder in holders.items():
+        nearer = cls.__mro__[: cls.__mro__.index(holder)]
+        owner = next((base for base in nearer if name in vars(base)), None)
+        if owner is not None and owner not in records and _is_code(owner, name):
+            refuse_new_code(
+                f"{owner.__qualname__}.{name} would be ignored in {cls.__qualname__}, since "
+                f"{holder.__qualname__} has a field of that name",
+                "Read the field through a property of another name, and override that. To change "
+                "only the default, repeat the annotation",
+            )
+
+
+def _is_code(cls: type, name: str) -> bool:
+    """Whether a member is a property or a method, and not the default of a field."""
+    member = vars(cls)[name]
+    return name not in own_annotations(cls) and (callable(member) or hasattr(member, "__get__"))
 
 
 def _is_constant(cls: type, name: str) -> bool:

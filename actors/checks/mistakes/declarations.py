@@ -14,12 +14,15 @@ from ...codec.records import HOOKS, is_record
 from ...fields.constraints import all_members
 from ...fields.constructors import class_of, constructor_of, is_pydantic_field, needs_constructors
 from ...fields.default_values import defaults_of
+from ...indexes.indexes import Options
 from ...protocol.plain_text import shown
 from ...transaction.conversion import converter, has_own_behavior
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import place_of_field
 from ..reading.defined_app import DefinedApp
 from .pydantic_features import Role, ignored_features, stray_decorators
+
+ATTRS_FIELDS: tuple[type, ...] = (attrs.Attribute, type(attrs.field()))
 
 
 def refuse_idle_declarations(app: DefinedApp) -> None:
@@ -71,6 +74,8 @@ def _check_class(cls: type, role: Role, at: object) -> None:
         classes = [*filter(None, (class_of(member.info) for member in all_members(info)))]
         for problem, remedy in ignored_features(info, role):
             refuse_new_code(problem, remedy, at=at)
+    for each in classes:
+        _check_indexes_take_effect(each)
     for each in filter(is_record, classes):
         _check_hook(each)
         for problem, remedy in stray_decorators(each):
@@ -94,6 +99,34 @@ def _check_hook(cls: type) -> None:
         f"Rename it to {called}",
         at=hook,
     )
+
+
+def _check_indexes_take_effect(cls: type) -> None:
+    """Only an actor's own fields are indexed, and only if `index()` is their default."""
+    for name, hint in get_type_hints(cls, include_extras=True).items():
+        if any(map(_is_index, getattr(hint, "__metadata__", ()))):
+            remedy = f"Write it as the default of an Actor's field: `{name}: ... = index(...)`"
+        elif "__actor__" not in vars(cls) and _is_index(_declared_default(cls, name)):
+            remedy = "Move the field to the actor, or make this class an actor"
+        else:
+            continue
+        refuse_new_code(
+            f"{cls.__qualname__}.{name} has an index() that would be ignored",
+            remedy,
+            at=place_of_field(cls, name),
+        )
+
+
+def _declared_default(cls: Any, name: str) -> object:
+    if attrs.has(cls):
+        return attrs.fields_dict(cls).get(name)
+    if field := getattr(cls, "__dataclass_fields__", {}).get(name):
+        return field.default
+    return getattr(cls, "_field_defaults", {}).get(name)
+
+
+def _is_index(declared: Any) -> bool:
+    return type(declared) in ATTRS_FIELDS and Options in declared.metadata
 
 
 def _assigns_attribute(function: object) -> bool:

@@ -116,7 +116,44 @@ REFUSED = {
         member="counts: dict[str, int] = defaultdict(int)  # here"
     ),
     "Account.counts is a Counter": case(member="counts: dict[str, int] = Counter()  # here"),
+    r"Profile.email has an index\(\)": case(
+        f"@state\nclass Profile:\n    {UNIQUE}  # here", "profiles: list[Profile] = []"
+    ),
+    r"Card.email has an index\(\)": case(
+        f"@dataclass\nclass Card:\n    {UNIQUE}  # here", "card: Card | None = None"
+    ),
+    r"Pair.email has an index\(\)": case(
+        f"from typing import NamedTuple\nclass Pair(NamedTuple):\n    {UNIQUE}  # here",
+        "pair: Pair | None = None",
+    ),
+    r"Account.email has an index\(\).* as the default": case(
+        "from typing import Annotated", "email: Annotated[str, index(unique=True)] = ''  # here"
+    ),
+    r"Joined.email has an index\(\)": case(
+        f"@event\nclass Joined:\n    {UNIQUE}  # here", handler="self.context.emit(Joined())"
+    ),
     # Inheritance
+    **{
+        f"Trial.cents would be ignored in Trial.{{{number},}}": case(
+            after=f"class Trial(Account):  # here\n    {member}", actors="Trial"
+        )
+        for number, member in enumerate(
+            [
+                "@property\n    def cents(self): return 0",
+                "def cents(self): return 0",
+                "@command\n    def cents(self) -> None: ...",
+            ]
+        )
+    },
+    "Free.cents would be ignored in Trial": case(
+        "class Free:\n    @property\n    def cents(self): return 0",
+        after="class Trial(Free, Account): ...  # here",
+        actors="Trial",
+    ),
+    "Gift.cents would be ignored in Gift": case(
+        "@state\nclass Line:\n    cents: int = 5\n"
+        "@state  # here\nclass Gift(Line):\n    @property\n    def cents(self): return 0"
+    ),
     **{
         f"Account.reset overrides .*`{option}=True`": overriding(option, "@command  # here")
         for option in ("creates", "internal", "frees", "leaves")
