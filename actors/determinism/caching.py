@@ -28,7 +28,11 @@ def fills_cache(frame: FrameType) -> bool:
 def may_fill_cache(frame: FrameType) -> bool:
     """The part of `fills_cache` that is the same for each call of the frame's function. It also finds
     a cache under another name, as after `rates = cache(load)`."""
-    caches = filter(_is_cache, list(frame.f_globals.values()))
+    values = list(frame.f_globals.values())
+    classes = [value for value in values if issubclass(type(value), type)]
+    members = (member for cls in classes for member in vars(cls).values())
+    values += (each.__func__ if type(each) is staticmethod else each for each in members)
+    caches = filter(_is_cache, values)
     is_wrapped = any(_code_of(each.__wrapped__) is frame.f_code for each in caches)
     return is_wrapped or _is_memoized(frame) or initializes_global(frame.f_code)
 

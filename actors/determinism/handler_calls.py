@@ -35,6 +35,7 @@ from .._native import CHECKED_CALLS, PORTABLE_FLOATS
 from ..checks.notices.app_warnings import Place, running_line, warn
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import RefusedCall
+from . import numpy_random
 from .advice import (
     CLOCK,
     ENVIRONMENT,
@@ -98,6 +99,8 @@ CACHED_FUNCTIONS = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
 """Functions that are also exempt, because the process caches their first result."""
 IO_PACKAGES = frozenset({"tempfile", "subprocess", "urllib"})
 """These packages make different calls on first use than later, so all of them count as I/O."""
+TRIAL_MODE = CHECKED_CALLS | _native.LOGGED_SOURCES
+"""Outside of a transaction, the log answers nothing, so this mode refuses every source."""
 MODULE_GENERATOR = vars(random)["_inst"]
 """The functions of `random` are its methods."""
 ACTORS = __name__.removesuffix("determinism.handler_calls")
@@ -112,6 +115,7 @@ def install(actors: Iterable[type]) -> None:
     """Prepare for these classes' handlers. Calls outside of handlers are unaffected."""
     note_app_packages(actors)
     patch_interpreter()
+    numpy_random.watch_numpy(partial(_native.if_checked, {numpy_random.EVENT: _draw_from_numpy}))
 
 
 def patch_interpreter() -> None:
@@ -124,7 +128,7 @@ def is_nondeterministic(function: Callable[[], object]) -> bool:
     """Call a function, and tell whether it uses the clock, randomness or the like."""
     patch_interpreter()
     try:
-        _native.create_in_mode(CHECKED_CALLS, function)
+        _native.create_in_mode(TRIAL_MODE, function)
     except RefusedCall:
         return True
     return False
@@ -214,13 +218,22 @@ def _draw(original: Any, /, *arguments: Any) -> Any:
     call = f"{original.__name__}()"
     if original.__self__ is MODULE_GENERATOR:
         _check(RANDOMNESS, call)
-    elif not _is_ours(sys._getframe(1)):  # pyright: ignore[reportPrivateUsage]
+    elif not _is_of_context(sys._getframe(1)):  # pyright: ignore[reportPrivateUsage]
         _check(UNSEEDED_GENERATOR, call)
     return original(*arguments)
 
 
-def _is_ours(frame: FrameType) -> bool:
-    return package_of(frame) == __name__.partition(".")[0]
+def _draw_from_numpy(event: str, _details: tuple[Any, ...]) -> None:
+    if RUNNING_ENTRY.rules.sources_logged:
+        _check(UNSEEDED_GENERATOR, event)
+
+
+def _is_of_context(frame: FrameType) -> bool:
+    """The context of a test has a generator for its UUIDs."""
+    return frame.f_globals.get("__name__") in (
+        f"{ACTORS}context",
+        f"{ACTORS}machine.transaction_context",
+    )
 
 
 def _seed(original: Any, /, *arguments: Any) -> Any:
@@ -229,7 +242,7 @@ def _seed(original: Any, /, *arguments: Any) -> Any:
         _check(RANDOMNESS, call)
     elif RUNNING_ENTRY.rules.sources_logged and generator is MODULE_GENERATOR:
         _check(SHARED_GENERATOR, call)
-    elif RUNNING_ENTRY.rules.sources_logged and _native.fails_lost_calls():  # In a transaction.
+    else:
         note_seeded(generator)
     return original(*arguments)
 
@@ -311,7 +324,7 @@ def _frames() -> Iterator[FrameType]:
         module = str(frame.f_globals.get("__name__"))
         if module.startswith(MACHINE):
             return
-        if module != __name__:
+        if module not in (__name__, numpy_random.__name__):
             yield frame
         frame = frame.f_back
 

@@ -11,7 +11,7 @@
 #include <datetime.h>
 
 /* As `Role` in logged_sources.py. */
-enum role { ROLE_UNKNOWN, ROLE_APP, ROLE_TRACED_APP, ROLE_SOURCE, ROLE_GLUE, ROLE_TRACER, ROLE_MACHINE, ROLE_OTHER };
+enum role { ROLE_UNKNOWN, ROLE_APP, ROLE_TRACED_APP, ROLE_SOURCE, ROLE_GLUE, ROLE_TRACER, ROLE_MACHINE, ROLE_CACHE, ROLE_OTHER };
 /* The least that a datetime and a float of seconds can both tell apart. */
 enum { STEP_NS = 1000, STEPS_PER_S = 1000000, DAY_S = 86400 };
 
@@ -62,8 +62,11 @@ static int may_pass(enum role role, enum role callee)
 
 int is_called_by_app(void)
 {
+    PyThreadState *thread = PyThreadState_Get();
+    if (!active_log || thread->tracing) /* while it is tracing, a debugger or a profiler calls */
+        return 0;
     enum role callee = ROLE_UNKNOWN, role = ROLE_MACHINE;
-    PyFrameObject *new_frame = PyThreadState_GetFrame(PyThreadState_Get());
+    PyFrameObject *new_frame = PyThreadState_GetFrame(thread);
     while (new_frame) {
         role = role_of_frame(new_frame);
         if (!may_pass(role, callee))
@@ -79,12 +82,28 @@ int is_called_by_app(void)
     return has_reached_machine && callee != ROLE_UNKNOWN;
 }
 
+static PyObject *is_filling_cache(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    enum role role = ROLE_MACHINE;
+    PyFrameObject *new_frame = PyThreadState_GetFrame(PyThreadState_Get());
+    while (new_frame) {
+        role = role_of_frame(new_frame);
+        if (role == ROLE_UNKNOWN || role == ROLE_MACHINE || role == ROLE_CACHE)
+            break;
+        Py_SETREF(new_frame, PyFrame_GetBack(new_frame));
+    }
+    Py_XDECREF(new_frame);
+    return PyErr_Occurred() ? NULL : PyBool_FromLong(role == ROLE_CACHE);
+}
+
 enum drawing drawing_now(void)
 {
-    if (!active_log)
+    if (!(running_mode() & CHECKED_CALLS))
         return DRAWS_FREELY;
+    if (!active_log)
+        return DRAWS_NOTHING;
     const struct transaction *transaction = active_transaction();
-    if (transaction->is_query || !(running_mode() & CHECKED_CALLS))
+    if (transaction->is_query)
         return DRAWS_FREELY;
     return transaction->is_read_only ? DRAWS_NOTHING : DRAWS_FROM_LOG;
 }
@@ -168,6 +187,7 @@ int add_logged_sources(PyObject *module)
         {"reading_ns", reading_ns, METH_O, "(anything): read the log's clock, which advances it in a command."},
         {"reading_s", reading_s, METH_O, "The same in seconds."},
         {"reading_since_epoch", reading_since_epoch, METH_NOARGS, "The same as a timedelta."},
+        {"is_filling_cache", is_filling_cache, METH_NOARGS, "Whether the running handler is within a cache or an import."},
         {"prepare_sources", prepare_sources, METH_VARARGS,
          "(function from a frame to its role, set of the seeded generators' ids): call it once."},
         {NULL, NULL, 0, NULL},

@@ -5,7 +5,7 @@
 /* Where the running code gets random numbers. Only code that draws from the log advances the clock. */
 enum drawing {
     DRAWS_FREELY,  /* one replica runs it, and it leaves no state */
-    DRAWS_NOTHING, /* a query within a command */
+    DRAWS_NOTHING, /* a query within a command, or a trial outside of any */
     DRAWS_FROM_LOG,
 };
 

@@ -10,19 +10,21 @@ get none, and handler_calls.py judges their calls. The roles decide replicated o
 requires a new rule (rules.py).
 """
 
+import random
+import signal
 import sys
 import uuid
 from collections.abc import Callable
 from datetime import UTC, date, datetime, tzinfo
 from enum import IntEnum
-from types import FrameType
-from typing import Any
-
-import attrs
+from functools import cached_property
+from types import CodeType, FrameType, FunctionType, MethodType
+from typing import Any, cast
 
 from .. import _native
-from .caching import is_decorated, may_fill_cache
-from .stack_frames import EXEMPT, is_bystander, is_import, is_of_library, package_of
+from ..protocol.entry_rules import RUNNING_ENTRY
+from .caching import CACHE_PACKAGES, is_decorated, may_fill_cache
+from .stack_frames import EXEMPT, is_import, is_of_library, package_of
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 NAIVE_EPOCH = EPOCH.replace(tzinfo=None)
@@ -54,6 +56,10 @@ GLUE = tuple(
 )
 """Our modules that call the app's code just as often as plain Python would."""
 
+CACHED_PROPERTY = cached_property[Any].__get__.__code__
+GAUSS = random.Random.gauss.__code__
+"""It keeps every second number in the process."""
+
 SEEDED: set[int] = set()
 """The ids of the generators that the running command has seeded."""
 
@@ -72,11 +78,14 @@ class Role(IntEnum):
     """It may call a function that it decorates. Its other callbacks run on only some replicas."""
     MACHINE = 6
     """The handler begins above it."""
-    OTHER = 7
+    CACHE = 7
+    """It runs only in a process that lacks its result."""
+    OTHER = 8
 
 
 def role_of(frame: FrameType) -> Role:
-    """The role of a frame's function. C keeps the result with the function's code."""
+    """The role of a frame's function. C keeps the result with the function's code, so it must not
+    depend on the arguments of this call."""
     module, package, code = str(frame.f_globals.get("__name__")), package_of(frame), frame.f_code
     if package == OWN:
         if _is_within(module, MACHINE):
@@ -84,15 +93,17 @@ def role_of(frame: FrameType) -> Role:
         return Role.GLUE if _is_within(module, GLUE) else Role.OTHER
     if package in TRACERS:
         return Role.TRACER
-    if package in EXEMPT or is_import(frame) or code.co_name == "__del__":
-        return Role.OTHER
-    if code.co_qualname in ("Random.gauss", "cached_property.__get__"):  # Both keep a value.
+    if is_import(frame) or package in CACHE_PACKAGES or code is CACHED_PROPERTY:
+        return Role.CACHE
+    if package in EXEMPT or code.co_name == "__del__" or code is GAUSS:
         return Role.OTHER
     if _is_within(module, SOURCES) or code is uuid.uuid4.__code__:
         return Role.SOURCE
     if package in sys.stdlib_module_names:
         return Role.GLUE
-    if is_of_library(frame) or may_fill_cache(frame) or is_bystander(frame) or _validates(frame):
+    if may_fill_cache(frame):
+        return Role.CACHE
+    if is_of_library(frame) or _interrupts(code) or _runs_validators(frame):
         return Role.OTHER
     return Role.TRACED_APP if is_decorated(frame) else Role.APP
 
@@ -101,16 +112,27 @@ def _is_within(module: str, packages: tuple[str, ...]) -> bool:
     return any(module == package or module.startswith(f"{package}.") for package in packages)
 
 
-def _validates(frame: FrameType) -> bool:
-    """Whether it is a validator of attrs, which runs again at each commit, as a hook does."""
-    code = frame.f_code
-    arguments = (frame.f_locals.get(name) for name in code.co_varnames[: code.co_argcount])
-    return any(type(argument) is attrs.Attribute for argument in arguments)
+def _runs_validators(frame: FrameType) -> bool:
+    """Whether it is a constructor of attrs with the app's validators, which run again at each commit."""
+    names = (name for name in frame.f_code.co_names if name.startswith("__attr_validator_"))
+    return any(type(frame.f_globals[name]).__module__ != "attr.validators" for name in names)
+
+
+def _interrupts(code: CodeType) -> bool:
+    """Whether it is that of a signal handler, or of a method of the stream that `print` writes to."""
+    handlers = map(signal.getsignal, signal.valid_signals())
+    streams = (*type(sys.stdout).__mro__, *type(sys.stderr).__mro__)
+    methods = (member for cls in streams for member in vars(cls).values())
+    functions = (each for each in (*handlers, *methods) if type(each) in (FunctionType, MethodType))
+    return any(cast(FunctionType, each).__code__ is code for each in functions)
 
 
 def note_seeded(generator: object) -> None:
-    """Let the running command draw from this generator."""
-    if id(generator) not in SEEDED:
+    """Let the running command draw from this generator, unless only a cold process would seed it."""
+    is_in_transaction = _native.fails_lost_calls()
+    if not is_in_transaction or not RUNNING_ENTRY.rules.sources_logged or id(generator) in SEEDED:
+        return
+    if not _native.is_filling_cache():
         _native.on_rollback(SEEDED.discard, id(generator), True)
         SEEDED.add(id(generator))
 

@@ -152,6 +152,18 @@ def _has_own_code(cls: Any) -> bool:
     )
 
 
+def has_own_factories(message: type) -> bool:
+    """Whether the app's code makes a default of a message, or of a record in it."""
+    classes = (message, *vars(message).get("__record_types__", ()))
+    return any(_may_vary(factory) for cls in classes for factory in _factories_of(cls))
+
+
+def _factories_of(cls: Any) -> list[object]:
+    if attrs.has(cls):
+        return [getattr(field.default, "factory", None) for field in attrs.fields(cls)]
+    return [field.default_factory for field in dataclasses.fields(cls)]
+
+
 def _lacks_fields(base: type) -> bool:
     return "_fields" not in vars(base)
 

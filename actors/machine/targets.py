@@ -16,11 +16,15 @@ from ..access import OWNER, USERS, Guard
 from ..actor import Method
 from ..app import App
 from ..codec.message_codec import codec_for, state_codec, table_paths
+from ..determinism.handler_calls import TRIAL_MODE
 from ..errors import Rejected
 from ..fields.constraints import checker_under
+from ..fields.constructors import has_own_factories
 from ..fields.hooks import DataOrigin, decoding_from
 from ..machine_state.state import State
 from ..message import message_versions
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.failure import RefusedCall
 from ..protocol.rules import Rules
 from ..protocol.slot_layout import HANDLER_WORDS
 from ..schema.extreme_numbers import may_be_extreme, usual_numbers_only
@@ -179,6 +183,8 @@ def from_clients(route: Route, decode: Decode) -> Decode:
     """Wrap `decode` so that it refuses extreme numbers, and hooks know that they see a request."""
     if may_be_extreme(route.message):
         decode = usual_numbers_only(decode)
+    if route.method.kind != "query" and has_own_factories(route.message):
+        decode = partial(_without_draws, decode)
     has_computed = vars(route.message).get("__has_computed__")
     return partial(decoding_from, DataOrigin.CLIENT, decode) if has_computed else decode
 
@@ -200,3 +206,16 @@ def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:
     if len({*taken.values()}) < len(ids):
         metrics[(rows - 1) * HANDLER_WORDS] = 0
     return taken
+
+
+def _without_draws(decode: Decode, body: bytes) -> Any:
+    """A sender whose class lacks a field leaves its default to each replica."""
+    if not RUNNING_ENTRY.rules.sources_logged:
+        return decode(body)
+    try:
+        return _native.create_in_mode(TRIAL_MODE, partial(decode, body))
+    except RefusedCall:
+        raise ValueError(
+            "a field is missing whose default would differ on each replica: send it, or give it a "
+            "fixed default until all clients do"
+        ) from None

@@ -546,7 +546,8 @@ class Rules:
     Before, they failed a command, and a query read its machine's clock.
 
     A command fails if it seeds the module `random`, or draws from a generator that it has not seeded. In a
-    release, a default that comes from the clock or from randomness counts as none."""
+    release, a default that comes from the clock or from randomness counts as none, and so it does in a
+    command's arguments."""
 
 
 def __getattr__(name: str) -> int:

@@ -11,6 +11,7 @@ import_values.py      values that are taken from the clock or from randomness at
 caches.py             cached functions that read the state
 shared_state.py       handlers that keep state in a class or a global
 shared_objects.py     the same for a global object, a closure or a generator of random numbers
+random_sources.py     NumPy's generators, and memos of the clock or of random numbers
 lookup_options.py     an option of `find` that reads as a condition on a field
 utc_dates.py          schedules in a time zone that take their date from UTC
 stored_values.py      defaults that storing would change, and `is` with a stored constant
@@ -33,6 +34,7 @@ from .inheritance import refuse_misleading_inheritance
 from .keyword_guards import refuse_keyword_guards
 from .lookup_options import refuse_ambiguous_options
 from .open_access import refuse_open_access
+from .random_sources import refuse_random_sources
 from .shared_state import refuse_shared_state
 from .stored_values import refuse_changing_values
 from .utc_dates import refuse_utc_dates
@@ -47,6 +49,7 @@ def refuse_mistakes(app: DefinedApp) -> None:
     refuse_import_values(app, code)
     refuse_cached_state(app, code)
     refuse_shared_state(app, code)
+    refuse_random_sources(app, code)
     refuse_changing_values(app, code)
     refuse_ambiguous_options(code)
     refuse_utc_dates(code)

@@ -27,7 +27,7 @@ from ..reading.app_code import DOTTED, AppCode, is_cache, place_of_field, source
 from ..reading.defined_app import DefinedApp
 from ..reading.readers import is_read, reads_parameter
 from ..reading.references import CONTAINERS, UNKNOWN, References, Shared, is_mutable
-from ..reading.writes import Write, fills_memo, holders_of, mentions, name_of, writes_in
+from ..reading.writes import Write, fills_memo, holders_of, is_unchecked, name_of, writes_in
 from .caches import looks_up
 from .shared_objects import KEEP_IN_FIELD, hidden_changes
 
@@ -45,7 +45,7 @@ def refuse_shared_state(app: DefinedApp, code: AppCode) -> None:
         for name, value in vars(base).items()
         if not name.startswith("__") and is_mutable(value, code)
     }
-    suspects = constants | {*_sharing_helpers(code)}
+    suspects = _with_callers(constants | {*_sharing_helpers(code)}, code)
     for function in code.functions:
         if _may_share(function, suspects, code) and (definition := syntax_of(function)):
             _Function(function, definition, code).check()
@@ -61,6 +61,15 @@ def _sharing_helpers(code: AppCode) -> Iterator[str]:
         named = map(function.__globals__.get, function.__code__.co_names)
         if any(is_mutable(value, code) for value in (*defaults, *named)):
             yield function.__name__
+
+
+def _with_callers(suspects: set[str], code: AppCode) -> set[str]:
+    """Adds the helpers that name a suspect, at any remove, since they may return what it holds."""
+    helpers = (each for each in code.functions if each not in code.handlers)
+    named = [(each.__name__, {*names_in(each.__code__)}) for each in helpers]
+    while callers := {name for name, names in named if names & suspects} - suspects:
+        suspects = suspects | callers
+    return suspects
 
 
 def _check_factories_do_not_count(cls: type) -> None:
@@ -145,7 +154,7 @@ class _Function:
                 self._check_stores_no_shared_part(write)
 
     def _refuse(self, node: ast.stmt | ast.expr, problem: str, remedy: str) -> None:
-        if self._chain[0] in self._code.called and not _is_unchecked(node, self._definition):
+        if self._chain[0] in self._code.called and not is_unchecked(node, self._definition):
             at = Place(self._function.__code__.co_filename, node.lineno)
             refuse_new_code(f"{self._function.__qualname__} {problem}", remedy, at=at)
 
@@ -173,7 +182,7 @@ class _Function:
         if (resolved := self._references.resolved(call)) is None:
             return
         callee, definition, passed = resolved
-        if callee in self._chain or _is_unchecked(call, self._definition):
+        if callee in self._chain or is_unchecked(call, self._definition):
             return
         values = ((name, self._references.shared(node)) for name, node in passed.items())
         arguments = {name: shared for name, shared in values if shared}
@@ -274,16 +283,6 @@ class _Function:
             if is_inside and later.node.lineno > write.node.lineno:
                 problem = f"changes {name} itself through `{field}`, for all actors"
                 self._refuse(later.node, problem, "Store a `copy.deepcopy` of it")
-
-
-def _is_unchecked(node: ast.AST, definition: Definition) -> bool:
-    """Whether it is inside `with unchecked():`."""
-    blocks = (each for each in nodes_in(definition) if isinstance(each, ast.With))
-    return any(
-        node in ast.walk(block)
-        for block in blocks
-        if any(mentions(item.context_expr, "unchecked") for item in block.items)
-    )
 
 
 def _defaults_of(function: FunctionType) -> dict[str, object]:

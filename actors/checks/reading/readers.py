@@ -11,7 +11,7 @@ from ...access.function_source import Definition
 from ...app_modules.lazy_imports import names_in
 from .app_code import AppCode, syntax_of
 from .references import References, is_mutable, sole_result
-from .writes import holders_of, mentions, reads
+from .writes import holders_of, mentions, name_of, reads
 
 Parameters = tuple[tuple[FunctionType, str], ...]
 """Those that the search has passed through, which ends it in a recursive function."""
@@ -27,8 +27,9 @@ def is_read(variable: str, user: FunctionType, code: AppCode) -> bool:
                 *_fields_named(name, function, definition, code),
             ]
             result = sole_result(definition)
-            if isinstance(result, ast.Name) and result.id == name and function not in code.handlers:
-                ignored.append(result)
+            holders = [*holders_of(result)] if result else []
+            if holders and name_of(holders[-1]) == name and function not in code.handlers:
+                ignored += holders
                 names += {function.__name__}.difference(names)
             if reads(definition, name, ignored):
                 return True

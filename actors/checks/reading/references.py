@@ -3,25 +3,31 @@ of a class, or a part of either. Whatever cannot be told from the source refers 
 """
 
 import ast
-from collections import Counter, deque
-from collections.abc import Generator, Iterator, Mapping
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from enum import Enum
+from functools import partial
 from inspect import getattr_static
 from random import Random
 from types import FunctionType, MemberDescriptorType, ModuleType
 from typing import Any, NamedTuple, cast
 
-from ...access.function_source import Definition, variables_of
+from ...access.function_source import Definition, nodes_in, variables_of
 from ...codec.records import field_names, is_frozen, is_record
 from ...plain.methods import function_of
 from ...table import Table
 from .app_code import AppCode, is_cache, syntax_of
-from .writes import name_of
+from .bindings import ANY_ITEM, Bindings, is_none
+from .writes import name_of, writes_in
 
 CONTAINERS = (list, dict, set, deque, bytearray, Table)
 CONTAINER_SYNTAX = (ast.List, ast.Dict, ast.Set, ast.ListComp, ast.DictComp, ast.SetComp)
 CONTAINER_MAKERS = ("list", "dict", "set", "sorted", "deque", "defaultdict", "Counter")
+COPIERS = ("list", "tuple", "dict", "sorted", "reversed", "iter", "filter", "copy", "deque")
+"""The functions whose result has the items of their last argument."""
+CHOOSERS = ("next", "min", "max", "choice")
+"""The functions that return an item of their first argument."""
 UNKNOWN: Any = object()
 
 
@@ -31,6 +37,9 @@ class Shared(NamedTuple):
     variable: str
     """The name of the global or of the class's attribute that it is in."""
     value: Any
+
+
+type Finder = Callable[[ast.expr], Shared | None]
 
 
 class ResolvedCall(NamedTuple):
@@ -52,25 +61,23 @@ class References:
         code: AppCode,
         owner: type | None = None,
         arguments: Mapping[str, Shared] | None = None,
+        callers: tuple[FunctionType, ...] = (),
     ) -> None:
-        """`arguments`: what a caller has passed for some parameters."""
+        """`arguments`: what `callers` have passed for some parameters."""
         self._code = code
         self._variables = variables_of(function)
         self._owner = owner or code.owners.get(function)
         self._receiver = "".join(function.__code__.co_varnames[: function.__code__.co_argcount][:1])
         member = self._owner and getattr_static(self._owner, function.__name__, None)
         self._is_class_method = isinstance(member, classmethod)
-        nodes = [*ast.walk(definition)]
-        augmented = {node.target for node in nodes if isinstance(node, ast.AugAssign)}
-        self._augmented = {node.id for node in augmented if isinstance(node, ast.Name)}
-        bindings = Counter(node.arg for node in nodes if isinstance(node, ast.arg))
-        names = (node for node in nodes if isinstance(node, ast.Name) and node not in augmented)
-        bindings.update(name.id for name in names if isinstance(name.ctx, ast.Store))
-        self._locals = bindings.keys() | self._augmented
-        assigned = (pair for node in nodes for pair in _assigned_by(node))
-        self._aliases = {name: value for name, value in assigned if bindings[name] == 1}
+        self._definition = definition
+        self._bindings = bindings = Bindings(definition)
+        self._augmented = bindings.augmented
+        self._locals = bindings.names
+        self._aliases = {name: each[0] for name, each in bindings.values.items() if len(each) == 1}
         passed = (arguments or {}).items()
-        self.arguments = {name: shared for name, shared in passed if bindings[name] == 1}
+        self.arguments = {name: shared for name, shared in passed if name in bindings.parameters}
+        self._callers = (*callers, function)
 
     def origin(self, node: ast.expr) -> ast.expr:
         """For a local variable that is assigned once, that expression; else the node itself."""
@@ -144,9 +151,11 @@ class References:
     def shared(self, node: ast.expr) -> Shared | None:
         """What an expression refers to, if that is mutable and outside the state."""
         match node:
-            case ast.Name(id=name) if name in self._aliases:
-                with self._following(name) as origin:
-                    shared = self.shared(origin)
+            case ast.Name() if node in self._bindings.inner:
+                origin = self._bindings.inner[node]
+                return origin and self.shared(origin)
+            case ast.Name(id=name) if name in self._bindings.values:
+                shared = self._in_each_value(name, self.shared)
                 is_container = shared and isinstance(shared.value, CONTAINERS)
                 return shared if is_container or name not in self._augmented else None
             case ast.Name(id=name) if name in self._locals:
@@ -155,18 +164,26 @@ class References:
                 return self._if_mutable(name, self._variables.get(name))
             case ast.Attribute(value=inner, attr=name) if owner := self.namespace(inner):
                 return self._if_mutable(name, getattr_static(owner, name, None))
-            case ast.Attribute(value=inner, attr=name) if self.is_self(inner):
+            case ast.Attribute(value=inner, attr=name) if self._is_own_self(inner):
                 return self._constant_of_self(name)
             case ast.Attribute(value=inner, attr=name) if whole := self.shared(inner):
                 return self._attribute_of(whole, name)
             case ast.Attribute(attr=name):
                 return self._constant_of_record(name)
             case ast.Subscript(value=inner, slice=index) if not isinstance(index, ast.Slice):
-                return self._item_of(inner)
-            case ast.Call(func=ast.Attribute(value=inner, attr="get")):
-                return self._item_of(inner) if self._has_mutable_items(inner) else None
+                return self._item_of(inner) or self._copied_item(inner, index)
+            case ast.Call(ast.Attribute(inner, "get"), [key, *_]) if self._copied_item(inner, key):
+                return self._item_of(inner) or self._copied_item(inner, key)
+            case ast.Call(function, [items]) | ast.Call(function, [items, ast.Constant()]) if (
+                self._builtin_name(function) in CHOOSERS
+            ):
+                return self._copied_item(items, ANY_ITEM)
             case ast.Call():
-                return self._result_of(self._member_called_by(node))
+                return self._cached_result(node) or self._in_each_result(node, References.shared)
+            case ast.IfExp(body=body, orelse=other):
+                return _common(self.shared(each) for each in (body, other) if not is_none(each))
+            case ast.NamedExpr(value=value):
+                return self.shared(value)
             case ast.BoolOp(op=ast.Or(), values=[*_, fallback]):
                 return self.shared(fallback)
             case _:
@@ -188,24 +205,137 @@ class References:
         items: list[object] = _items_of(whole.value)
         if items and all(self._code.is_own(type(item)) for item in items):
             return self._if_mutable(whole.variable, items[0])
-        return whole._replace(value=UNKNOWN)
+        is_uniform = items and all(type(item) is type(items[0]) for item in items)
+        is_known = is_uniform and isinstance(items[0], CONTAINERS)
+        return whole._replace(value=items[0] if is_known else UNKNOWN)
 
-    def _result_of(self, callee: Any) -> Shared | None:
-        """What a function with a single `return` gives to all its callers."""
-        function = getattr(callee, "__wrapped__", None) if is_cache(callee) else callee
+    def _is_own_self(self, node: ast.expr) -> bool:
+        """Whether it is `self`, and no caller has passed a shared object for that."""
+        return self.is_self(node) and self._receiver not in self.arguments
+
+    def _builtin_name(self, function: ast.expr) -> str:
+        """The name of a function that is called, unless it may be one of the app's."""
+        if isinstance(function, ast.Attribute):
+            is_library = name_of(function.value).endswith(("rng", "random", "copy"))
+            return function.attr if is_library else ""
+        name = name_of(function)
+        is_own = name in self._variables and self._code.is_own(self._variables[name])
+        return "" if is_own or name in self._locals else name
+
+    def _in_each_value(self, name: str, find: Finder) -> Shared | None:
+        """What is found in all values of a local variable. They are unknown meanwhile, as in `_following`."""
+        values = self._bindings.values.pop(name)
+        found = _common(map(find, values))
+        self._bindings.values[name] = values
+        return found
+
+    def _copied_item(self, node: ast.expr, key: ast.expr) -> Shared | None:
+        """A mutable item of a shared container, also if `node` is a shallow copy or a selection of it."""
+        if (whole := self.shared(node)) is not None:
+            return self._mutable_item(whole, key)
+        item_of = partial(self._copied_item, key=key)
+        match node:
+            case ast.Name(name) if name in self._bindings.values:
+                return None if self._may_replace(name, key) else self._in_each_value(name, item_of)
+            case ast.Subscript(inner, ast.Slice()):
+                return self._copied_item(inner, ANY_ITEM)
+            case ast.List([ast.Starred(inner)]):
+                return self._copied_item(inner, ANY_ITEM)
+            case ast.Dict([None, *keys], [inner, *_]) if all(_differs(key, k) for k in keys):
+                return item_of(inner)
+            case (
+                ast.GeneratorExp(item) | ast.ListComp(item) | ast.DictComp(value=ast.expr() as item)
+            ):
+                return self._if_known(self.shared(item)) or self._item_behind(item)
+            case ast.Call(ast.Attribute(inner, "copy"), []):
+                return item_of(inner)
+            case ast.Call(ast.Attribute(inner, "values"), []):
+                return self._copied_item(inner, ANY_ITEM)
+            case ast.Call(function, [*_, inner]) if self._builtin_name(function) in COPIERS:
+                if name_of(function) not in ("dict", "copy"):
+                    return self._copied_item(inner, ANY_ITEM)
+                is_kept = all(_differs(key, ast.Constant(k.arg)) and k.arg for k in node.keywords)
+                return item_of(inner) if is_kept else None
+            case ast.Call():
+                return self._in_each_result(node, partial(References._copied_item, key=key))
+            case _:
+                return None
+
+    @staticmethod
+    def _if_known(shared: Shared | None) -> Shared | None:
+        return shared if shared and shared.value is not UNKNOWN else None
+
+    def _item_behind(self, node: ast.expr) -> Shared | None:
+        """For the variable of a comprehension."""
+        match self._bindings.inner.get(node):
+            case ast.Subscript(value=items):
+                return self._copied_item(items, ANY_ITEM)
+            case _:
+                return None
+
+    def _mutable_item(self, whole: Shared, key: ast.expr) -> Shared | None:
+        """Where the key is unknown, one item stands for the others."""
+        value = whole.value
+        if value.__class__ is dict and isinstance(key, ast.Constant) and key is not ANY_ITEM:
+            return self._if_mutable(whole.variable, value.get(key.value))
+        items = [item for item in _items_of(value) if is_mutable(item, self._code)]
+        if not items:
+            return None
+        is_uniform = len(items) == len(value)
+        return whole._replace(value=items[0] if is_uniform else UNKNOWN)
+
+    def _may_replace(self, variable: str, key: ast.expr) -> bool:
+        """Whether the function may put an item of its own under this key of a local container."""
+        for write in writes_in(self._definition):
+            if (
+                isinstance(write.changed, ast.Name)
+                and write.changed.id == variable
+                and write.values
+            ):
+                target = write.target
+                if not isinstance(target, ast.Subscript) or not _differs(key, target.slice):
+                    return True
+        return False
+
+    def _cached_result(self, call: ast.Call) -> Shared | None:
+        """What a cached function with a single `return` gives to all its callers."""
+        callee = self._member_called_by(call)
+        function = getattr(callee, "__wrapped__", None) if is_cache(callee) else None
         if not isinstance(function, FunctionType) or not self._code.is_own(function):
             return None
         definition = syntax_of(function)
         if definition is None or (result := sole_result(definition)) is None:
             return None
         references = References(function, definition, self._code)
-        result = references.origin(result)
-        if function is not callee:
-            is_new_and_mutable = references._makes_mutable(result)
-            return Shared(function.__name__, []) if is_new_and_mutable else None
-        if isinstance(result, ast.Name) and result.id not in references._locals:
-            return references.shared(result)
-        return None
+        is_new_and_mutable = references._makes_mutable(references.origin(result))
+        return Shared(function.__name__, []) if is_new_and_mutable else None
+
+    def _in_each_result(
+        self, call: ast.Call, find: Callable[[References, ast.expr], Shared | None]
+    ) -> Shared | None:
+        """What is found in each result of one of the app's functions, apart from None."""
+        resolved = self.resolved(call) or self._method_of_shared(call)
+        if resolved is None or resolved.function in self._callers:
+            return None
+        function, definition, passed = resolved
+        values = ((name, self.shared(node)) for name, node in passed.items())
+        arguments = {name: shared for name, shared in values if shared}
+        inner = References(function, definition, self._code, None, arguments, self._callers)
+        results = (node.value for node in nodes_in(definition) if isinstance(node, ast.Return))
+        found = _common(find(inner, each) for each in results if each and not is_none(each))
+        return self._if_known(found)
+
+    def _method_of_shared(self, call: ast.Call) -> ResolvedCall | None:
+        """As `CATALOG.find(name)`. Its only known argument is `self`."""
+        if not isinstance(call.func, ast.Attribute):
+            return None
+        owner = self._if_known(self.shared(call.func.value))
+        method = owner and getattr_static(type(cast(object, owner.value)), call.func.attr, None)
+        if not isinstance(method, FunctionType) or not self._code.is_own(method):
+            return None
+        definition = syntax_of(method)
+        receiver = dict.fromkeys(method.__code__.co_varnames[:1], call.func.value)
+        return definition and ResolvedCall(method, definition, receiver)
 
     def _makes_mutable(self, node: ast.expr) -> bool:
         if not isinstance(node, ast.Call):
@@ -270,6 +400,19 @@ class References:
         return Shared(name, value) if is_mutable(value, self._code) else None
 
 
+def _common(found: Iterable[Shared | None]) -> Shared | None:
+    """The first of several alternatives, if all of them are shared."""
+    alternatives = [*found]
+    return alternatives[0] if alternatives and all(alternatives) else None
+
+
+def _differs(key: ast.expr, other: ast.expr | None) -> bool:
+    """Whether two keys are certainly different."""
+    if key is ANY_ITEM or not (isinstance(key, ast.Constant) and isinstance(other, ast.Constant)):
+        return False
+    return key.value != other.value
+
+
 def _items_of(value: Any) -> list[Any]:
     cls: Any = type(cast(object, value))
     if cls is dict:
@@ -281,35 +424,6 @@ def sole_result(definition: Definition) -> ast.expr | None:
     """What a function returns, if it has a single `return`."""
     results = [node.value for node in ast.walk(definition) if isinstance(node, ast.Return)]
     return results[0] if len(results) == 1 else None
-
-
-def _assigned_by(node: ast.AST) -> list[tuple[str, ast.expr]]:
-    """The variables that a node binds, each with its value."""
-    match node:
-        case ast.Assign(targets, value):
-            return [(each.id, value) for each in targets if isinstance(each, ast.Name)]
-        case ast.AnnAssign(ast.Name(name), value=value) | ast.NamedExpr(ast.Name(name), value):
-            return [(name, value)] if value else []
-        case ast.For() if variable := _loop_variable(node):
-            return [variable]
-        case _:
-            return []
-
-
-def _loop_variable(loop: ast.For) -> tuple[str, ast.expr] | None:
-    """The name that takes each item of a collection, and an expression for such an item."""
-    match loop.target, loop.iter:
-        case (
-            (ast.Name(id=name), ast.Call(func=ast.Attribute(value=whole, attr="values")))
-            | (
-                ast.Tuple([_, ast.Name(id=name)]),
-                ast.Call(ast.Attribute(value=whole, attr="items")),
-            )
-            | (ast.Name(id=name), (ast.Name() | ast.Attribute()) as whole)
-        ):
-            return name, ast.Subscript(whole, ast.Constant(...), ast.Load())
-        case _:
-            return None
 
 
 def is_mutable(value: Any, code: AppCode) -> bool:

@@ -68,7 +68,7 @@ def writes_in(definition: Definition) -> Iterator[Write]:
 
 def _changes_list(function: ast.expr) -> bool:
     if isinstance(function, ast.Attribute) and function.attr == "shuffle":
-        return name_of(function.value).endswith("rng")
+        return name_of(function.value).endswith(("rng", "random"))
     return name_of(function) in LIST_CHANGERS
 
 
@@ -88,6 +88,16 @@ def name_of(node: ast.AST) -> str:
 def mentions(node: ast.AST, name: str) -> list[ast.AST]:
     """The variables and attributes of this name in a syntax tree."""
     return [each for each in ast.walk(node) if name_of(each) == name]
+
+
+def is_unchecked(node: ast.AST, definition: Definition) -> bool:
+    """Whether it is inside `with unchecked():`."""
+    blocks = (each for each in nodes_in(definition) if isinstance(each, ast.With))
+    return any(
+        node in ast.walk(block)
+        for block in blocks
+        if any(mentions(item.context_expr, "unchecked") for item in block.items)
+    )
 
 
 def holders_of(node: ast.expr) -> Iterator[ast.expr]:

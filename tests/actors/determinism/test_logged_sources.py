@@ -14,6 +14,7 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from leftfold import Actor, App, DefinitionError, Folded, Rejected, command, query, timer
+from leftfold.actors.determinism.handler_calls import is_nondeterministic
 from leftfold.actors.protocol.rules import SOURCES_LOGGED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed, UpgradeRefused
@@ -247,6 +248,37 @@ def test_a_cold_replica_agrees_with_a_warm_one(more):
     assert warm.machine.state_digest() == cold.machine.state_digest()
 
 
+def test_the_arguments_of_a_first_call_decide_nothing():
+    _, a = desk(
+        "stamp(OUT) > 0", "import io, sys\nOUT = sys.stderr\ndef stamp(out): return time.time()"
+    )
+    a.stamp()
+    a.peek()
+    helpers.OUT = helpers.io.StringIO()
+    assert a.work() == "True"
+
+
+def test_a_request_that_lacks_a_drawn_default_is_refused():
+    def shop(order):
+        class Shop(Actor[str]):
+            @command
+            def place(self, order: order) -> None: ...
+
+        return Shop
+
+    drawn = ("id", UUID, dataclasses.field(default_factory=uuid.uuid4))
+    Older, Newer = (
+        dataclasses.make_dataclass("Order", [("n", int), *more]) for more in ([], [drawn])
+    )
+    OlderShop, Shop = shop(Older), shop(Newer)
+    fold = Folded(App(actors=[Shop]))
+    fold.at(Shop, "a").place(Newer(1))
+    sender = Folded(App(actors=[OlderShop]))
+    sender.at(OlderShop, "a").place(Older(1))
+    reply = fold.apply(EntryKind.COMMANDS, sender.slot("a", OlderShop.place(Older(1))))
+    assert b"whose default would differ on each replica" in reply
+
+
 def test_an_import_advances_nothing(tmp_path, monkeypatch):
     (tmp_path / "stamped_at_import.py").write_text(f"import random, time, uuid\nX = {USE}")
     monkeypatch.syspath_prepend(tmp_path)
@@ -264,6 +296,9 @@ REFUSED = {
     "random.setstate(random.Random(1).getstate())": ("", "the state of the module `random`"),
     "RNG.random()": ("RNG = random.Random(1)", GENERATOR),
     "DICE.roll()": ("class Dice(random.Random):\n def roll(self): return self.randint(1, 6)\nDICE = Dice(1)", GENERATOR),
+    "getattr(numpy.random, 'rand')()": ("import numpy", GENERATOR),
+    "rng().random()": ("@functools.cache\ndef rng(): return random.Random(5)", GENERATOR),
+    "T.get()": ("def load(): return time.time()\nclass T: get = staticmethod(functools.cache(load))", "the clock"),
     "rates()": ("def load(): return time.time()\nrates = functools.cache(load)", "the clock"),
     "Row(1)": ("@attrs.define\nclass Row:\n n: int = attrs.field(validator=lambda row, field, n: time.time())", "the clock"),
 }  # fmt: skip
@@ -297,6 +332,14 @@ def test_a_generator_that_the_command_has_seeded_works(work):
     helpers.work = helpers.RNG.random
     with pytest.raises(CommandFailed, match=GENERATOR):
         a.work()
+
+
+def test_numpy_gives_the_same_numbers_once_it_is_watched():
+    _, a = desk("numpy.random.seed(1) or float(numpy.random.rand())", "import numpy")
+    expected = helpers.numpy.random.RandomState(1).rand()
+    assert a.work() == repr(helpers.work()) == repr(expected)
+    helpers.numpy.random.set_state(helpers.numpy.random.RandomState(1).get_state())
+    assert helpers.numpy.random.rand() == expected
 
 
 def test_only_a_clients_query_may_draw():
@@ -393,3 +436,9 @@ def test_stored_actors_get_no_drawn_default_from_a_release_or_a_rollback():
     fold.upgrade(App(actors=[Before], removed=["User.id", "User.joined"]))
     with pytest.raises(UpgradeRefused, match="would differ on each replica"):
         fold.roll_back()
+
+
+def test_a_default_from_a_generator_of_the_app_counts_as_drawn():
+    desk()
+    assert is_nondeterministic(random.Random(1).random)
+    assert not is_nondeterministic(lambda: date(2030, 1, 1))

@@ -1,0 +1,176 @@
+"""Refuses commands that use a clock or random numbers which the log cannot answer.
+
+That is a generator of NumPy's that outlives the command, and a memo whose values come from the clock or
+from randomness: replicas fill a memo at different times. No check at run time can see either.
+"""
+
+import ast
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from inspect import getmembers_static, unwrap
+from types import FunctionType, ModuleType
+from typing import Any, cast
+
+from ... import _native
+from ...access.function_source import Definition, nodes_in, variables_of
+from ...app_modules.lazy_imports import names_in
+from ...determinism.handler_code import LOGGED, refused
+from ...plain.mentions import values_named_by
+from ...plain.methods import function_of
+from ..notices.app_warnings import Place
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import CONSTRUCTORS, AppCode, syntax_of
+from ..reading.defined_app import DefinedApp
+from ..reading.references import References
+from ..reading.writes import fills_memo, is_unchecked, name_of, writes_in
+
+GENERATORS = ("Generator", "RandomState")
+SUSPECTS = frozenset(name.rpartition(".")[2] for name in LOGGED)
+NUMPY_REMEDY = "Draw from `numpy.random.default_rng(random.getrandbits(128))`, made in the handler"
+MEMO_REMEDY = "Pass that value in, or keep the result in a field of an actor"
+
+
+def refuse_random_sources(app: DefinedApp, code: AppCode) -> None:
+    """Queries are spared: one replica answers them."""
+    routes = (*app.commands.values(), *app.timers.values(), *app.results.values())
+    reach = _Reach(code, (route.method.function for route in routes))
+    generators = {name for name, value in reach.variables() if _is_generator(value)}
+    for function, holder in reach.functions.items():
+        if "random" in (names := {*names_in(function.__code__)}) or names & generators:
+            _check_numpy(function, generators)
+        if function not in code.handlers and reach.names & SUSPECTS:
+            _check_memo(function, holder, code)
+    for name, value in reach.variables():
+        if type(value) is defaultdict:
+            _check_filler(f"The factory of {name}", cast(Any, value).default_factory, code)
+
+
+class _Reach:
+    """The app's functions that some others may call, judged by their names."""
+
+    def __init__(self, code: AppCode, roots: Iterable[object]) -> None:
+        self._code = code
+        self.functions: dict[FunctionType, object] = {}
+        """Each with the global object whose method it is, or None."""
+        self.names: set[str] = set()
+        self._objects: dict[int, object] = {}
+        """The app's classes and global objects that the functions lead to."""
+        for root in roots:
+            self._add(root)
+        count = 0
+        while count != len(self.functions):
+            count = len(self.functions)
+            for each in [*self._objects.values()]:
+                self._add_members(each)
+
+    def _add(self, value: Any, holder: object = None) -> None:
+        value = function_of(value)
+        value = value.fget if type(value) is property else value
+        value = value.__func__ if type(value) in (classmethod, staticmethod) else value
+        if type(value) is not FunctionType:
+            if self._code.is_own(value if isinstance(value, type) else type(cast(object, value))):
+                self._objects[id(value)] = value
+        elif value not in self.functions and self._code.is_own(value):
+            self.functions[value] = holder
+            self.names.update(names_in(value.__code__))
+            for named in (unwrap(value), self._code.owners.get(value), *values_named_by(value)):
+                self._add(named)
+
+    def _add_members(self, owner: object) -> None:
+        holder = None if isinstance(owner, type) else owner
+        for name, member in getmembers_static(owner):
+            if (name in self.names or name in CONSTRUCTORS) and not isinstance(
+                member, _native.Method
+            ):  # No other handlers.
+                self._add(member, holder)
+
+    def variables(self) -> Iterator[tuple[str, object]]:
+        """The globals that the functions name, and the attributes of those that are the app's."""
+        for function in self.functions:
+            variables = variables_of(function)
+            yield from ((name, variables.get(name)) for name in names_in(function.__code__))
+        for owner in self._objects.values():
+            yield from getmembers_static(owner)
+
+
+def _is_generator(value: object) -> bool:
+    """Also for a function of `numpy.random`, which is a method of its global generator."""
+    cls: Any = type(value)
+    if cls.__name__ in ("method", "builtin_function_or_method"):
+        cls = cast(Any, value).__self__.__class__
+    return cls.__name__ in GENERATORS and cls.__module__.startswith("numpy.random")
+
+
+def _check_numpy(function: FunctionType, generators: set[str]) -> None:
+    definition = syntax_of(function)
+    nodes = nodes_in(definition) if definition else ()
+    if not definition or "seed" in map(name_of, nodes):
+        return
+    assigned = {name_of(n) for n in nodes if isinstance(getattr(n, "ctx", None), ast.Store)}
+    assigned |= {node.arg for node in nodes if isinstance(node, ast.arg)}
+    for call in (node for node in nodes if isinstance(node, ast.Call)):
+        owner = call.func.value if isinstance(call.func, ast.Attribute) else call.func
+        is_shared = name_of(owner) in generators - assigned and name_of(owner) != "random"
+        is_context = isinstance(owner, ast.Attribute) and name_of(owner.value) == "context"
+        is_drawn = (is_shared and not is_context) or _is_generator(_value_of(call.func, function))
+        if is_drawn and not is_unchecked(call, definition):
+            refuse_new_code(
+                f"{function.__qualname__} calls {ast.unparse(call.func)}, whose numbers differ on "
+                "each replica and at each replay",
+                NUMPY_REMEDY,
+                at=Place(function.__code__.co_filename, call.lineno),
+            )
+
+
+def _value_of(node: ast.expr, function: FunctionType) -> object:
+    """What a name refers to, also through modules and library classes; None if that is unknown."""
+    if not isinstance(node, ast.Attribute):
+        return variables_of(function).get(name_of(node))
+    owner = _value_of(node.value, function)
+    return getattr(owner, node.attr, None) if issubclass(type(owner), ModuleType | type) else None
+
+
+def _check_memo(function: FunctionType, holder: object, code: AppCode) -> None:
+    definition = syntax_of(function)
+    if definition and _fills_shared_memo(function, definition, holder, code):
+        _check_filler(function.__qualname__, function, code)
+
+
+def _check_filler(name: str, filler: object, code: AppCode) -> None:
+    uses: list[tuple[object, str]] = [
+        (Place(each.__code__.co_filename, call.lineno), source)
+        for each in _Reach(code, [filler]).functions
+        for call, source in _logged_calls(each)
+    ]
+    if source := _logged_name(filler):
+        uses.append((None, source))
+    for place, source in uses:
+        problem = f"{name} fills a memo and uses {source}, but replicas fill it at different times"
+        refuse_new_code(problem, MEMO_REMEDY, at=place)
+
+
+def _logged_name(function: object) -> str:
+    """Empty unless the log answers this function."""
+    name, _ = refused(function) or ("", "")
+    return name if name in LOGGED else ""
+
+
+def _fills_shared_memo(
+    function: FunctionType, definition: Definition, holder: object, code: AppCode
+) -> bool:
+    references = References(function, definition, code, None if holder is None else type(holder))
+    for write in writes_in(definition):
+        is_of_holder = holder is not None and references.path_from_self(write.target)
+        is_shared = references.shared(write.changed) or references.namespace(write.changed)
+        if (is_of_holder or is_shared) and fills_memo(write, definition):
+            return True
+    return False
+
+
+def _logged_calls(function: FunctionType) -> Iterator[tuple[ast.Call, str]]:
+    if (definition := syntax_of(function)) is None:
+        return
+    for call in (node for node in nodes_in(definition) if isinstance(node, ast.Call)):
+        name = _logged_name(_value_of(call.func, function))
+        if name and not is_unchecked(call, definition):
+            yield call, name

@@ -1,0 +1,101 @@
+"""Finds what the local variables of a function are assigned, wherever its source says so."""
+
+import ast
+from collections import Counter
+from collections.abc import Iterator
+
+from ...access.function_source import Definition
+
+ANY_ITEM = ast.Constant(...)
+"""The key in the expression that stands for a loop's variable."""
+COMPREHENSIONS = (ast.GeneratorExp, ast.ListComp, ast.SetComp, ast.DictComp)
+
+type Assignment = tuple[str, ast.expr]
+
+
+class Bindings:
+    """The local variables of one function."""
+
+    def __init__(self, definition: Definition) -> None:
+        nodes = [*ast.walk(definition)]
+        self.inner: dict[ast.AST, ast.expr | None] = {}
+        """Each use of a comprehension's or a lambda's own variable, with its value if that is known."""
+        for node in nodes:  # Outer nodes come first, so inner ones hide them.
+            if node is not definition:
+                self.inner |= _inner_variables(node)
+        outer = [node for node in nodes if node not in self.inner]
+        augmented = {node.target for node in outer if isinstance(node, ast.AugAssign)}
+        self.augmented = {node.id for node in augmented if isinstance(node, ast.Name)}
+        """Those that are changed with an operator such as `+=`."""
+        parameters = [node.arg for node in outer if isinstance(node, ast.arg)]
+        counts = Counter(parameters)
+        names = (node for node in outer if isinstance(node, ast.Name) and node not in augmented)
+        counts.update(name.id for name in names if isinstance(name.ctx, ast.Store))
+        self.names = counts.keys() | self.augmented | {_variable_of(node) for node in self.inner}
+        self.parameters = {name for name in parameters if counts[name] == 1}
+        """Those that keep what was passed."""
+        assigned: dict[str, list[ast.expr]] = {}
+        for name, value in (pair for node in outer for pair in _assigned_by(node)):
+            assigned.setdefault(name, []).append(value)
+        self.values = {
+            name: [value for value in values if not is_none(value)] or values
+            for name, values in assigned.items()
+            if len(values) == counts[name]
+        }
+        """For each variable whose values are all known, those other than None."""
+
+
+def is_none(node: ast.expr) -> bool:
+    """Whether an expression is `None` itself."""
+    return isinstance(node, ast.Constant) and node.value is None
+
+
+def _variable_of(node: ast.AST) -> str:
+    return getattr(node, "arg", None) or getattr(node, "id", "")
+
+
+def _inner_variables(node: ast.AST) -> dict[ast.AST, ast.expr | None]:
+    values: dict[str, ast.expr | None] = {}
+    outside: set[ast.AST] = set()
+    if isinstance(node, ast.Lambda):
+        values = {each.arg: None for each in ast.walk(node.args) if isinstance(each, ast.arg)}
+    elif isinstance(node, COMPREHENSIONS):
+        outside = {*ast.walk(node.generators[0].iter)}
+        for loop in node.generators:
+            values |= dict.fromkeys(filter(None, map(_variable_of, ast.walk(loop.target))))
+            values |= dict(_loop_variables(loop.target, loop.iter))
+    uses = (
+        (each for each in ast.walk(node) if isinstance(each, ast.Name | ast.arg)) if values else ()
+    )
+    inside = (each for each in uses if each not in outside and _variable_of(each) in values)
+    return {each: values[_variable_of(each)] for each in inside}
+
+
+def _assigned_by(node: ast.AST) -> list[Assignment]:
+    match node:
+        case ast.Assign(targets, value):
+            return [(each.id, value) for each in targets if isinstance(each, ast.Name)]
+        case ast.AnnAssign(ast.Name(name), value=value) | ast.NamedExpr(ast.Name(name), value):
+            return [(name, value)] if value else []
+        case ast.For(target, items):
+            return [*_loop_variables(target, items)]
+        case _:
+            return []
+
+
+def _loop_variables(target: ast.expr, items: ast.expr) -> Iterator[Assignment]:
+    """Each name that takes the items of a collection, and an expression for such an item."""
+    match target, items:
+        case ast.Tuple([_, inner]), ast.Call(ast.Name("enumerate"), [whole, *_]):
+            yield from _loop_variables(inner, whole)
+        case ast.Tuple(targets), ast.Call(ast.Name("zip"), collections):
+            for pair in zip(targets, collections, strict=False):
+                yield from _loop_variables(*pair)
+        case (
+            (ast.Name(name), ast.Call(ast.Attribute(whole, "values")))
+            | (ast.Tuple([_, ast.Name(name)]), ast.Call(ast.Attribute(whole, "items")))
+            | (ast.Name(name), whole)
+        ):
+            yield name, ast.Subscript(whole, ANY_ITEM, ast.Load())
+        case _:
+            pass
