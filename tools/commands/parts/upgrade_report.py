@@ -60,10 +60,12 @@ def print_check(result: UpgradeCheck) -> None:
         _print_conversion(console, report)
         _print_trial(console, report)
         _print_replay(console, result.replay)
+        for failure in result.conversion.queries.failures:
+            console.print(f"warning: {failure}")
         _print_comparison(console, result, report)
         for part in result.not_tried:
             console.print(f"Not tried: {part}.")
-        if result.mistakes or result.errors or not result.trial.passes:
+        if not result.is_safe:
             console.print("error: Do not release this build: see the errors above.")
 
 
@@ -86,16 +88,15 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
             "of the old sources."
         )
         return
-    if result.rules < NEWEST:
-        console.print(
-            f"The cluster is at version {result.rules}. The new code is checked under version "
-            f"{NEWEST}, which takes effect once all voters run this release."
-        )
     commands = "one command" if result.commands == 1 else f"the last {result.commands:,} commands"
-    console.print(
-        f"Of {commands} (entries {result.first} to {result.last}), the new code answers "
-        f"{result.answers or 'none'} differently{':' if result.answers else '.'}"
-    )
+    window = f"{commands} (entries {result.first} to {result.last})"
+    if not (result.replay.passes or result.answers or result.state.actors):
+        console.print(f"For {window}, the new code has those differences too, and no others.")
+        return
+    count = result.answers or "none"
+    than = "" if result.replay.passes else " than the active build does here"
+    ending = ":" if result.answers else "."
+    console.print(f"Of {window}, the new code answers {count} differently{than}{ending}")
     for line in result.groups.lines():
         console.print(line)
     if result.state.actors:
@@ -109,6 +110,7 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
     else:
         console.print("It leaves every actor in the same state.")
     only_differs = result.replay.passes and not any(finding.breaks for finding in result.findings)
+    only_differs = only_differs and not result.conversion.queries.failures
     if only_differs and result.is_safe and not result.passes:
         console.print(
             "If you intend these differences, go ahead: the upgrade changes only later commands."
@@ -118,7 +120,15 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
 def _print_way_back(console: Console, result: UpgradeCheck) -> None:
     if not result.is_known:
         return
-    if result.rollback_refused:
+    if result.rules < NEWEST:
+        console.print(
+            f"The cluster is at version {result.rules}, and moves to {NEWEST} once all voters run this "
+            "leftfold. The new code is checked under that version. The move cannot be rolled back: "
+            "only the restore of an earlier backup returns to the previous leftfold."
+        )
+    if not result.conversion.is_other_code:
+        console.print("The app's code is that of the active build.")
+    elif result.rollback_refused:
         console.print(
             "warning: Judged by the stored values, `leftfold upgrade --back` cannot undo this "
             f"right after the upgrade: {result.rollback_refused.removesuffix('.')}."
@@ -128,7 +138,8 @@ def _print_way_back(console: Console, result: UpgradeCheck) -> None:
             "Judged by the stored values, a rollback works right after the upgrade. Later:"
         )
     else:
-        console.print("The upgrade can be rolled back.")
+        subject = "The change of the app" if result.rules < NEWEST else "The upgrade"
+        console.print(f"{subject} can be rolled back.")
     for condition in result.rollback_conditions:
         console.print(f"  {condition}")
 

@@ -20,6 +20,7 @@ from ....actors.releases.report import Drop
 from ....actors.schema.compatibility import Incompatibility
 from ..decoding import Line
 from .actor_digests import Actor
+from .query_trial import QueryTrial
 from .replay_check import ReplayCheck
 from .state_difference import DIFFERENCES_MAX, Difference, StateDifferences, actor_differences
 
@@ -78,6 +79,9 @@ class Conversion:
     started_timers: int = 0
     needs_trial: bool = False
     """Whether there are backfills or invariants (release_trial.py)."""
+    is_other_code: bool = True
+    """If not, no rollback was tried: `--back` would return to the code before the active one."""
+    queries: QueryTrial = field(factory=QueryTrial)
     rollback_refused: str = ""
     """Why a rollback in the very next entry was refused; empty if it went ahead."""
     rollback_conditions: list[Condition] = field(factory=list[Condition])

@@ -52,7 +52,7 @@ from ..builds import Builds, builds_of
 from ..checked_replay import Replay
 from ..fold import advance_to, begin
 from ..log_reader import History, open_history
-from . import fold_worker, replay_check
+from . import fold_worker, query_trial, replay_check
 from .actor_digests import Actor
 from .agreement import Agreement
 from .change_counts import Conversion, Encodings, encodings_of, survey
@@ -173,10 +173,14 @@ def _activation(
     access_of(machine.app)  # While its own modules are loaded.
     old_app, old_build, old_ids = machine.app, machine.build, set(machine.state.ids)
     is_withdrawn = builds.local_record.is_called(machine.state.withdrawn_build)
+    answers = query_trial.try_active_build(machine) if builds.load else {}
     conversion = Conversion() if builds.load is None else _activate(machine, builds)
     conversion.replay = replay
     migrated = list(fold_worker.listed_actors(machine, conversion.migrated.chosen))
     is_other_code = old_build is not None and not builds.local_record.is_called(old_build.name)
+    conversion.is_other_code = is_other_code or old_build is None
+    if conversion.is_tried and not conversion.refused:
+        conversion.queries = query_trial.try_new_build(machine, answers)
     if conversion.is_tried and not conversion.refused and is_other_code:
         _add_mistakes(conversion, old_app, old_ids, machine)
         if is_withdrawn:

@@ -10,7 +10,8 @@ process. Both run under this Python and its libraries, so replay_check.py checks
 
 That comparison hides what upcasters do, so their effect on the current state is listed on its own.
 The same goes for new migrations, which the new code runs before those commands and the active build
-after them. Backfills and invariants are tried last (release_trial.py).
+after them. Queries are tried around the activation (query_trial.py), and backfills and invariants
+last (release_trial.py).
 """
 
 import json
@@ -165,6 +166,7 @@ class UpgradeCheck:
         """Whether nothing breaks, and nothing differs."""
         breaks = self.mistakes or self.errors or any(finding.breaks for finding in self.findings)
         differs = self.answers or self.state.actors or not self.replay.passes
+        differs = differs or self.conversion.queries.failures
         return self.trial.passes and not (breaks or self.refused or differs or self.not_compared)
 
     @property
@@ -184,7 +186,7 @@ class UpgradeCheck:
     @property
     def not_tried(self) -> list[str]:
         """The parts of an accepted release about which the check says nothing."""
-        parts = [*self.trial.not_tried()]
+        parts = [*self.conversion.queries.not_tried(), *self.trial.not_tried()]
         if self.verdict == "accepted" and not self.is_known:
             parts.append("backfills and invariants: the log does not have the active sources")
         elif self.changes_values and not (self.trial.invariants or self.trial.failure):
@@ -226,6 +228,7 @@ class UpgradeCheck:
             "answers": [attrs.asdict(difference) for difference in self.shown],
             "answer_groups": [attrs.asdict(group) for group in self.groups.by_size()],
             "state": self.state.to_dict(),
+            "failing_queries": self.conversion.queries.failures,
             "raises_a_version": self.raises_a_version,
             "added_classes": self.added_classes,
             "upcast": self.upcast.to_dict(),

@@ -1,0 +1,109 @@
+"""What `upgrade --check` says of queries, of the way back, and of a replay that differs."""
+
+import json
+
+import pytest
+from attrs import evolve
+from processes.command import NO_BYTECODE, leftfold
+from samples.releases import IMPORTS, release  # noqa: F401 (a fixture)
+from samples.upgraded_shop import NAME, record_of, write_sources
+from samples.written_log import WrittenLog
+
+from leftfold.actors.protocol.build_record import BuildRecord
+from leftfold.actors.protocol.rules import NEWEST, OLDEST_LIVE
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.tools.commands.parts.upgrade_report import print_check
+from leftfold.tools.history.comparing.answer_groups import AnswerGroups
+from leftfold.tools.history.comparing.field_alignment import FieldAlignment
+from leftfold.tools.history.comparing.replay_check import ReplayCheck
+from leftfold.tools.history.comparing.upgrade_check import UpgradeCheck
+
+# ruff: noqa: F811 (tests take that fixture)
+
+SOURCE = """
+class Account(Actor[str], allow=lambda account: ["nobody"]):
+    cents: int = 0
+
+    @command(allow="anyone")
+    def deposit(self, cents: int) -> None:
+        self.cents += cents
+
+    @query
+    def share(self, of: int = 100) -> int:
+        return of // (self.cents + 1)
+
+    @query
+    def endless(self) -> int:
+        while True:
+            pass
+
+    @query
+    def broken(self) -> int:
+        return [][0]
+
+    @query
+    def has(self, cents: int) -> bool:
+        return self.cents >= cents
+
+@query
+def count() -> int:
+    return Account.count()
+"""
+APP = "\napp = App(actors=[Account])\n"
+
+
+@pytest.fixture
+def check(release, tmp_path):
+    def check(source, *options, rules=NEWEST):
+        module = release(SOURCE)
+        old = write_sources(tmp_path / "old", IMPORTS + SOURCE + APP)
+        log = WrittenLog(tmp_path / "data", module.app, NAME)
+        record = evolve(BuildRecord.read(record_of(old)), rules=rules)
+        log.append(EntryKind.TERM_START, [record.encode()])
+        log.commands(log.open_session())
+        log.commands(*(log.command(f"{n}", module.Account.deposit(29 - n)) for n in range(30)))
+        log.close()
+        new = write_sources(tmp_path / "new", IMPORTS + source + APP)
+        arguments = "upgrade", "--check", NAME, "--dir", log.directory, *options
+        return leftfold(*arguments, cwd=new, variables=NO_BYTECODE)
+
+    return check
+
+
+@pytest.mark.campaign
+def test_queries_that_begin_to_fail_are_named_and_so_are_the_untried(check):
+    source = SOURCE.replace("(self.cents + 1)", "self.cents").replace("Account.count()", "{}[1]")
+    done = check(source, "--json")
+
+    report = json.loads(done.stdout)
+    assert (done.returncode, report["different_answers"]) == (1, 0)
+    of_function, of_method = sorted(report["failing_queries"], key=lambda text: "share" in text)
+    assert "count would begin to fail: " in of_function and "KeyError" in of_function
+    assert "for 1 of 20 sampled actors, such as '29'" in of_method and "ZeroDiv" in of_method
+    (untried,) = report["not_tried"]
+    names = untried.partition(": ")[2].split(", ")
+    assert sorted(names) == ["Account.broken", "Account.endless", "Account.has"]
+
+
+@pytest.mark.campaign
+@pytest.mark.parametrize("is_other_code", [False, True])
+def test_no_rollback_of_a_new_cluster_version_is_promised(check, is_other_code):
+    done = check(SOURCE.replace(">=", ">") if is_other_code else SOURCE, rules=OLDEST_LIVE)
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "The move cannot be rolled back" in done.stdout
+    assert ("can be rolled back" in done.stdout) == is_other_code
+    assert "The upgrade can be" not in done.stdout
+
+
+@pytest.mark.parametrize("changes", ["", "Python has changed."])
+def test_differences_of_the_replay_are_not_followed_by_an_all_clear(capsys, changes):
+    result = UpgradeCheck("new", 2, 5, 3, AnswerGroups(FieldAlignment.of({})), "accepted")
+    result.is_known, result.replay = True, ReplayCheck(changes=changes, different=1)
+
+    print_check(result)
+
+    output = capsys.readouterr().out
+    assert "gives different results here" in output and "has those differences too" in output
+    assert "none differently" not in output and "both builds store" not in output
+    assert ("Do not release" in output) == bool(changes)

@@ -1,0 +1,138 @@
+"""Which queries a release makes fail. No log has queries, so a replay cannot show that.
+
+Each query that needs no argument runs on the oldest and the newest actors of its class, before the
+activation and after it. Its guard is skipped. That happens in a fork, so whatever a query does leaves
+the rest of the check as it was.
+"""
+
+import os
+import signal
+from collections.abc import Iterator
+from functools import partial
+from itertools import islice
+
+import msgspec
+from attrs import Factory, define
+
+from ....actors.codec.json_values import STATE, to_plain
+from ....actors.machine.execution import Executor
+from ....actors.machine.machine import Machine
+from ....actors.protocol.plain_text import one_line
+from ....actors.protocol.slot_layout import Status
+from ....actors.schema.routes import Route, encode_body
+from ....runtime.logic.invariant_check import TEXT_MAX
+from ....runtime.logic.muting import muted
+from .worker import fork
+
+ACTORS_AT_EACH_END = 10
+BUDGET_S = 0.5
+"""The CPU time for all runs of one query under one build."""
+NAMES_SHOWN_MAX = 10
+
+Outcomes = dict[int, dict[bytes, str]]
+"""By the id of the query and the key of the actor: its error, or an empty string for an answer."""
+Keys = dict[int, list[bytes]]
+"""By the id of the query."""
+_decode_report = msgspec.json.Decoder(tuple[int, list[tuple[bytes, str]]]).decode
+
+
+@define
+class QueryTrial:
+    """The result, for the queries that both builds have."""
+
+    failures: list[str] = Factory(list[str])
+    """A sentence for each query that fails for an actor that it has answered for."""
+    untried: list[str] = Factory(list[str])
+    """The names of those that could not be compared on any actor."""
+
+    def not_tried(self) -> Iterator[str]:
+        """What the trial has left out, with the reason."""
+        if self.untried:
+            names = ", ".join(self.untried[:NAMES_SHOWN_MAX])
+            more = len(self.untried) - NAMES_SHOWN_MAX
+            others = f" and {more:,} more" if more > 0 else ""
+            yield f"the queries that need arguments, or have no answer to compare: {names}{others}"
+
+
+def try_active_build(machine: Machine) -> Outcomes:
+    """The outcomes before the activation. Every query has an item, even if it could not run."""
+    routes = machine.app.queries.items()
+    return _in_forks(machine, {id: _sample_for(route, machine) for id, route in routes})
+
+
+def try_new_build(machine: Machine, before: Outcomes) -> QueryTrial:
+    """Repeat, after the activation, the queries that had an answer."""
+    routes = {id: route for id, route in machine.app.queries.items() if id in before}
+    answered = {id: [key for key, error in before[id].items() if not error] for id in routes}
+    after, trial = _in_forks(machine, answered), QueryTrial()
+    for id, route in routes.items():
+        if not after[id]:
+            trial.untried.append(route.method.name)
+        elif errors := {key: error for key, error in after[id].items() if error}:
+            trial.failures.append(_sentence_for(route, errors, len(after[id])))
+    return trial
+
+
+def _sentence_for(route: Route, errors: dict[bytes, str], tried_count: int) -> str:
+    key, error = next(iter(errors.items()))
+    where = ""
+    if not route.actor.is_keyless:
+        example = to_plain(route.actor.decode_key(key), STATE)
+        where = f" for {len(errors)} of {tried_count} sampled actors, such as {example!r}"
+    return f"The query {route.method.name} would begin to fail{where}: {error}"
+
+
+def _sample_for(route: Route, machine: Machine) -> list[bytes]:
+    if route.actor.is_keyless:
+        return [b""]
+    actors = machine.state.actors[route.actor.id]
+    ends = *islice(actors, ACTORS_AT_EACH_END), *islice(reversed(actors), ACTORS_AT_EACH_END)
+    return [*dict.fromkeys(ends)]
+
+
+def _in_forks(machine: Machine, keys: Keys) -> Outcomes:
+    """A query that runs out of time, or crashes, ends its fork. Another one runs the rest."""
+    outcomes: Outcomes = {id: {} for id in keys}
+    waiting = {id: sample for id, sample in keys.items() if sample}
+    while waiting:
+        reading, writing = os.pipe()
+        process = fork(partial(_write_outcomes, machine, waiting, writing))
+        os.close(writing)
+        with open(reading, "rb") as file:
+            reports = [*map(_decode_report, file)]
+        process.wait()
+        if not reports:  # It has not come as far as the first query.
+            break
+        for id, found in reports:
+            waiting.pop(id, None)
+            outcomes[id].update(found)
+    return outcomes
+
+
+def _write_outcomes(machine: Machine, keys: Keys, pipe: int) -> int:
+    """Write a line as each query begins, and one for each outcome."""
+    signal.signal(signal.SIGVTALRM, signal.SIG_DFL)
+    executor = machine.renew_executor(indexes=machine.indexes)
+    executor.begin_entry(machine.state.index, machine.state.time_ns)
+    with open(pipe, "wb", buffering=0) as file, muted():
+        for id, sample in keys.items():
+            signal.setitimer(signal.ITIMER_VIRTUAL, BUDGET_S)
+            file.write(msgspec.json.encode((id, [])) + b"\n")
+            file.writelines(
+                msgspec.json.encode((id, [outcome])) + b"\n"
+                for outcome in _run(executor, machine.app.queries[id], sample)
+            )
+    return 0
+
+
+def _run(executor: Executor, route: Route, keys: list[bytes]) -> Iterator[tuple[bytes, str]]:
+    """A refusal, as for a missing argument, is neither an answer nor a failure."""
+    id, version, body = route.message_id, route.versions.current, encode_body({})
+    for key in keys:
+        # An actor's owner is the caller that most queries expect.
+        caller = "someone" if route.actor.is_keyless else str(route.actor.decode_key(key))
+        status, _, answer = executor.run_query(id, version, key, body, caller, is_admitted=True)
+        if status == Status.OK:
+            yield key, ""
+        elif status == Status.FAILED:
+            yield key, one_line(answer.decode(errors="replace"))[:TEXT_MAX]
