@@ -526,6 +526,9 @@ class Rules:
     """Given-up effects, dropped results and timers, and holds of posts have no limit, and a hold of
     events needs none. A release must not harm a dropped item, and a TIME entry may be a `MemoryWait`.
     Before, the cluster bounded its memory by forgetting the oldest items, and by dropping holds."""
+    whole_numbers_return = Rule(17)
+    """A rollback turns a whole `Decimal` or `float` into an `int` where the previous build declares one
+    (releases/judging/whole_numbers.py). Before, every value in such a field refused the rollback."""
     previous_code_kept = Rule(17)
     """After the rollback of a release of data files, another one returns to the previous code. Before,
     the state forgot that build, and the fingerprints, when only the data files changed."""

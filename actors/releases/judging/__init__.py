@@ -12,6 +12,7 @@ stored_classes.py   the schemas and the defaults of a build's classes
 inventory.py        every part of the state that holds an app's values
 declarations.py     the fields that a build names, and the problems that a field can have
 type_changes.py     what could go wrong with a class, judged by two schemas
+whole_numbers.py    the numbers that a rollback turns into integers again
 new_homes.py        where an upcaster may have moved an enum or a NamedTuple
 class_change.py     what does go wrong with one stored object
 nested_losses.py    what the records inside an upcaster's result lose

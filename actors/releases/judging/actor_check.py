@@ -140,6 +140,8 @@ class ActorCheck:
             self.findings.add(key, problems)
             return None if is_harmed else instance
         body = encode(instance)
+        if self.change.has_integers_to_restore:
+            body = encode(self.change.with_integers(decode_any(body)))
         if renamer := renamer_for(self.old.cls):
             body = encode(renamer.renamed(decode_any(body), self._names_for_new_build))
         converted = self.new.decode(body)

@@ -89,5 +89,17 @@ class BuildPair:
         declared = Declarations.of(self.removed, versions, was.body["version"])
         if table == "messages" and self.rules.all_releases_strict:
             declared = self._unit_changes.applied_to(now, declared)
-        by_name, refuses_draws = self.compares_values, self.rules.sources_logged
-        return ClassChange(was, now, declared, by_name=by_name, refuses_draws=refuses_draws)
+        return ClassChange(
+            was,
+            now,
+            declared,
+            by_name=self.compares_values,
+            refuses_draws=self.rules.sources_logged,
+            restores_integers=self._restores_integers_in(was),
+        )
+
+    def _restores_integers_in(self, stored: StoredClass) -> bool:
+        """An effect has to load before messages are rewritten, and an event is never rewritten."""
+        kind = stored.body.get("taken", {}).get("kind")
+        is_rewritten = not stored.is_message or kind in ("on_timer", "handler")
+        return self.is_rollback and self.rules.whole_numbers_return and is_rewritten

@@ -17,6 +17,7 @@ from .declarations import GONE, LEFT_OUT, Consent, Place, Problem
 from .inventory import Harm
 from .nested_losses import NestedLosses
 from .type_changes import Choice, Field, Record, TypeChanges
+from .whole_numbers import as_integer
 
 DECODER_HARMS = (Harm.UNREADABLE, Harm.RETIRED)
 """An upcaster may repair these without naming the field, because the decoder notices if it does not."""
@@ -32,6 +33,10 @@ class ClassChange(TypeChanges):
             if name in stored:
                 problems.update(_in_field(self.root.fields[name], name, stored[name]))
         return problems
+
+    def with_integers(self, stored: Fields) -> Fields:
+        """A copy of this object, in which the whole numbers that go back to `int` are integers."""
+        return _record_with_integers(self.root, stored)
 
     def problems_after(self, stored: Fields, results: list[Fields]) -> set[Problem]:
         """Like `problems`, given each upcaster's result, once the new class has decoded the last."""
@@ -122,6 +127,31 @@ def _in_value(choices: list[Choice], value: Any) -> Iterator[Problem]:
     elif choice.positions:
         for position, item in zip(choice.positions, value, strict=False):
             yield from _in_value(position, item)
+
+
+def _record_with_integers(record: Record, stored: Fields) -> Fields:
+    copy = type(stored)(stored)  # As the key of a dict, it has a class of its own.
+    for name in stored.keys() & record.fields.keys():
+        copy[name] = _with_integers(record.fields[name].choices, stored[name])
+    return copy
+
+
+def _with_integers(choices: list[Choice], value: Any) -> Any:
+    choice = next((choice for choice in choices if _is_of(choice, value)), None)
+    if choice is None:
+        return value
+    if choice.becomes_integer:
+        integer = as_integer(value)
+        return value if integer is None else integer
+    if choice.record:
+        return _record_with_integers(choice.record, value)
+    if choice.items:
+        items = value.items() if dict in choice.plain_classes else value
+        return value.__class__(_with_integers(choice.items, item) for item in items)
+    if choice.positions:
+        known = map(_with_integers, choice.positions, value)
+        return value.__class__([*known, *value[len(choice.positions) :]])
+    return value
 
 
 def _is_of(choice: Choice, value: Any) -> bool:

@@ -217,7 +217,10 @@ class MessageCheck:
         loaded = loading.load(body)
         if loading.change.declared.is_upcast:
             return loading.changes(body, loaded, stored)
-        return loading.changes(encode(loading.load_as_before(encode(stored))), loaded)
+        before = encode(loading.load_as_before(encode(stored)))
+        if loading.change.has_integers_to_restore:
+            before = encode(loading.change.with_integers(decode_any(before)))
+        return loading.changes(before, loaded)
 
     def _absence_of(self, id: int) -> Problem:
         builds = self.builds

@@ -116,7 +116,7 @@ class MessageRewrites:
             pins_defaults,
             outside_bytes_max(builds.rules),
         )
-        return rewriter if pins_defaults or rewriter.changed_names else None
+        return rewriter if rewriter.changes_any or rewriter.changed_names else None
 
 
 @define(eq=False, slots=False)
@@ -127,6 +127,11 @@ class _Rewriter:
     removed_earlier: frozenset[str]
     pins_defaults: bool
     bytes_max: int
+
+    @property
+    def changes_any(self) -> bool:
+        """Whether a message may change even if it has no field that comes or goes."""
+        return self.pins_defaults or self.change.has_integers_to_restore
 
     @cached_property
     def changed_names(self) -> set[bytes]:
@@ -154,6 +159,9 @@ class _Rewriter:
         count = self._old.remove_unknown(fields)
         if self.pins_defaults:
             count += self._old.add_defaults(fields)
+        if self.change.has_integers_to_restore:  # The active build reads those as the same numbers.
+            fields = self.change.with_integers(fields)
+            count += encode(fields) != message.body
         return Message(message.id, versions.current, encode(fields)) if count else message
 
     def rewritten(self, message: Message) -> Message | None:
@@ -187,7 +195,7 @@ class _Rewriter:
     def _may_change(self, message: Message) -> bool:
         is_upcast = self._version_of(message) != self._new.version
         has_name = any(name in message.body for name in self.changed_names)
-        return is_upcast or self.pins_defaults or has_name
+        return is_upcast or self.changes_any or has_name
 
     def _version_of(self, message: Message) -> int:
         return self._old.version if message.version is None else message.version

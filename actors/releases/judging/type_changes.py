@@ -56,6 +56,7 @@ from .declarations import (
 from .inventory import Harm
 from .new_homes import NewHomes
 from .stored_classes import StoredClass
+from .whole_numbers import WIDENED, is_no_integer
 
 NUMBERS = frozenset(("int", "float", "Decimal"))
 SETS = ("set", "frozenset")
@@ -87,6 +88,7 @@ class Choice:
     plain_classes: tuple[type, ...]
     tag: str | None = None
     tests: list[Test] = Factory(list[Test])
+    becomes_integer: bool = False
     record: Record | None = None
     items: list[Choice] = Factory(list["Choice"])
     """The type of all items. Those of a dict are pairs."""
@@ -128,9 +130,11 @@ class TypeChanges:
         *,
         by_name: bool = False,
         refuses_draws: bool = False,
+        restores_integers: bool = False,
     ) -> None:
         """`by_name`: whether to find the `misplaced` risks, as from cluster version 11 on.
-        `refuses_draws`: whether a default from the clock or from randomness counts as none."""
+        `refuses_draws`: whether a default from the clock or from randomness counts as none.
+        `restores_integers`: whether whole numbers may become integers (whole_numbers.py)."""
         self.risks: set[Problem] = set()
         self.misplaced: set[Problem] = set()
         """The risks that an item of a NamedTuple, or a value that is moved, gets another name."""
@@ -140,6 +144,8 @@ class TypeChanges:
         """Whether any value is read as a type that is not simply wider."""
         self.retypings: set[Retyping] = set()
         """How the types of numbers change, also from a field that is gone to one that is new."""
+        self.has_integers_to_restore = False
+        self._restores_integers = restores_integers
         self._by_name = by_name
         self._refuses_draws = refuses_draws
         self.renames: dict[tuple[str, str], set[str]] = {}
@@ -257,6 +263,9 @@ class TypeChanges:
                 verdict = self._compare_alternative(choice, written, reader, where)
             elif self.declared.is_upcast:
                 verdict = self._compare_reshaped(choice, written, new, where)
+            elif kind in WIDENED and self._restores_integers and self._allows_int(new):
+                choice.becomes_integer = self.has_integers_to_restore = True
+                verdict = Harm.UNREADABLE, is_no_integer
             elif kind == "class" and new_classes == 1:
                 verdict = Harm.MISREAD, _always  # A single class ignores the tag.
             else:
@@ -268,6 +277,9 @@ class TypeChanges:
                 if test in (_has_duplicates, _is_rounded):
                     self.lossy.add(changed(harm))
         return choices
+
+    def _allows_int(self, new: Type) -> bool:
+        return any(split_type(each)[0] == "int" for each in alternatives(self._new.schema, new))
 
     def _compare_reshaped(self, choice: Choice, old: Type, new: Type, where: Place) -> Verdict:
         """An upcaster has to give these values another shape, as from `Line` to `list[Line]`. Their
