@@ -29,7 +29,7 @@ def may_fill_cache(frame: FrameType) -> bool:
     """The part of `fills_cache` that is the same for each call of the frame's function. It also finds
     a cache under another name, as after `rates = cache(load)`."""
     values = list(frame.f_globals.values())
-    classes = [value for value in values if issubclass(type(value), type)]
+    classes: list[Any] = [value for value in values if issubclass(type(value), type)]
     members = (member for cls in classes for member in vars(cls).values())
     values += (each.__func__ if type(each) is staticmethod else each for each in members)
     caches = filter(_is_cache, values)

@@ -230,10 +230,8 @@ def _draw_from_numpy(event: str, _details: tuple[Any, ...]) -> None:
 
 def _is_of_context(frame: FrameType) -> bool:
     """The context of a test has a generator for its UUIDs."""
-    return frame.f_globals.get("__name__") in (
-        f"{ACTORS}context",
-        f"{ACTORS}machine.transaction_context",
-    )
+    module = str(frame.f_globals.get("__name__")).removeprefix(ACTORS)
+    return module in ("context", "machine.transaction_context")
 
 
 def _seed(original: Any, /, *arguments: Any) -> Any:

@@ -14,7 +14,6 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from leftfold import Actor, App, DefinitionError, Folded, Rejected, command, query, timer
-from leftfold.actors.determinism.handler_calls import is_nondeterministic
 from leftfold.actors.protocol.rules import SOURCES_LOGGED
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.testing import CommandFailed, UpgradeRefused
@@ -439,6 +438,16 @@ def test_stored_actors_get_no_drawn_default_from_a_release_or_a_rollback():
 
 
 def test_a_default_from_a_generator_of_the_app_counts_as_drawn():
-    desk()
-    assert is_nondeterministic(random.Random(1).random)
-    assert not is_nondeterministic(lambda: date(2030, 1, 1))
+    Before = user_class(has_id=False)
+    fold = Folded(App(actors=[Before]))
+    fold.at(Before, "a", caller="ann").rename("Ann")
+
+    class User(Actor[str], allow=lambda user: ["ann"]):
+        name: str = ""
+        luck: float = dataclasses.field(default_factory=random.Random(1).random)
+
+        @command
+        def rename(self, name: str) -> None: ...
+
+    with pytest.raises(UpgradeRefused, match=r"User.luck .* would differ on each replica"):
+        fold.upgrade(App(actors=[User]))

@@ -103,3 +103,17 @@ def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_
     text = check().stdout
     assert "because of 2 mistakes" in text
     assert all(f"({source})" in text for source in failing)
+
+
+def test_a_query_that_waits_for_the_clock_is_found(release):
+    source = """
+import time
+
+class Solver(Actor[str]):
+    @query
+    def search(self) -> None:
+        end_s = time.monotonic() + 0.1
+        while time.monotonic() < end_s: ...
+"""
+    (warning,) = version_changes(release(source, "Solver").app, OLDEST_LIVE)
+    assert "Solver.search loops until the clock has advanced" in warning
