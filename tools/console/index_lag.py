@@ -38,8 +38,9 @@ class IndexLag:
         else:
             self._due = self._newest = Acknowledged()
 
-    def last_entry(self, indexed: int) -> int:
-        """The entry that an index has yet to reach; `indexed` if it is not late."""
-        if not self._due.reaches(indexed + 1):
+    def last_entry(self, indexed: int, known: int) -> int:
+        """The entry that an index has yet to reach; `indexed` if it is not late. `known` is the last
+        one that the indexer has seen."""
+        if known == indexed and not self._due.reaches(indexed + 1):
             return indexed
-        return self._newest.index_up_to(indexed + AHEAD_MAX)
+        return max(known, self._newest.index_up_to(indexed + AHEAD_MAX))

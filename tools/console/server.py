@@ -156,8 +156,8 @@ class ConsoleServer(ThreadingHTTPServer):
                     "error", f"The indexer exited with code {code}: see the terminal."
                 )
             if "indexed_entry" in response:
-                due = lag.last_entry(response["indexed_entry"])
-                response["last_entry"] = max(response["last_entry"], due)
+                indexed, known = response["indexed_entry"], response["last_entry"]
+                response["last_entry"] = lag.last_entry(indexed, known)
             about = {"app": self.identity.app, "directory": str(self.directory)}
             response |= about | {"generation": generation}
             note = (

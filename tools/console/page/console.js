@@ -48,6 +48,13 @@ async function api(route, parameters = {}) {
   return answer;
 }
 
+// Says that there is nothing to show, unless the index may not know. It may also have begun anew since
+// the last poll.
+async function nothing(text, waits) {
+  const { generation } = overview;
+  return empty(waits || (await api("overview")).generation !== generation ? WAITING : text);
+}
+
 // Draws `make(inputs)` into an element when the inputs have changed. One request is in flight at a
 // time, so dragging the slider skips positions instead of queueing them. Keyboard focus is kept.
 function pane(selector, make) {
@@ -161,7 +168,7 @@ const drawTypes = pane("#types", async ({ at, type }) => {
 const drawActors = pane("#actors", async ({ query, waits }) => {
   if (!query) return empty(WAITING);
   const { rows, fields, button } = await paged("actors", query, (before) => ({ skip: before.length }));
-  if (!rows.length) return empty(waits ? WAITING : "No actors match at this position.");
+  if (!rows.length) return nothing("No actors match at this position.", waits);
   const heading = (order, label) => {
     const isSorted = order === query.order, descending = isSorted && !query.descending;
     return h("th", { ariaSort: isSorted ? (query.descending ? "descending" : "ascending") : "none" },
@@ -217,7 +224,7 @@ const drawFields = pane("#fields", async ({ field, waits, ...query }) => {
   if (query.actor === null) return [];
   const { exists, rows, size, step } = await api("actor", query);
   $("#item-search").hidden = size < 20 && !query.search;
-  if (!exists) return empty(waits ? WAITING : "It does not exist at this position.");
+  if (!exists) return nothing("It does not exist at this position.", waits);
   const item = ({ path, text, was }) => h("span.item", {}, labels(path), ": ", marked(text, was));
   const value = ({ text, changed, was, items, more_items }) => (items
     ? [items.map(item), more_items && h("span.item.dim", {}, "and more changes"), h("span.item", {}, text)].flat()
@@ -263,9 +270,10 @@ function stepRow(step, isWide) {
   return row;
 }
 
-async function pagedSteps(route, query, draw, emptyText) {
+async function pagedSteps(route, query, draw, emptyText, waits) {
   const { rows, button } = await paged(route, query, (before) => ({ at: before.at(-1).step - 1 }));
-  return rows.length ? [...await Promise.all(rows.map(draw)), button].filter(Boolean) : [empty(emptyText)];
+  if (!rows.length) return [await nothing(emptyText, waits)];
+  return [...await Promise.all(rows.map(draw)), button].filter(Boolean);
 }
 
 async function jobDetails({ id, started_by: starter }, at) {
@@ -306,7 +314,8 @@ const stepList = (query, isWide, waits) => pagedSteps(
   "steps",
   { ...query, jobs_at: query.at },
   (step) => (step.job ? jobRow(step, query.at) : stepRow(step, isWide)),
-  waits ? WAITING : "No commands match up to this position.",
+  "No commands match up to this position.",
+  waits,
 );
 const drawSteps = pane("#steps", async ({ query, waits }) => (query ? stepList(query, true, waits) : empty(WAITING)));
 const drawHistory = pane("#history", async ({ query }) =>
@@ -541,6 +550,7 @@ async function poll() {
     $("#indexing").hidden = !isIndexing();
     $("#indexing-text").textContent = last ? `Indexing entry ${count(done)} of ${count(last)}` : "Reading the log";
     if (last > first) $("progress").value = (done - first) / (last - first);
+    else $("progress").removeAttribute("value");
     if (String(types) !== String(before.types)) {
       $("select").replaceChildren(new Option("All types", ""), ...types.map((type) => new Option(type, type)));
       $("#statement").value ||= `select * from "${overview.largest_type}" limit 20`;
