@@ -1,4 +1,5 @@
 /* The mark on an argument that its caller has omitted, and that holds the default. A build that lacks it ignores it.
+ * A nested field that a client only carries back has the same mark (runtime/client/carried_fields.py).
  *
  * The mark is a name whose length is written in 16 bits, although 8 would do. That is valid msgpack, so every decoder reads
  * the same message as without the mark, including those of earlier releases. Only a renamed field differs: before the rule

@@ -165,11 +165,12 @@ class Renamer:
                 names = (field.name, *former.get(field.name, ()))
                 record.fields |= dict.fromkeys(names, (names, self._place_for(field.type)))
                 self.encoded_names.update(map(msgspec.msgpack.encode, names[1:]))
-                self._marked_names.update(map(_with_mark, names[1:]))
+                self._marked_names.update(map(with_mark, names[1:]))
         return self._records[cls]
 
 
-def _with_mark(name: str) -> bytes:
+def with_mark(name: str) -> bytes:
+    """The name of a field as msgpack, such that a build which lacks the field ignores it."""
     encoded = name.encode()
     return MARKED_NAME_HEAD + len(encoded).to_bytes(2) + encoded
 

@@ -529,6 +529,9 @@ class Rules:
     whole_numbers_return = Rule(17)
     """A rollback turns a whole `Decimal` or `float` into an `int` where the previous build declares one
     (releases/judging/whole_numbers.py). Before, every value in such a field refused the rollback."""
+    carried_fields_ignored = Rule(17)
+    """A request may have a nested field that its class lacks, if the client has marked it as one that
+    it only carries back (schema/known_fields.py). Before, marks counted only on arguments."""
     previous_code_kept = Rule(17)
     """After the rollback of a release of data files, another one returns to the previous code. Before,
     the state forgot that build, and the fingerprints, when only the data files changed."""

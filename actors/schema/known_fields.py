@@ -1,8 +1,9 @@
 """Refuses a request with a value that its classes lack, at any depth: decoding would drop it, and the
 handler would run without something that the sender meant.
 
-Two kinds of values may be dropped: those that the App lists as removed, and the arguments that their
-caller has omitted (codec/default_marks.h). C decodes no message with an unknown field, so most
+Three kinds of values may be dropped: those that the App lists as removed, the arguments that their
+caller has omitted, and the fields that a client only carries back from a reply, without knowing them.
+The last two have a mark (codec/default_marks.h). C decodes no message with an unknown field, so most
 requests never get here.
 """
 
@@ -16,9 +17,11 @@ from msgspec import inspect
 
 from .. import _native
 from ..codec.field_types import has_only_scalars
-from ..codec.integers import decode_any, encode
+from ..codec.former_names import MARKED_NAME_HEAD
+from ..codec.integers import decode_any, decode_untyped, encode
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
+from ..codec.object_keys import decode_with_object_keys
 from ..codec.unknown_fields import UnknownField, unknown_fields
 from ..errors import UnreadableVersion
 from ..fields.constraints import all_members
@@ -27,6 +30,7 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 from .routes import Decode, Route
 
 NAME_CHARS_MAX = 200
+MARK_START = MARKED_NAME_HEAD + b"\0"
 
 
 def known_values_only(route: Route, decode: Decode, removed: frozenset[str]) -> Decode:
@@ -62,14 +66,24 @@ def _holds_records(message: type) -> bool:
 
 def _dropped_fields(message: object, body: bytes) -> Iterator[UnknownField]:
     """The fields that the caller has passed, and that the decoded message lacks."""
+    body = bytes(body)  # A memoryview cannot be searched.
     sent = decode_any(body)
     # The search is far slower than this comparison, which most requests pass.
     with suppress(TypeError, ValueError, OverflowError):
         if decode_any(encode(message)) == sent:
             return
+    if MARK_START in body and RUNNING_ENTRY.rules.carried_fields_ignored:
+        unmarked = decode_with_object_keys(body, _decode_unless_marked)
+        yield from (each for each in unknown_fields(unmarked, type(message)) if each.name)
+        return
     omitted = _native.marked_names(body)
     passed = {name: value for name, value in sent.items() if name not in omitted}
     yield from unknown_fields(passed, type(message))
+
+
+def _decode_unless_marked(scalar: bytes) -> object:
+    """A name with a mark becomes empty."""
+    return "" if scalar.startswith(MARK_START) else decode_untyped(scalar)
 
 
 def _may_be_dropped(unknown: UnknownField, route: Route, removed: frozenset[str]) -> bool:

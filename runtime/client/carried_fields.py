@@ -3,17 +3,19 @@
 A release adds a field to a record. An older client reads that record, changes another field, and sends
 it back. It would erase the new field, so each decoded record keeps what it has no field for, in a note
 (record_notes.py), and a request writes that again. Only that record and its copies have the note.
+Such a field gets a mark, so a build that lacks it there ignores it, as after a rollback.
 
 The records are paired with their *plain* values, which are what msgpack holds without any class.
 """
 
+import secrets
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, cast
 
-from ...actors.codec.former_names import former_names_of
+from ...actors.codec.former_names import former_names_of, with_mark
 from ...actors.codec.integers import decode_any, decoder, encode
 from ...actors.codec.records import HOOKS, field_names, is_open, is_record
 from ...actors.codec.unions import TAG, UNTOUCHED
@@ -27,6 +29,8 @@ Pair = tuple[Any, Plain]
 
 on_new_carrier: list[Callable[[], None]] = []
 """Called when a class first has such fields, since C would encode it without them."""
+_STAND_IN = secrets.token_hex(16)
+"""msgspec cannot write a mark, so it writes this prefix in its place."""
 _decoder = lru_cache(maxsize=4096)(decoder)
 
 
@@ -67,9 +71,14 @@ def encode_with_carried_fields(message: object) -> bytes:
     fields = decode_any(body)
     pairs = _records_in(message, fields, is_decoded=False)
     carried = [(plain, note) for record, plain in pairs if (note := _notes.get(record))]
+    if not carried:
+        return body
     for plain, note in carried:
-        plain.update(note)
-    return encode(fields) if carried else body
+        plain.update((_STAND_IN + name, value) for name, value in note.items())
+    body = encode(fields)
+    for name in {name for _, note in carried for name in note}:
+        body = body.replace(encode(_STAND_IN + name), with_mark(name))
+    return body
 
 
 @lru_cache(maxsize=4096)

@@ -3,6 +3,7 @@
 import copy
 import dataclasses
 import gc
+import struct
 from dataclasses import dataclass
 from itertools import count
 from typing import Annotated
@@ -11,8 +12,10 @@ import attrs
 import msgspec
 import pytest
 
-from leftfold import Command, Was, message, state
+from leftfold import Actor, App, Command, Folded, Was, command, message, state
 from leftfold.actors.codec.integers import decode_any, encode
+from leftfold.actors.protocol.rules import CARRIED_FIELDS_IGNORED, NEWEST
+from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.client import carried_fields, codec, record_notes
 from leftfold.runtime.client.callers import request_for
 from leftfold.runtime.client.codec import Codec
@@ -172,3 +175,51 @@ def test_a_note_ends_with_its_record(decorate):
 
     assert len(carried_fields._notes._notes) <= before + record_notes.HELD_MIN + 1
     assert wire.send(kept) == SENT
+
+
+@dataclass
+class Narrow:
+    street: str
+
+
+@dataclass
+class Renamed:
+    street: str
+    unit: Annotated[str, Was("flat")] = ""
+
+
+def reply_to(body, stored, rules=NEWEST):
+    """What a cluster whose command takes the class `stored` answers to this body."""
+
+    class Customer(Actor[str]):
+        @command
+        def save(self, value: stored) -> str:
+            return repr(value)
+
+    fold, usual = Folded(App(actors=[Customer]), rules=rules), Customer.save(stored(""))
+    fold.ask("a", usual)
+    slot = fold.slot("a", usual)
+    slot = slot[: slot.index(b"\x81\xa5value")] + body
+    slot = struct.pack("<I", len(slot)) + slot[4:]
+    return bytes(fold.apply(EntryKind.COMMANDS, slot + bytes(-len(slot) % 8)))
+
+
+def test_a_build_takes_those_that_it_has_and_ignores_the_others():
+    wire = Wire(address_class())
+    body = wire.codec.request("a", wire.command(wire.read(SENT)), False).body
+
+    assert b"Renamed(street='Mian', unit='4b')" in reply_to(body, Renamed)
+    assert b"Narrow(street='Mian')" in reply_to(body, Narrow)
+    assert b"no field value.flat" in reply_to(body, Narrow, CARRIED_FIELDS_IGNORED - 1)
+
+
+def test_a_field_that_its_sender_knows_is_still_refused_beside_them():
+    @dataclass
+    class Newer:
+        street: str
+        flat: str
+
+    wire = Wire(Newer)
+    body = wire.codec.request("a", wire.command(wire.read(SENT)), False).body
+
+    assert b"no field value.flat" in reply_to(body, Narrow)
