@@ -15,7 +15,7 @@ from attrs import evolve
 from msgspec import UNSET
 
 from ..machine_state.forgetting import MARKS_PER_PERIOD, Forgetting, Mark
-from ..machine_state.pending_effects import CANCELLED_NS
+from ..machine_state.pending_effects import CANCELLED_NS, NEVER_NS
 from ..machine_state.state import State
 from ..protocol.rules import Rules
 from ..protocol.time_bodies import Sweep
@@ -80,7 +80,8 @@ def _expire_dropped(state: State, cutoff_ns: int, rules: Rules) -> int:
     timers = state.timers
     if rules.debts_outlast_cleanups:
         timers.expire_orphans(cutoff_ns, OWED_PER_ENTRY)
-        return min(timers.oldest_owed_ns(), timers.oldest_orphan_ns())
+        earliest = timers.earliest_dropped()
+        return NEVER_NS if earliest is None else earliest.timer.deadline_ns
     if rules.owed_work_kept:
         timers.expire_owed(cutoff_ns, OWED_PER_ENTRY)
         return timers.oldest_owed_ns()
@@ -94,7 +95,7 @@ def _note_owed_item(state: State, until_ns: int) -> None:
     """Name the oldest dropped item as what keeps the oldest copy, if it is from this time or earlier."""
     forgetting = state.forgetting
     forgetting.dropped_item = forgetting.given_up_effect = UNSET
-    item = state.timers.oldest_owed()
+    item = state.timers.earliest_dropped()
     if item is None or item.timer.deadline_ns > until_ns:
         return
     forgetting.exporter, forgetting.parked_timer = "", 0

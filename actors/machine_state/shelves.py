@@ -11,6 +11,7 @@ sorted by age only when a sweep asks for the oldest.
 from collections.abc import Callable, Iterator, MutableMapping
 from heapq import heappop, heappush
 from itertools import islice
+from operator import itemgetter
 from typing import TypeVar
 
 import msgspec
@@ -39,6 +40,9 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         """For each living actor that has items: the number of its first."""
         self._names_by_owner = Table[bytes, Name | Table[Name, None]]()
         """Orphans included. Most actors have a single item, which needs no table."""
+        self._latest_ns = 0
+        self._out_of_order = Table[Name, int]()
+        """The deadlines of the items that were added after one with a later deadline."""
         self._unsorted_owners = Table[bytes, None]()
         """Those that may have orphans which are not in the heap."""
         self._orphans: list[tuple[int, Name]] = []
@@ -64,6 +68,9 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         self._encoded[name] = msgspec.msgpack.encode((self._serial, item))
         key = _key_of(item.timer.owner)
         self._list(name, key)
+        if item.timer.deadline_ns < self._latest_ns:
+            self._out_of_order[name] = item.timer.deadline_ns
+        self._latest_ns = max(self._latest_ns, item.timer.deadline_ns)
         if item.is_orphaned:
             self._unsorted_owners[key] = None
         else:
@@ -87,6 +94,7 @@ class Shelf(MutableMapping[Name, "Dropped"]):
             self._names_by_owner[key] = Table({names: None, name: None})
 
     def _unlist(self, name: Name) -> None:
+        self._out_of_order.pop(name, None)
         _, item = self._decode(self._encoded[name])
         key = _key_of(item.timer.owner)
         names = self._names_by_owner[key]
@@ -118,6 +126,7 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         key = _key_of(owner)
         for name in self._names_of(key):
             del self._encoded[name]
+            self._out_of_order.pop(name, None)
         for by_owner in self._names_by_owner, self._first_serials, self._unsorted_owners:
             by_owner.pop(key, None)
 
@@ -132,6 +141,14 @@ class Shelf(MutableMapping[Name, "Dropped"]):
     def oldest(self) -> Dropped | None:
         """The item that was added first."""
         return next(iter(self.values()), None)
+
+    def earliest(self) -> Dropped | None:
+        """The first of the items with the earliest deadline. It looks at those that are out of order."""
+        first = self.oldest()
+        if first is None or not self._out_of_order:
+            return first
+        name, deadline_ns = min(self._out_of_order.items(), key=itemgetter(1))
+        return self[name] if deadline_ns < first.timer.deadline_ns else first
 
     def forget_oldest(self) -> None:
         """Remove that item."""

@@ -345,15 +345,15 @@ class Timers:
     def _forget_empty_classes(self) -> None:
         self.given_up = {id: kept for id, kept in self.given_up.items() if kept}
 
-    def oldest_owed(self) -> Dropped | None:
-        """The oldest of the items that are first on their shelves."""
-        items = filter(None, (shelf.oldest() for shelf in self._shelves()))
+    def earliest_dropped(self) -> Dropped | None:
+        """The dropped item with the earliest deadline."""
+        items = filter(None, (shelf.earliest() for shelf in self._shelves()))
         return min(items, key=lambda item: item.timer.deadline_ns, default=None)
 
     def oldest_owed_ns(self) -> int:
-        """Its deadline; NEVER_NS if there is none."""
-        item = self.oldest_owed()
-        return NEVER_NS if item is None else item.timer.deadline_ns
+        """The earliest deadline of an item that is first on its shelf; NEVER_NS if there is none."""
+        items = filter(None, (shelf.oldest() for shelf in self._shelves()))
+        return min((item.timer.deadline_ns for item in items), default=NEVER_NS)
 
     def oldest_orphan_ns(self) -> int:
         """The earliest deadline of a deleted actor's dropped item; NEVER_NS if there is none."""

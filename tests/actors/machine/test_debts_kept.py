@@ -201,3 +201,22 @@ def test_the_state_names_what_holds_erasure_back():
     fold.ask_system(requests.DiscardDroppedTimers(None))
     sweep(fold)
     assert not forgetting.dropped_item and forgetting.swept.oldest_ns > began_ns + PERIOD_NS
+
+
+def test_a_quarantine_does_not_hide_the_age_of_the_items_that_it_moves():
+    fold = Folded(app)
+    give_up(fold, "a", "old")
+    [old] = items(fold)
+    for _ in range(3):
+        sweep(fold)
+    give_up(fold, "b", "new")
+    for record in quarantine(fold):
+        apply(record, fold)
+    assert items(fold)[-1] == old
+
+    sweep(fold)
+
+    forgetting = fold.machine.state.forgetting
+    assert forgetting.swept.oldest_ns == old.timer.deadline_ns
+    assert forgetting.given_up_effect == old.timer.id
+    fold.check_replay()
