@@ -309,7 +309,7 @@ class Sweep(TimeBody):
 @frozen
 class Restored(TimeBody):
     """Marks the end of a backup's log, and does nothing else (machine_state/restores.py). It needs no
-    rule, since only a restore writes it, and never a leader whose followers may be older.
+    rule, since only a restore writes it, and the restored replica links with no older release.
 
     "restored" | the new cluster's id | u8 purpose
     """
