@@ -315,7 +315,11 @@ class Restored(TimeBody):
     """
 
     _BODY: ClassVar = Struct("<8s16sB")
-    _PURPOSES: ClassVar = (None, "replacement", "copy")
+    _PURPOSES: ClassVar[tuple[Literal["replacement", "copy"] | None, ...]] = (
+        None,
+        "replacement",
+        "copy",
+    )
 
     cluster_id: bytes
     purpose: Literal["replacement", "copy"] | None = None

@@ -49,7 +49,7 @@ def keep_unknown_fields(message: object, body: bytes) -> None:
         if encode(message) == body:
             return
     for record, plain in _records_in(message, decode_any(body)):
-        cls = cast(type, type(record))
+        cls: type = record.__class__
         unknown = {name: plain[name] for name in plain if name not in _names_of(cls)}
         if is_open(cls):  # Its other attributes are encoded anyway.
             unknown = {name: value for name, value in unknown.items() if not hasattr(record, name)}
@@ -95,7 +95,7 @@ def _records_in(message: object, plain: Plain, *, is_decoded: bool = True) -> It
     while waiting:
         record, plain = waiting.pop()
         yield record, plain
-        cls = cast(type, type(record))
+        cls: type = record.__class__
         has_run_hook = is_decoded and any(hasattr(cls, name) for name in HOOKS)
         for name, item in plain.items():
             if item.__class__ not in UNTOUCHED and (field := _names_of(cls).get(name)):
@@ -121,7 +121,7 @@ def _by_content(pairs: list[Pair]) -> Iterator[Pair]:
     """Pair them again, since a set or a hook may have changed their order. A record that a hook has
     changed gets no partner, which is better than another record's fields."""
     plains = defaultdict[tuple[type, bytes], deque[Plain]](deque)
-    for cls in {cast(type, type(record)) for record, _ in pairs}:
+    for cls in {record.__class__ for record, _ in pairs}:
         for _, plain in pairs:
             if plain.get(TAG, cls.__name__) == cls.__name__:
                 with suppress(Exception):  # It is of another class, whose hook may raise anything.
