@@ -1,7 +1,6 @@
 """`context.secure_rng`: deterministic for replicas, and dependent on a key that the log refreshes."""
 
 import copy
-import importlib.metadata
 from collections import Counter
 
 import pytest
@@ -12,6 +11,7 @@ from leftfold.actors import ledger
 from leftfold.actors.determinism.secure_random import SecureRandom
 from leftfold.actors.errors import ContextMisuse
 from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.runtime.builds import code_hash
 from leftfold.runtime.builds.app_build import build_of
 
 
@@ -69,5 +69,5 @@ def test_only_apps_that_use_them_depend_on_entropy_and_zones(
 ) -> None:
     dealing, plain = build_of(app), build_of(ledger.app)
     assert dealing.needs_entropy and not plain.needs_entropy
-    monkeypatch.setattr(importlib.metadata, "version", lambda name: "another")
+    monkeypatch.setattr(code_hash, "version", lambda name: "another")
     assert not build_of(app).is_same_as(dealing) and build_of(ledger.app).is_same_as(plain)
