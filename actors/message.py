@@ -193,8 +193,9 @@ def make_message(
                 "not inherit: put shared fields into an attrs class and use it as a field"
             )
     inherits = _has_fields_only(cls)
+    has_own_init = is_implicit and "__init__" in vars(cls)
     defined = attrs.define(
-        init=not inherits,
+        init=not inherits and not has_own_init,
         slots=True,
         auto_attribs=True,
         on_setattr=attrs.setters.NO_OP,

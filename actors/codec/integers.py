@@ -32,6 +32,8 @@ from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 T = TypeVar("T")
 EXTENSION = 1
 LEAST, MOST = -(1 << 63), (1 << 64) - 1
+NUMPY_KINDS = "biufU"
+"""Booleans, integers, floats and text."""
 NATIVE = (bytes, datetime)
 """Types that msgpack has and JSON lacks."""
 
@@ -43,7 +45,23 @@ def _from_table(value: Any) -> object:
         return list(value)
     if isinstance(value, date) and type(value).__module__ == "freezegun.api":
         return _real_date(value)
+    if (
+        RUNNING_ENTRY.rules.ordinary_values_taken
+        and (plain := _equal_plain_value(value)) is not None
+    ):
+        return plain
     return msgspec.msgpack.encode(value)  # It raises, with the text that replies have always had.
+
+
+def _equal_plain_value(value: Any) -> object:
+    """For a range and for a scalar of NumPy's; otherwise None."""
+    cls = value.__class__
+    if cls is range:
+        return list(value)
+    is_scalar = cls.__module__ == "numpy" and cls.__name__ != "ndarray" and hasattr(value, "item")
+    if is_scalar and value.dtype.kind in NUMPY_KINDS and type(item := value.item()) is not cls:
+        return item
+    return None
 
 
 def _real_date(fake: date) -> date:

@@ -1,10 +1,13 @@
 """Treats attrs classes and dataclasses alike. Both are *records*: objects made of named fields."""
 
 import dataclasses
+from collections.abc import Hashable
 from inspect import getattr_static
 from typing import Any, cast
 
 import attrs
+
+from ..protocol.rules import Definitions
 
 HOOKS = ("__attrs_post_init__", "__post_init__")
 """What msgspec calls when it has decoded a record."""
@@ -57,6 +60,16 @@ class _InstanceDefault:
         return self.value
 
 
+def is_pydantic_field(value: object) -> bool:
+    """Whether this is the result of pydantic's `Field()`."""
+    return type(value).__name__ == "FieldInfo"
+
+
+def default_in(cls: type, field: dataclasses.Field[Any]) -> Any:
+    """The default that a decoder gives a dataclass's field; it may be `dataclasses.MISSING`."""
+    return vars(cls).get("__pydantic_defaults__", {}).get(field.name, field.default)
+
+
 def store_defaults_in_instances(cls: type) -> None:
     """Make decoded instances of a dataclass without slots hold all of their fields.
 
@@ -64,8 +77,21 @@ def store_defaults_in_instances(cls: type) -> None:
     does not set it, whereas the undo log looks only at the instance.
     """
     for field in () if attrs.has(cls) else dataclasses.fields(cast(Any, cls)):
-        if getattr_static(cls, field.name, _ABSENT) is field.default:
-            setattr(cls, field.name, _InstanceDefault(field.name, field.default))
+        if _has_pydantic_default(cls, field):
+            known = vars(cls).get("__pydantic_defaults__", {})
+            cast(Any, cls).__pydantic_defaults__ = known | {field.name: getattr(cls, field.name)}
+        if getattr_static(cls, field.name, _ABSENT) is (default := default_in(cls, field)):
+            setattr(cls, field.name, _InstanceDefault(field.name, default))
+
+
+def _has_pydantic_default(cls: type, field: dataclasses.Field[Any]) -> bool:
+    """Whether it has a `Field(default=...)`, whose value pydantic has put on the class. A decoder would
+    share a mutable one among all instances."""
+    given: Any = field.default
+    if not Definitions.rules.field_defaults_read or not is_pydantic_field(given):
+        return False
+    is_immutable = isinstance(given.default, Hashable)
+    return is_immutable and getattr(cls, field.name, _ABSENT) is given.default
 
 
 @attrs.frozen

@@ -14,7 +14,7 @@ import re
 import sys
 import typing
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime, time
 from functools import cache, partial
 from types import GenericAlias, UnionType
@@ -318,6 +318,8 @@ def _rewrite(
         for alternative in hint.alternatives:
             _rewrite(alternative, where, contents, aliases)
         return hint
+    if origin is Iterable and not contents.is_state:
+        return _rewrite(GenericAlias(list, arguments), where, contents, aliases, sample, notes)
     if hint in DATETIME:
         return Annotated[hint, AWARE]
     if hint is time:

@@ -31,7 +31,7 @@ from ..codec.json_input import (
     type_info,
     with_current_names,
 )
-from ..codec.records import field_names, is_record
+from ..codec.records import field_names, is_pydantic_field, is_record
 from ..codec.unions import decode_member
 from ..errors import Rejected
 from .constructors import (
@@ -39,7 +39,6 @@ from .constructors import (
     constructor_of,
     field_hints,
     is_pydantic,
-    is_pydantic_field,
     needs_constructors,
 )
 from .hooks import hook_of

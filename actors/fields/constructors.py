@@ -19,7 +19,7 @@ from ..codec.containers import NamedTupleType, TypedDictType, is_named_tuple
 from ..codec.field_types import has_only_scalars
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
-from ..codec.records import HOOKS, field_names
+from ..codec.records import HOOKS, field_names, is_pydantic_field
 from .constraints import all_members
 from .default_values import DefaultValue
 
@@ -57,11 +57,6 @@ def class_of(info: inspect.Type) -> Any:
 def is_pydantic(cls: object) -> bool:
     """Whether this is a pydantic dataclass."""
     return hasattr(cls, "__pydantic_validator__")
-
-
-def is_pydantic_field(value: object) -> bool:
-    """Whether this is the result of pydantic's `Field()`."""
-    return type(value).__name__ == "FieldInfo"
 
 
 @lru_cache(CLASSES_MAX)

@@ -10,7 +10,7 @@ import dataclasses
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
-from typing import Any, Final, cast, get_args, get_origin, get_type_hints
+from typing import Any, cast, get_args, get_origin, get_type_hints
 
 import attrs
 import msgspec.inspect
@@ -203,13 +203,6 @@ def _remedy_for(error: TypeError) -> str:
     """For a type that msgspec rejects. Only its text tells why."""
     remedies = (remedy for word, remedy in UNSUPPORTED.items() if word in str(error))
     return next(remedies, UNION_REMEDY)
-
-
-def is_final(hint: Any) -> bool:
-    """Whether a field's annotation, which may be a string, is `Final[...]`."""
-    if isinstance(hint, str):
-        return hint.partition("[")[0].rpartition(".")[2] == "Final"
-    return get_origin(hint) is Final
 
 
 def _culprit(cls: type) -> str:

@@ -3,9 +3,12 @@
 actor_class.py   `Actor`, and how a subclass becomes an actor type; actor_base.c has `key`, `context`, `at`
 methods.py       `@command`, `@timer` and `@query`: the message class of each; method.c calls them
 tuple_key_decoding.c  turns the usual tuple keys from JSON into tuples
+loose_arguments.py  `*args` and `Iterable` in such a message
+annotated_constants.py  tells `MAX: int = 5` from a field
 inheritance.py   mixins and abstract bases
 pickling.py      lets `pickle` find those classes
 mentions.py      finds the events and effects that an actor's code names
+relayed_events.py  and those that other code builds for it to emit
 constants.py     the records that an app's modules hold, and so no actor does
 unsent.py        refuses code that builds a message and drops it
 missing_actor.py what `at` returns for an actor that has to be created explicitly

@@ -45,6 +45,7 @@ from ..schema.removals import listed_names
 from ..schema.routes import decode_key
 from ..versions import check_version, versions_of
 from . import inheritance
+from .annotated_constants import declare_constants
 from .methods import function_of, make_method
 
 K = TypeVar("K")
@@ -84,6 +85,7 @@ class ActorClass(ABCMeta):
         check_id(id, where)
         check_version(version, oldest, where)
         check_nothing_cached(written)
+        declare_constants(written)
         text_key = text_key_for(without_alias(_key_hint(written)), name)
         key = str if text_key else _key_type(written)
         defined: Any = define_actor(written, key, tuple(emits), eq=False, transform=_fields)
@@ -284,8 +286,8 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
       and the recipients' names are stored. With "current", the function runs when the event is
       delivered to pages, and no names are stored.
     - `indexes`: a list of compound indexes; see `Index`.
-    - `emits`: event classes that leftfold cannot detect because the actor looks them up at run
-      time, for example with `getattr`.
+    - `emits`: event classes that neither the actor's code nor its annotations name, if they have a
+      guard, are for pages, or come from another module.
     - `was`: its former name, after a rename.
     - `removed`: the fields and methods that you have deleted. Their stored values may be dropped.
     - `version`, `oldest`: the class's current version, and the oldest version that it can still

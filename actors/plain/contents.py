@@ -22,6 +22,7 @@ from ..protocol.rules import Definitions
 from ..schema.routes import reply_types
 from .actor_class import Actor
 from .mentions import messages_named_by
+from .relayed_events import is_event, relayed_events
 from .unsent import check_messages_are_sent
 
 KEYLESS = "App"
@@ -128,7 +129,9 @@ def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
     for method in declared.methods if Definitions.are_checked else ():
         check_messages_are_sent(method.function, method.name)
     named = sorted(messages_named_by(roots), key=lambda cls: cls.__qualname__)
-    events = (cls for cls in named if vars(cls).get("__event__"))
+    events = [*filter(is_event, named)]
+    if Definitions.rules.events_relayed:
+        events += relayed_events(roots)
     awaited = {method.message for method in declared.methods}
     ignored = (
         Method("on_result", True, cls, ignore_result, False, cls.__qualname__)

@@ -39,6 +39,7 @@ from ..context import Context
 from ..determinism.handler_code import check_method
 from ..errors import DefinitionError, Rejected
 from ..fields.constraints import checker, checker_under
+from ..fields.constructors import is_handwritten
 from ..fields.default_values import can_change
 from ..message import Command, former_names, is_boxed, make_message, note_key
 from ..protocol import wordings
@@ -47,6 +48,7 @@ from ..protocol.failure import WrongReply
 from ..schema.declared_values import without_subclasses
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
+from .loose_arguments import LAZY, constructor_for, field_hint, taking_fields
 from .pickling import make_picklable
 from .unsent import truth_of_message
 lazy from .actor_class import Actor
@@ -306,12 +308,15 @@ def make_method(
     takes_context = cls is None and bool(parameters) and _is_context(parameters[0].annotation)
     parameters = parameters[cls is not None or takes_context :]
     body: dict[str, Any] = {"__module__": function.__module__, "__doc__": function.__doc__}
-    body["__annotations__"] = {parameter.name: parameter.annotation for parameter in parameters}
+    body["__annotations__"] = {parameter.name: field_hint(parameter) for parameter in parameters}
+    if constructor := constructor_for(parameters):
+        body["__init__"] = constructor
     if generic := type_parameters(function):
         body["__type_params__"] = tuple(generic.values())  # Quoted annotations may name them.
     for parameter in parameters:
         _check_parameter(parameter, where, len(parameters))
         default = attrs.NOTHING if parameter.default is parameter.empty else parameter.default
+        default = () if parameter.kind is parameter.VAR_POSITIONAL else default
         body[parameter.name] = attrs.field(
             default=default, kw_only=parameter.kind is parameter.KEYWORD_ONLY
         )
@@ -390,8 +395,8 @@ def _with_constraints(
     skipped = len(signature.parameters) - len(field_names(message))
     names = [*signature.parameters][skipped:]
     parameters = signature.parameters.values()
-    has_keywords = any(each.kind is each.KEYWORD_ONLY for each in parameters)
-    positions = None if has_keywords else len(parameters)
+    is_positional = all(each.kind <= each.POSITIONAL_OR_KEYWORD for each in parameters)
+    positions = len(parameters) if is_positional else None
 
     @wraps(function)
     def call(*arguments: Any, **named: Any) -> Any:
@@ -417,9 +422,9 @@ def _is_context(annotation: object) -> bool:
 
 
 def _check_parameter(parameter: inspect.Parameter, where: str, count: int) -> None:
-    if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
+    if parameter.kind is parameter.VAR_KEYWORD:
         raise DefinitionError(
-            f"{where}: name each argument, and take a list or a dict instead of `{parameter}`"
+            f"{where}: name each argument, or take a dict instead of `{parameter}`"
         )
     if parameter.annotation is parameter.empty:
         raise DefinitionError(
@@ -435,11 +440,14 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
     """The method as the machine calls it: with the actor, the message and the context."""
     fields = attrs.fields(method.message)
     keywords = tuple(field.name for field in fields if field.kw_only)
+    has_own_init = is_handwritten(method.message.__init__)  # Finding a signature is slow.
     box = next(filter(is_boxed, reply_types(method.message)), None)
     holds = kinds_of(get_type_hints(box, include_extras=True)["value"]) if box else 0
     shape = Shapes([box]).classes[box] if box else None
     return _native.unpacking(
-        method.function,
+        taking_fields(method.function, signature_of(method.function))
+        if has_own_init
+        else method.function,
         not vars(method.message)["__is_keyless__"],
         method.takes_context,
         method.message,
@@ -454,6 +462,8 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
 
 def _boxing(box: type, shape: _native.Shape) -> Callable[[object], object]:
     def checked(reply: object) -> object:
+        if isinstance(reply, LAZY) and RUNNING_ENTRY.rules.ordinary_values_taken:
+            reply = list(cast(Iterable[object], reply))
         boxed = box(reply)
         try:
             shape.check(boxed)

@@ -554,6 +554,17 @@ class Rules:
     A command fails if it seeds the module `random`, or draws from a generator that it has not seeded. In a
     release, a default that comes from the clock or from randomness counts as none, and so it does in a
     command's arguments."""
+    ordinary_values_taken = Rule(17)
+    """A scalar of NumPy's is encoded as the number that it equals, a range as a list, and so is a reply
+    that is an iterator or a view of a dict. Before, each failed its command."""
+    constants_annotated = Rule(17)
+    """In an actor's class, `MAX: int = 5` and `fee: Final[int] = 5` are constants unless its methods assign
+    them (plain/annotated_constants.py). Before, they were fields."""
+    events_relayed = Rule(17)
+    """An actor also has the events that it may be given to emit (plain/relayed_events.py). Before, it had
+    only those that its code names."""
+    field_defaults_read = Rule(17)
+    """A pydantic dataclass's `Field(default=...)` gives that default. Before, it was itself the default."""
 
 
 def __getattr__(name: str) -> int:
@@ -564,7 +575,7 @@ def __getattr__(name: str) -> int:
     raise AttributeError(f"module {__name__!r} has no attribute {name!r}", name=name)
 
 
-DEFINITIONS_CHANGED_IN = (7, 16)
+DEFINITIONS_CHANGED_IN = (7, 16, 17)
 """The versions with rules that are asked while classes are defined."""
 
 

@@ -3,7 +3,7 @@
 The App runs these checks when it is created, except for the code of a log (checks/notices/refusals.py). No
 reply depends on them, so they may read the source. They refuse only what is certain.
 
-constants.py          constants that would be stored as fields
+constants.py          constants that the app assigns
 declarations.py       hooks, constructors and defaults that would not take effect
 pydantic_features.py  validators, serializers and other features of pydantic that have no effect
 inheritance.py        overrides that lose an option or never run, and lookups that miss a subclass
@@ -26,7 +26,7 @@ stray_migrations.py   migrations that no App has picked up
 from ..reading.app_code import AppCode
 from ..reading.defined_app import DefinedApp
 from .caches import refuse_cached_state
-from .constants import refuse_stored_constants
+from .constants import refuse_assigned_constants
 from .context_uses import refuse_context_misuse
 from .declarations import refuse_idle_declarations
 from .import_values import refuse_import_values
@@ -43,7 +43,7 @@ from .utc_dates import refuse_utc_dates
 def refuse_mistakes(app: DefinedApp) -> None:
     """Run the checks that read the code of the whole App."""
     code = AppCode(app)
-    refuse_stored_constants(app, code)
+    refuse_assigned_constants(app, code)
     refuse_idle_declarations(app)
     refuse_misleading_inheritance(app, code)
     refuse_import_values(app, code)

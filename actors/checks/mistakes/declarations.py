@@ -10,9 +10,9 @@ from msgspec import inspect
 
 from ... import _native
 from ...codec.field_types import has_only_scalars
-from ...codec.records import HOOKS, is_record
+from ...codec.records import HOOKS, is_pydantic_field, is_record
 from ...fields.constraints import all_members
-from ...fields.constructors import class_of, constructor_of, is_pydantic_field, needs_constructors
+from ...fields.constructors import class_of, constructor_of, needs_constructors
 from ...fields.default_values import defaults_of
 from ...indexes.indexes import Options
 from ...protocol.plain_text import shown

@@ -10,8 +10,9 @@ from typing import Any
 
 from msgspec import inspect
 
+from ...codec.records import is_pydantic_field
 from ...fields.constraints import all_members
-from ...fields.constructors import class_of, field_hints, is_pydantic, is_pydantic_field
+from ...fields.constructors import class_of, field_hints, is_pydantic
 
 OUTPUT_DECORATORS = {
     "field_serializers": "serializer",

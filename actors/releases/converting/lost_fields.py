@@ -10,7 +10,7 @@ from typing import Any
 
 import attrs
 
-from ...codec.records import is_record
+from ...codec.records import default_in, is_record
 from ...schema.field_compatibility import FieldComparison, Schema, heirs_of
 from ...schema.schema import Type, split_type
 
@@ -63,7 +63,7 @@ def default_of(cls: Any, name: str) -> object:
         factory = getattr(default, "factory", None)
     elif is_record(cls):
         field = cls.__dataclass_fields__[name]
-        default = field.default
+        default = default_in(cls, field)
         factory = field.default_factory
     else:
         return NO_DEFAULT

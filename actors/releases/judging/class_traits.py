@@ -12,7 +12,7 @@ import attrs
 import msgspec
 
 from ...app import App
-from ...codec.records import is_record
+from ...codec.records import default_in, is_record
 from ...fields.default_values import DefaultValue
 from ...schema.field_compatibility import Schema
 from ..converting.rewritten_fields import as_stored
@@ -62,7 +62,7 @@ def fixed_defaults(cls: Any) -> dict[str, object]:
     """The plain default of each field of a class, unless the app's code computes it."""
     defaults: dict[str, object] = {}
     for field in _fields(cls):
-        default = field.default
+        default = default_in(cls, field)
         factory: Any = getattr(default, "factory", getattr(field, "default_factory", None))
         if isinstance(factory, DefaultValue):
             default = factory.original

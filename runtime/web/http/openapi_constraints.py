@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec import inspect
 
+from ....actors.codec.records import is_pydantic_field
 from ....actors.fields.constraints import (
     Constraint,
     Constraints,
@@ -20,7 +21,7 @@ from ....actors.fields.constraints import (
     constraints_in,
     note_for,
 )
-from ....actors.fields.constructors import class_of, is_pydantic_field
+from ....actors.fields.constructors import class_of
 
 BOUNDS = {
     "gt": "exclusiveMinimum",

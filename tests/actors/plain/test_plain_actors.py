@@ -285,7 +285,7 @@ def test_a_method_also_runs_on_a_standalone_instance():
         ("@command\n    def find(self) -> None: ...", "every Actor has this name"),
         ("cents: int", "needs a default"),
         ("@command\n    def pay(self, cents) -> None: ...", "annotate `cents`"),
-        ("@command\n    def pay(self, *cents: int) -> None: ...", "name each argument"),
+        ("@command\n    def pay(self, **cents: int) -> None: ...", "name each argument"),
         ("@command\n    def pay(self, context: Context) -> None: ...", "use self.context"),
         ("@command\n    async def pay(self) -> None: ...", "async"),
         ("@command\n    def pay(self) -> object: ...", r"Wrong\.pay:reply.* is refused"),

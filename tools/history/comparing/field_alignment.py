@@ -13,7 +13,7 @@ from attrs import frozen
 
 from ....actors import App
 from ....actors.codec.former_names import former_names_of
-from ....actors.codec.records import field_names, is_record
+from ....actors.codec.records import field_names, is_pydantic_field, is_record
 from ....actors.codec.unions import TAG
 from ....actors.releases.converting.lost_fields import NO_DEFAULT, default_of
 from ....actors.schema.schema import Description
@@ -43,7 +43,8 @@ def record_of(cls: type, as_plain: AsPlain) -> Record:
     record = Record()
     for name in field_names(cls):
         default = default_of(cls, name)
-        text = None if default is NO_DEFAULT else repr(as_plain(default))
+        is_known = default is not NO_DEFAULT and not is_pydantic_field(default)
+        text = repr(as_plain(default)) if is_known else None
         record[name] = RecordField(former_names.get(name, ()), text)
     return record
 

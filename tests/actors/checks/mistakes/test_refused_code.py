@@ -81,11 +81,8 @@ SEEN, PREFS = "SEEN = {}", "prefs: dict[str, int] = {}"
 
 REFUSED = {
     # Constants, and fields on the class
-    "Account.MAX is a field.*ClassVar": case(member="MAX: int = 5  # here"),
-    "Account.fee is a field": case(member="fee: Final[int] = 5  # here"),
-    "Account.RATES is a field": case(member="RATES: dict[str, int] = {'a': 1}  # here"),
-    "Limits.MAX is a field": case(
-        "class Limits:\n    MAX: int = 5  # here", base="Limits, Actor[str]"
+    r"Account.MAX is a constant, but the app assigns it.*field\(default": case(
+        "def widen(account): account.MAX = 9", "MAX: int = 5  # here", "widen(self)"
     ),
     "uses Account.cents, but a field": case(handler="assert not Account.cents  # here"),
     r"uses type\(self\).cents": case(handler="assert not type(self).cents  # here"),
@@ -226,6 +223,9 @@ REFUSED = {
 ACCEPTED = {
     "constants": case(member="MAX = 5\nFEE: ClassVar[int] = 5", handler="Account.MAX + self.FEE"),
     "an assigned field in capitals": case(member="USD: int = 0", handler="self.USD += 1"),
+    "a field in capitals": case(
+        "def widen(account): account.MAX = 9", "MAX: int = field(default=5)", "widen(self)"
+    ),
     "a final container": case(
         member="keys: Final[list[str]] = []", handler="self.keys.append(key)"
     ),
@@ -299,7 +299,9 @@ def test_code_that_works_is_accepted(release, name):
 
 def test_all_mistakes_of_an_app_are_refused_together(release):
     source, _ = case(
-        SEEN, "MAX: int = 5\nid: str = str(uuid.uuid4())", "SEEN[key] = key in SEEN\nSEEN"
+        f"{SEEN}\ndef widen(account): account.MAX = 9",
+        "MAX: int = 5\nid: str = str(uuid.uuid4())",
+        "SEEN[key] = key in SEEN\nwiden(self)\nSEEN",
     )
     with pytest.raises(DefinitionError) as refused:
         release(source)
@@ -328,7 +330,7 @@ def test_the_remedy_for_a_constant_can_be_released(release):
 @pytest.mark.parametrize(
     ("source", "remedy"),
     [
-        (case(member="MAX: Final = 2"), "write ClassVar for a constant"),
+        (case(member="keys: Final = []"), "write ClassVar for a constant"),
         (
             case(
                 "from dataclasses import InitVar\n@dataclass\nclass Line:\n    n: InitVar[int] = 0",

@@ -1,0 +1,65 @@
+"""Lets a method's message take `*args`, and any iterable for an `Iterable`.
+
+The message has one field for each parameter, so `*songs: str` is `songs: tuple[str, ...]`. JSON and
+pages pass it by that name, as they do any other.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, MappingView
+from functools import wraps
+from inspect import Parameter, Signature
+from types import GenericAlias
+from typing import Any, cast, get_origin
+
+LAZY = (Iterator, MappingView, range)
+"""The iterables that no encoder takes."""
+
+
+def field_hint(parameter: Parameter) -> Any:
+    """The type of the field for a parameter."""
+    if parameter.kind is Parameter.VAR_POSITIONAL:
+        return GenericAlias(tuple, (parameter.annotation, ...))
+    return parameter.annotation
+
+
+def constructor_for(parameters: list[Parameter]) -> Callable[..., None] | None:
+    """The `__init__` of a message; None if its fields take the arguments as they are."""
+    rest = _rest_of(parameters)
+    iterables = {each.name for each in parameters if _is_iterable(each.annotation)} - {rest}
+    if not rest and not iterables:
+        return None
+    signature = Signature(parameters)
+
+    def __init__(self: Any, /, *arguments: object, **named: object) -> None:
+        fields = named if rest in named else signature.bind(*arguments, **named).arguments
+        for name in iterables & fields.keys():
+            if isinstance(fields[name], LAZY):
+                fields[name] = list(cast(Iterable[object], fields[name]))
+        self.__attrs_init__(*arguments if rest in named else (), **fields)
+
+    return __init__
+
+
+def taking_fields(function: Callable[..., Any], signature: Signature) -> Callable[..., Any]:
+    """The function with one parameter for each field of its message."""
+    if not _rest_of(signature.parameters.values()):
+        return function
+
+    @wraps(function)
+    def call(*arguments: Any, **named: Any) -> Any:
+        *leading, rest = arguments
+        return function(*leading, *rest, **named)
+
+    return call
+
+
+def _rest_of(parameters: Iterable[Parameter]) -> str:
+    """The name of `*args`; empty if there is none."""
+    return next((each.name for each in parameters if each.kind is Parameter.VAR_POSITIONAL), "")
+
+
+def _is_iterable(annotation: object) -> bool:
+    """The annotation may be a string."""
+    text = getattr(annotation, "__forward_arg__", annotation)
+    if isinstance(text, str):
+        return text.partition("[")[0].rpartition(".")[2] == "Iterable"
+    return get_origin(annotation) is Iterable

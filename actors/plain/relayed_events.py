@@ -1,0 +1,71 @@
+"""Finds the events that an actor emits although other code has built them.
+
+A function that emits may get its event as an argument. Its annotations then name the class. If it names no
+event at all, it stands for any event of its own module and of the actor's, apart from those for pages:
+nothing says that their guards were meant for this actor.
+
+The result depends only on the actor's class, so a client finds the same events without the App.
+"""
+
+import sys
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from types import FunctionType
+from typing import Any, cast, get_args
+
+from ..access.private_events import event_guard
+from ..app_modules.class_scope import evaluated, signature_of, type_parameters
+from ..app_modules.lazy_imports import names_in
+from ..fields.aliases import ALIAS
+from .mentions import is_library, packages_of, reached_from, values_named_by
+
+
+def relayed_events(roots: list[Any]) -> list[type]:
+    """For the code that these classes and functions lead to, sorted by name."""
+    packages = packages_of(roots)
+    functions = (each for each in reached_from(roots) if isinstance(each, FunctionType))
+    emitters = (each for each in functions if "emit" in names_in(each.__code__))
+    homes = [vars(sys.modules[root.__module__]) for root in roots if root.__module__ in sys.modules]
+    events: set[type] = set()
+    for function in (each for each in emitters if not is_library(each, packages)):
+        annotated = {*_annotated_events(function)}
+        events |= annotated
+        if not annotated and not any(map(is_event, _named_through_classes(function))):
+            events.update(_unguarded_events([function.__globals__, *homes]))
+    return sorted(events, key=lambda cls: cls.__qualname__)
+
+
+def is_event(value: object) -> bool:
+    """Whether it is a class with `@event`."""
+    return issubclass(type(value), type) and bool(vars(cast(type, value)).get("__event__"))
+
+
+def _named_through_classes(function: FunctionType) -> Iterator[object]:
+    """What it names, and the members that it names of those that are classes."""
+    names = {*names_in(function.__code__)}
+    for value in values_named_by(function):
+        yield value
+        if issubclass(type(value), type):
+            yield from (member for name, member in vars(value).items() if name in names)
+
+
+def _annotated_events(function: FunctionType) -> Iterator[type]:
+    for parameter in signature_of(function).parameters.values():
+        with suppress(NameError):  # Only type checkers know it.
+            hint = evaluated(parameter.annotation, function.__globals__, type_parameters(function))
+            yield from _events_in(hint, set())
+
+
+def _events_in(hint: Any, aliases: set[object]) -> Iterator[type]:
+    if is_event(hint):
+        yield hint
+    elif isinstance(hint, ALIAS) and hint not in aliases:
+        yield from _events_in(hint.__value__, aliases | {hint})
+    for part in get_args(hint):
+        yield from _events_in(part, aliases)
+
+
+def _unguarded_events(modules: Iterable[dict[str, Any]]) -> Iterator[type]:
+    """Those that any actor can emit. A guard may need another actor's fields or key."""
+    events = (value for module in modules for value in module.values() if is_event(value))
+    return (cls for cls in events if not vars(cls).get("__web__") and not event_guard(cls))
