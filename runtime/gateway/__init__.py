@@ -22,6 +22,7 @@ python_sockets.py     the sockets that Python reads itself
 stream.h              recv and send, with or without TLS, for clients and links alike
 tls.py                TLS in memory, without a socket
 stream_tls.c          connects that to a socket
+handshakes.c          lets a crowd of new clients make its handshakes a few at a time
 tls_stream.py         lets Python read and write such a socket
 tls_renewal.py        reloads a renewed certificate, and warns before one expires
 peers/                the links to the other replicas

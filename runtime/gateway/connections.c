@@ -65,26 +65,13 @@ static int queue_create(struct queue *queue, uint32_t capacity)
 
 void gateway_count_ready(struct gateway *gateway)
 {
-    gateway->report.ready = gateway->ready.count + gateway->handshakes.count;
-}
-
-/* A handshake that has begun goes first, or its client might give up after the work was done. */
-static void queue_handshake(struct gateway *gateway, struct connection *connection)
-{
-    if (connection->in_handshakes)
-        return;
-    connection->in_handshakes = 1;
-    uint32_t number = (uint32_t)(connection - gateway->connections);
-    if (connection->tls->state == TLS_NEW)
-        queue_push(&gateway->handshakes, number);
-    else
-        queue_push_front(&gateway->handshakes, number);
+    gateway->report.ready = gateway->ready.count + gateway->handshakes.count + (gateway->newest_unanswered != NULL);
 }
 
 void connection_make_ready(struct gateway *gateway, struct connection *connection)
 {
     if (stream_is_shaking(connection->tls)) {
-        queue_handshake(gateway, connection);
+        connection_queue_handshake(gateway, connection);
     } else if (!connection->in_ready) {
         connection->in_ready = 1;
         queue_push(&gateway->ready, (uint32_t)(connection - gateway->connections));
@@ -207,6 +194,7 @@ void connection_release(struct gateway *gateway, struct connection *connection)
     connection_consume_output(gateway, connection,
                               connection->output_end - connection->output_start);
     connection_drop_parts(gateway, connection);
+    connection_drop_handshake(gateway, connection);
     free(connection->leftover);
     free(connection->output);
     if (connection->protocol->release)
@@ -408,7 +396,7 @@ static void expire_client(struct gateway *gateway, struct connection *connection
         connection_fail(gateway, connection, WIRE_NO_ANSWER);
     else if (wait == NOT_WAITING && connection_waits_for_reader(connection))
         check_slow_reader(gateway, connection, is_overdue);
-    else if (wait == WAITING || connection->in_ready || connection->in_handshakes)
+    else if (wait == WAITING || connection->in_ready || connection->is_unanswered)
         return; /* The replica has not answered, or the gateway has not read. */
     else if (connection_has_late_frame(gateway, connection))
         connection_fail(gateway, connection, WIRE_TOO_MANY_LARGE_FRAMES);

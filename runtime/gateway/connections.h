@@ -102,7 +102,7 @@ struct gateway_report {
     uint64_t listening;          /* bit i: clients of protocol i may be waiting to be accepted */
     uint64_t python_sockets;     /* the epoll of python_sockets.py is readable */
     uint64_t links;              /* bit i: WATCH_LINK + i is readable */
-    uint64_t ready;              /* connections with something to receive, or a handshake to advance */
+    uint64_t ready;              /* not 0: a connection has something to receive */
     uint64_t sessions_to_close;  /* sessions of disconnected clients, still to be closed */
     uint64_t dirty;              /* connections with bytes to send, or to be closed */
     uint64_t blocked;            /* gateway_receive stopped because the ring was full */
@@ -232,6 +232,7 @@ struct connection {
     uint8_t state;
     uint8_t readable, writable, hangup;  /* what the last epoll events reported */
     uint8_t in_ready, in_dirty, in_handshakes;  /* whether it is in the gateway's queue of that name */
+    uint8_t is_unanswered;               /* it waits for its TLS handshake to begin */
     uint8_t stalled;                     /* the first slot of its leftover had no room */
     uint8_t forget, shut;
     uint8_t token;                       /* 1 + the index of the token that it presented, or 0 */
@@ -255,6 +256,7 @@ struct connection {
     uint64_t received_ns;
     uint64_t event_serial;               /* the last event that was sent on it */
     struct event_position progress;      /* of the last PROGRESS that was sent on it */
+    struct connection *older, *newer;    /* its neighbors, while it is unanswered */
     const struct client_protocol *protocol;
     void *client;                        /* the protocol's data */
 };
@@ -277,7 +279,8 @@ struct gateway {
     uint32_t capacity;        /* connections_max + SPARE_CONNECTIONS */
     uint32_t used;            /* the numbers from 0 that were ever used */
     struct queue freed, ready, dirty;
-    struct queue handshakes;  /* in place of `ready`, until a connection's TLS handshake is complete */
+    struct queue handshakes;  /* in place of `ready`, for TLS handshakes that have begun */
+    struct connection *newest_unanswered;
     struct routes routes;
     struct subscriptions subscriptions;
     const struct client_protocol *protocols[PROTOCOLS_MAX];
@@ -362,6 +365,15 @@ void gateway_expire_roster(struct gateway *gateway);
 void gateway_send_progress(struct gateway *gateway);
 /* The same, if enough time or enough events have passed. */
 void gateway_send_due_progress(struct gateway *gateway);
+
+/* handshakes.c */
+
+/* The client has sent a part of its TLS handshake, or has room for ours. */
+void connection_queue_handshake(struct gateway *gateway, struct connection *connection);
+void connection_drop_handshake(struct gateway *gateway, struct connection *connection);
+/* Close a connection whose TLS has failed. */
+void connection_fail_tls(struct gateway *gateway, struct connection *connection);
+void gateway_advance_handshakes(struct gateway *gateway);
 
 /* request_times.c */
 

@@ -4,10 +4,6 @@
  * `writable`, which stay set until the kernel returns EAGAIN or moves fewer bytes than asked. So
  * when a ring is full and clients are not read, that takes no system call, and epoll_wait still
  * sleeps.
- *
- * A TLS handshake costs as much as hundreds of requests. Handshakes therefore wait in a queue of
- * their own, of which each turn takes a few. However many clients connect at once, heartbeats and
- * the other clients' requests pass in between.
  */
 #define _GNU_SOURCE /* accept4 */
 #include "connections.h"
@@ -19,7 +15,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-enum { EVENTS = 256, DISCARDS = 16, HANDSHAKE_STEPS_PER_TURN = 4 };
+enum { EVENTS = 256, DISCARDS = 16 };
 
 /* In epoll's data: the descriptor is not a client's connection, but a watched_descriptor. */
 static const uint64_t SPECIAL = UINT64_C(1) << 63;
@@ -203,50 +199,6 @@ void gateway_distrust(struct gateway *gateway, uint32_t connection)
     gateway->connections[connection].is_distrusted = 1;
 }
 
-/* Closing the socket at once could destroy the alert that tells the client why. */
-static void close_after_failed_tls(struct gateway *gateway, struct connection *connection)
-{
-    gateway->report.tls_failed++;
-    connection_hang_up(gateway, connection);
-}
-
-static void step_handshake(struct gateway *gateway, struct connection *connection)
-{
-    if (connection->tls->state == TLS_NEW) /* Its wait in the queue does not count against it. */
-        connection->since_ns = gateway->now_ns;
-    int64_t result = connection->tls->shake_hands(connection->tls);
-    if (result > 0) {
-        connection->readable = connection->writable = 1;
-        connection_make_ready(gateway, connection);
-        connection_make_dirty(gateway, connection); /* An error may have waited for the handshake. */
-    } else if (result < 0 && errno == EINTR) {
-        connection_make_ready(gateway, connection);
-    } else if (result < 0 && errno == EAGAIN) {
-        connection->readable = 0;
-    } else if (result < 0 && errno == EPROTO) {
-        close_after_failed_tls(gateway, connection);
-    } else {
-        connection_done(gateway, connection);
-    }
-}
-
-static void advance_handshakes(struct gateway *gateway)
-{
-    int steps = 0;
-    while (gateway->handshakes.count && steps < HANDSHAKE_STEPS_PER_TURN) {
-        struct connection *connection = &gateway->connections[queue_pop(&gateway->handshakes)];
-        connection->in_handshakes = 0;
-        if (!stream_is_shaking(connection->tls) || connection->state == CONNECTION_DONE)
-            continue;
-        if (connection->hangup && connection->tls->state == TLS_NEW) {
-            connection_done(gateway, connection); /* The client has tired of waiting. */
-            continue;
-        }
-        step_handshake(gateway, connection);
-        steps++;
-    }
-}
-
 /* Read once into scratch, after the room for the leftover. Returns the bytes read. */
 static uint64_t receive_some(struct gateway *gateway, struct connection *connection)
 {
@@ -278,7 +230,7 @@ static uint64_t receive_some(struct gateway *gateway, struct connection *connect
     if (got < 0 && errno == EAGAIN) {
         connection->readable = 0;
     } else if (got < 0 && errno == EPROTO) {
-        close_after_failed_tls(gateway, connection);
+        connection_fail_tls(gateway, connection);
     } else if (got == 0 && connection->protocol->may_read && connection->state == CONNECTION_OPEN) {
         /* The client has half-closed, and may still read. All its requests have been answered,
          * since it is not read until they are, so send what is queued. */
@@ -308,7 +260,8 @@ static void receive_one(struct gateway *gateway, struct connection *connection,
                         struct destination *to)
 {
     uint64_t bytes = connection->leftover_bytes;
-    if (!connection_may_read(connection))
+    /* The place in `ready` may be that of an earlier connection with this number. */
+    if (!connection_may_read(connection) || stream_is_shaking(connection->tls))
         return;
     if (!connection->stalled) {
         if (!connection->readable)
@@ -335,7 +288,7 @@ int64_t gateway_receive(struct gateway *gateway, uint8_t *destination, uint64_t 
     gateway->now_ns = now_ns;
     gateway->report.blocked = 0;
     gateway_write_closes(gateway, &to);
-    advance_handshakes(gateway);
+    gateway_advance_handshakes(gateway);
     for (uint32_t turns = gateway->ready.count; turns > 0 && !gateway->report.blocked; turns--) {
         uint32_t number = queue_pop(&gateway->ready);
         struct connection *connection = &gateway->connections[number];

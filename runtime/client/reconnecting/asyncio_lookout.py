@@ -5,6 +5,7 @@ import asyncio
 import ssl
 from collections.abc import Callable
 from typing import Protocol, cast
+from weakref import WeakValueDictionary
 
 from attrs import define, field
 
@@ -20,6 +21,18 @@ from .reconnect import Address
 
 Check = Callable[[float], tuple[Departure | None, bool, float]]
 """Takes the time, and calls `Lookout.check`."""
+
+HANDSHAKES_PER_TURN_MAX = 8
+
+_turnstiles = WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Semaphore]()
+
+
+async def _wait_for_turn_to_shake_hands() -> None:
+    """Let only a few TLS handshakes begin in each turn of the event loop. If thousands of its
+    clients began together, all would time out before any had finished, again and again."""
+    new = asyncio.Semaphore(HANDSHAKES_PER_TURN_MAX)
+    async with _turnstiles.setdefault(asyncio.get_running_loop(), new):
+        await asyncio.sleep(0)
 
 
 class Watched(Protocol):
@@ -56,6 +69,8 @@ class Watcher:
         address, pause_s = lookout.next(asyncio.get_running_loop().time())
         if pause_s:
             await asyncio.sleep(pause_s)
+        if self.tls is not None:
+            await _wait_for_turn_to_shake_hands()
         attempt_s = ATTEMPT_S if lookout.addresses.several else min(connect_s, SILENCE_S)
         try:
             async with asyncio.timeout(attempt_s):
@@ -131,6 +146,8 @@ class Watcher:
     async def _run(self, scout: Scout) -> None:
         connection = _ScoutConnection(scout, self)
         try:
+            if self.tls is not None:
+                await _wait_for_turn_to_shake_hands()
             async with asyncio.timeout(SCOUT_S):
                 await self._connect(connection, scout.address)
                 await connection.lost

@@ -124,7 +124,7 @@ def on_exception(error: Exception) -> TryNext:
     """Decide what to do about a connection that failed, or could not be made."""
     if isinstance(error, TimeoutError):
         return NO_GREETING
-    if isinstance(error, ConnectionResetError):
+    if isinstance(error, ConnectionResetError | BrokenPipeError):
         return Closed(reason_of(error))
     return TryNext(reason_of(error) if isinstance(error, OSError | UnicodeError) else str(error))
 

@@ -27,6 +27,7 @@ SOURCES = c_sources(
     "large_frames",
     "request_times",
     "read_ahead",
+    "handshakes",
 )
 
 

@@ -1,5 +1,5 @@
 """TLS on a socket loses no byte and no wakeup, however full the socket is, and handshakes leave
-room for everything else (runtime/gateway/stream.h, sockets.c)."""
+room for everything else (runtime/gateway/stream.h, handshakes.c)."""
 
 import random
 import socket
@@ -138,29 +138,36 @@ def test_a_connected_client_is_served_while_many_others_wait_for_their_handshake
         assert {len(client.received) for client in crowd} == {len(WELCOME)}
 
 
-def test_a_handshake_that_has_begun_ends_before_others_begin():
+def test_the_newest_handshake_begins_first_and_ends_before_newer_ones_begin():
     with SteppedGateway(has_tls=True) as gateway:
-        first, *_ = begin_handshakes(gateway, 100)
-
-        for _ in range(3):
-            gateway.turn()
-            first.send()
-            first.send()
-        first.receive()
-
-        assert len(first.received) == len(WELCOME)
-
-
-def test_clients_that_have_given_up_cost_no_handshake():
-    with SteppedGateway(has_tls=True) as gateway:
-        *impatient, last = begin_handshakes(gateway, 100)
-        for client in impatient:
-            client.sock.close()
+        later = [gateway.connect(HELLO) for _ in range(50)]
+        oldest, *_, newest = begin_handshakes(gateway, 50)
+        gateway.turn()
+        newest.send()
+        for client in later:
+            client.send()
 
         gateway.turn()
 
-        assert last.receive()
-        assert gateway.gateway._report.connections == 1
+        newest.receive()
+        assert len(newest.received) == len(WELCOME)
+        assert not oldest.receive()
+
+
+def test_clients_that_have_given_up_leave_the_queue_without_a_handshake():
+    with SteppedGateway(has_tls=True) as gateway:
+        crowd = begin_handshakes(gateway, 100)
+        gateway.turn()
+        patient = crowd[::10]
+        for client in crowd:
+            if client not in patient:
+                client.sock.close()
+
+        for _ in range(10):
+            gateway.turn()
+
+        assert all(client.receive() for client in patient)
+        assert gateway.gateway._report.connections == len(patient)
 
 
 def test_the_wait_for_a_handshake_does_not_count_against_the_time_for_hello():
