@@ -13,9 +13,10 @@ from sanitized.invariants import require_invariants
 PYTEST = "-m pytest -q -p no:xdist --assert=plain"  # Rewriting assertions takes long here.
 WHOLE = f"{PYTEST} -m 'sampled or not long'"
 SHORT_STEPS = {
-    "the command loop, back pressure and the Redis port": (
+    "the command loop, back pressure, TLS and the Redis port": (
         f"{PYTEST} -m 'not long' tests/actors/machine/test_command_loop.py "
-        "tests/runtime/gateway/test_back_pressure.py tests/system/protocols/test_redis_bursts.py"
+        "tests/runtime/gateway/test_back_pressure.py tests/runtime/gateway/test_tls_streams.py "
+        "tests/system/protocols/test_redis_bursts.py"
     ),
     "a few mutations for each fuzzer": "-m fuzzers.mutations 100 0",
 }
