@@ -334,7 +334,7 @@ class Restored(TimeBody):
         prefix, cluster_id, number = cls._BODY.unpack(body)
         if prefix != b"restored" or number >= len(cls._PURPOSES):
             return None
-        return cls(cluster_id, cls._PURPOSES[number])
+        return cls(cluster_id, cls._PURPOSES[int(number)])
 
 
 @frozen

@@ -58,6 +58,7 @@ CONNECTING = (
     "effects",
     "parked",
     "quarantined",
+    "restored",
     "export",
     "import",
     "streams",
