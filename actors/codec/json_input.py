@@ -9,6 +9,7 @@ import re
 from collections.abc import Iterable
 from contextlib import suppress
 from decimal import Decimal
+from enum import Flag
 from functools import lru_cache, partial
 from itertools import chain, repeat
 from typing import Any, NamedTuple, NoReturn, TypeVar, cast
@@ -32,7 +33,10 @@ FRACTIONAL = re.compile(r"-?\d+(\.\d+|(\.\d+)?[eE][-+]?\d{1,9})")
 NEGATIVE_ZERO = re.compile(b'"-0"')
 """As a dict's key, msgspec reads it as the integer 0, even for a Decimal."""
 BOOLEAN_KEYS = {"True": True, "False": False, "true": True, "false": False}
+BASE64_GROUP = 4
 MEMBERS_LISTED_MAX = 32
+HUGE_CHARACTERS_MIN = 3_500
+"""Only an integer of more digits is written in hexadecimal."""
 _TEXTS = tuple(row.info for row in FIELD_TYPES if row.group == "text")
 _FREE_TEXTS = (inspect.StrType, inspect.DecimalType)
 _ARRAYS = tuple(row.info for row in FIELD_TYPES if row.group == "array")
@@ -206,14 +210,18 @@ def _from_scalar(data: object, members: list[inspect.Type]) -> object:
     if data == "-0" and _find(members, inspect.DecimalType):
         return Decimal("-0")  # Coercion would make it the integer 0.
     if type(data) is str:
-        # No bytes, date or UUID is written as "inf", so beside those it is the float.
-        rivals = _FREE_TEXTS if data in NON_FINITE else _TEXTS
-        return (
-            data
-            if _find(members, rivals) or data in constants(members)
-            else _from_text(data, members)
-        )
+        is_text = any(isinstance(member, _types_that_write(data)) for member in members)
+        return data if is_text or data in constants(members) else _from_text(data, members)
     return data
+
+
+def _types_that_write(text: str) -> tuple[type, ...]:
+    """The types of text that this may be a value of. Beside the others, it is a number."""
+    if text in NON_FINITE:
+        return _FREE_TEXTS
+    if len(text) > HUGE_CHARACTERS_MIN and HEXADECIMAL.fullmatch(text):
+        return (inspect.StrType,)
+    return _TEXTS
 
 
 def _float(number: Decimal) -> float:
@@ -257,11 +265,13 @@ def record_type(fields: Any, members: list[inspect.Type]) -> inspect.DataclassTy
 def _from_array(
     items: list[Any], members: list[inspect.Type], how: _Reading, is_key: bool
 ) -> object:
-    if types := item_types(members):
+    mapping = _find(members, inspect.DictType)
+    are_pairs = mapping is not None and all(map(_is_pair, items))
+    types = item_types(members)
+    if types and not (are_pairs and items and _takes_no_array(members)):
         typed = zip(items, types, strict=False)
         return tuple(_translated(item, info, how, is_key=is_key) for item, info in typed)
-    mapping = _find(members, inspect.DictType)
-    if mapping is None or not all(map(_is_pair, items)):
+    if mapping is None or not are_pairs:
         return items
     pairs = [
         (
@@ -274,6 +284,12 @@ def _from_array(
         return dict(pairs)
     except TypeError:
         raise msgspec.ValidationError("A key of a dict is not of its declared type") from None
+
+
+def _takes_no_array(members: list[inspect.Type]) -> bool:
+    """Whether the first item of the union's array cannot be an array itself, such as a pair."""
+    first = next(iter(item_types(members) or ()))
+    return not _find(alternatives(first), (*_ARRAYS, inspect.DictType, inspect.AnyType))
 
 
 def _is_pair(item: Any) -> bool:
@@ -305,7 +321,7 @@ def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     """A dict's key. As in msgspec, it is a number if it can be, unless it can be a `str`."""
     if _find(members, inspect.StrType):
         return name
-    has_integers = _find(members, inspect.IntType)
+    has_integers = _find(members, inspect.IntType) or any(map(_is_flag, members))
     if has_integers or int in map(type, constants(members)):
         with suppress(msgspec.ValidationError):
             number = _number_of_name(name, int)
@@ -314,14 +330,20 @@ def _from_name(name: str, members: list[inspect.Type], how: _Reading) -> object:
     if _find(members, inspect.FloatType):
         with suppress(msgspec.ValidationError):
             return _number_of_name(name, float)
-    may_be_base64 = _find(members, inspect.BytesType) and not how.is_typed
-    if _find(members, _TEXTS) and (name not in BOOLEAN_KEYS or may_be_base64):
+    is_base64 = not how.is_typed and len(name) % BASE64_GROUP == 0
+    may_be_base64 = is_base64 and _find(members, inspect.BytesType)
+    if _find(members, _types_that_write(name)) and (name not in BOOLEAN_KEYS or may_be_base64):
         return name
     if name in BOOLEAN_KEYS:
         literal = _find(members, inspect.LiteralType)
         if _find(members, inspect.BoolType) or (literal and name not in literal.values):
             return BOOLEAN_KEYS[name]
     return _from_text(name, members)
+
+
+def _is_flag(info: inspect.Type) -> bool:
+    """Its combinations, and 0, are not among its members."""
+    return isinstance(info, inspect.EnumType) and issubclass(info.cls, Flag)
 
 
 def is_read_back(key: object, info: inspect.Type) -> bool:

@@ -16,9 +16,11 @@ from leftfold import message
 from leftfold.actors.actor import KEY_CLASSES
 from leftfold.actors.codec import integers, json_values, set_order
 from leftfold.actors.codec.field_types import FIELD_TYPES
-from leftfold.actors.codec.json_input import decode_json, from_plain
+from leftfold.actors.codec.json_input import decode_exactly, decode_json, from_plain, type_info
 from leftfold.actors.codec.json_values import MESSAGES, STATE, encode_json, to_plain
+from leftfold.actors.codec.state_json import to_state
 from leftfold.actors.codec.unknown_fields import unknown_field
+from leftfold.actors.machine.requests.terminal_queries import first_fitting
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 
 each_sample = pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
@@ -61,6 +63,45 @@ def test_what_is_written_is_read_back_exactly(sample):
         text = encode_json(cls(value))
         assert integers.encode(decode_json(text, cls)) == integers.encode(cls(value)), hint
         assert unknown_field(json.loads(text), cls) is None
+
+
+def assert_is_read_back(hint, value):
+    """From a message in the exact way, and as `set` reads what `state` has printed."""
+    cls = message_of(hint)
+    (field,) = type_info(cls).fields
+    printed = msgspec.json.encode(to_state(value, field.type))
+    readings = iter([(decode_exactly(printed), True)])
+
+    typed = cls(first_fitting(readings, field.type, "value"))
+    sent = from_plain(decode_exactly(encode_json(cls(value))), cls)
+
+    assert integers.encode(typed) == integers.encode(sent) == integers.encode(cls(value)), hint
+
+
+@each_sample
+def test_an_operator_can_type_back_what_state_prints(sample):
+    for hint, value in nestings(sample):
+        assert_is_read_back(hint, value)
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"),
+    [
+        *((int | text, -HUGE) for text in (bytes, date, Decimal)),
+        (dict[int | date, int], {HUGE: 1, date.min: 2}),
+        (dict[bool | bytes, int], {False: 1}),
+        (list[int] | dict[tuple[int, int], str], {(1, 2): "X"}),
+        (list[int] | dict[tuple[int, int], str], []),
+        (list[tuple[int, int]] | dict[int, int], [(1, 2)]),
+    ],
+    ids=range(8),
+)
+def test_a_member_of_a_union_is_not_taken_for_one_that_it_cannot_be(hint, value):
+    assert_is_read_back(hint, value)
+
+
+def test_text_stands_for_a_boolean_literal_where_it_does_for_a_bool():
+    assert from_plain(["True"], list[Literal[True, "a"]], strict=False) == [True]
 
 
 @pytest.mark.parametrize(

@@ -307,7 +307,7 @@ class Validated:
 
 @dataclass
 class Chain:
-    rest: "Chain" | None
+    rest: Chain | None
 
 
 @dataclass

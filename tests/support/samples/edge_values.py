@@ -6,7 +6,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, Flag
 from types import NoneType
 from typing import Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID
@@ -26,6 +26,11 @@ class Side(Enum):
 class Level(Enum):
     LOW = -1
     HIGH = 1
+
+
+class Right(Flag):
+    READ = 1
+    WRITE = 2
 
 
 @attrs.frozen
@@ -87,6 +92,7 @@ SAMPLES = [
     sample("Decimal", Decimal, [*map(Decimal, ("1.50", "1E+400", "-1E-400", "NaN", "-Infinity"))]),
     sample("enum", Side, [*Side]),
     sample("enum", Level, [*Level]),
+    sample("enum", Right, [Right(0), Right.WRITE, Right.READ | Right.WRITE]),
     sample("literal", Literal["a", 2], ["a", 2]),
     sample("list", list[int], [[], [1, 2]], can_be_key=False),
     sample("sequence", tuple[bytes, ...], [(), (b"\xff", b"")]),
