@@ -21,12 +21,13 @@ from typing import Any, TypeVar, get_args, get_origin, get_type_hints
 from attrs import frozen
 
 from . import _native
+from .app import App
 from .codec.message_codec import CLASSES_MAX
 from .errors import ActorsError, DefinitionError
 from .fields.text_keys import Key
 from .protocol.plain_text import str_of
 from .schema.routes import ActorType
-lazy from .app import App
+lazy from .app_modules.opaque_objects import Namespace, globals_of
 lazy from .machine_state.state import State
 
 Invariant = Callable[..., object]
@@ -94,13 +95,13 @@ def _actors_named(function: Any) -> set[type]:
     for code in codes:  # Comprehensions and nested functions are appended during the loop.
         names.update(code.co_names)
         codes += filter(inspect.iscode, code.co_consts)
-    referenced = [function.__globals__.get(name) for name in names]
+    referenced = [globals_of(function).get(name) for name in names]
     referenced += [part for hint in _hints(function).values() for part in get_args(hint)]
     return {value for value in referenced if inspect.isclass(value) and "__actor__" in vars(value)}
 
 
 def _marked(namespace: Mapping[str, Any]) -> list[Invariant]:
-    functions = filter(inspect.isfunction, namespace.values())
+    functions = filter(inspect.isfunction, Namespace(namespace).values())
     return [function for function in functions if "__invariant__" in vars(function)]
 
 

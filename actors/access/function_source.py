@@ -14,6 +14,8 @@ from types import CodeType, FunctionType
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from ..app_modules.opaque_objects import Namespace
+
 Definition = ast.FunctionDef | ast.Lambda
 _known = WeakKeyDictionary[FunctionType, Definition | None]()
 
@@ -49,7 +51,7 @@ def variables_of(function: FunctionType) -> Mapping[str, object]:
     for name, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
         with suppress(ValueError):  # The cell is still empty.
             own[name] = cell.cell_contents
-    return ChainMap(own, function.__globals__)
+    return Namespace(ChainMap(own, function.__globals__))
 
 
 def _source_of(function: FunctionType) -> str:

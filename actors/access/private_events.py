@@ -33,6 +33,7 @@ from typing import Any, Literal, Self, TypeVar, cast
 from attrs import frozen
 
 from ..app_modules.class_scope import signature_of
+from ..app_modules.opaque_objects import members_of
 from ..errors import ContextMisuse, DefinitionError
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
@@ -109,7 +110,7 @@ def _audience_methods(cls: type) -> set[str]:
     return {
         name
         for base in cls.__mro__
-        for name, value in vars(base).items()
+        for name, value in members_of(base).items()
         if inspect.isfunction(value) and hasattr(value, "__audience__")
     }
 

@@ -13,7 +13,7 @@ Code that is loaded from a log has already run, and is not refused (rules.py).
 import builtins
 import dis
 import sys
-from collections.abc import Callable, Generator, Iterator
+from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from functools import lru_cache
 from types import BuiltinMethodType, CodeType, FunctionType, ModuleType
@@ -23,6 +23,7 @@ import attrs
 
 from .. import _native
 from ..app_modules.lazy_imports import import_libraries, names_in
+from ..app_modules.opaque_objects import Namespace, inspectable, members_of
 from ..errors import DefinitionError
 from ..protocol.file_paths import file_name
 from ..protocol.rules import Definitions
@@ -140,10 +141,11 @@ def _check_function(
     for name, cell in zip(function.__code__.co_freevars, function.__closure__ or (), strict=True):
         captured[name] = UNKNOWN
         with suppress(ValueError):  # It gets its value later.
-            captured[name] = cell.cell_contents
-    own = function.__code__.co_varnames[:1] if function in vars(cls).values() else ()
+            captured[name] = inspectable(cell.cell_contents)
+    is_method = any(function is member for member in vars(cls).values())
+    own = function.__code__.co_varnames[:1] if is_method else ()
     captured |= dict.fromkeys(own, cls)  # For functions within the method.
-    names = vars(builtins) | function.__globals__ | captured
+    names = Namespace(vars(builtins) | function.__globals__ | captured)
     codes = [function.__code__]
     while codes:
         code = codes.pop()
@@ -221,7 +223,7 @@ def _instructions(code: CodeType) -> tuple[dis.Instruction, ...]:
 
 def _referenced(
     code: CodeType,
-    names: dict[str, Any],
+    names: Mapping[str, Any],
     captured: dict[str, Any],
     local: dict[str, Any],
     cls: type,
@@ -238,12 +240,12 @@ def _referenced(
         name = both[-1] if both else ""  # The constant () is a tuple too.
         if operation in ("LOAD_ATTR", "LOAD_METHOD", "IMPORT_FROM"):
             if value is cls:
-                value = vars(cls).get(name, UNKNOWN)
+                value = members_of(cls).get(name, UNKNOWN)
                 value = getattr(value, "__func__", value)  # Of a static method.
             elif isinstance(value, Unloaded):
                 value = Unloaded(value.module, name)
             elif isinstance(value, ModuleType) or _is_calendar(value):
-                value = getattr(value, name, UNKNOWN)
+                value = _attribute_of(value, name)
             else:
                 value = UNKNOWN
         elif operation in ("LOAD_GLOBAL", "LOAD_NAME"):
@@ -261,6 +263,13 @@ def _referenced(
             value = UNKNOWN
         if value is not UNKNOWN:
             yield value, instruction.positions.lineno if instruction.positions else None
+
+
+def _attribute_of(owner: object, name: str) -> object:
+    try:
+        return inspectable(getattr(owner, name))
+    except Exception:  # noqa: BLE001 (a lazy module may raise anything)
+        return UNKNOWN
 
 
 def refused(value: object) -> tuple[str, str] | None:

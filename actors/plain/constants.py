@@ -12,6 +12,7 @@ from collections import OrderedDict, defaultdict, deque
 from collections.abc import Collection, Iterator
 from types import CellType, FunctionType, MappingProxyType, ModuleType
 
+from ..app_modules.opaque_objects import is_opaque
 from ..codec.records import is_record
 from ..table import Table
 from .mentions import is_library, packages_of
@@ -49,6 +50,9 @@ class Constants:
 
     def _holders_in(self, values: list[object]) -> Iterator[object]:
         """The app's containers, objects, classes and modules. A function stands for its variables."""
+        samples = dict(zip(map(id, map(type, values)), values, strict=True))
+        if opaque := {address for address, value in samples.items() if is_opaque(value)}:
+            values = [value for value in values if id(type(value)) not in opaque]
         classes = {*map(type, values)}
         data = {cls for cls in classes if cls in HOLDERS or self._is_own(cls)}
         code = {cls for cls in classes if cls in CODE or issubclass(cls, type)}
@@ -56,7 +60,7 @@ class Constants:
             if type(value) not in code:
                 if type(value) in data:
                     yield value
-            elif not self._is_own(value):
+            elif is_opaque(value) or not self._is_own(value):
                 continue
             elif isinstance(value, FunctionType):
                 yield from filter(None, (sys.modules.get(value.__module__), value.__closure__))

@@ -9,11 +9,13 @@ import builtins
 import sys
 from collections.abc import Container, Iterable, Iterator
 from contextlib import suppress
+from itertools import filterfalse
 from types import FunctionType, MemberDescriptorType, ModuleType, NoneType
 from typing import Any, cast
 
 from .. import _native
 from ..app_modules.lazy_imports import names_in, values_named
+from ..app_modules.opaque_objects import is_opaque
 from ..app_modules.own_packages import is_declared_own
 from ..message import is_message
 from ..protocol.file_paths import is_installed
@@ -44,13 +46,24 @@ def reached_from(roots: Iterable[object], skipped: Container[object] = ()) -> li
     packages = packages_of(waiting)
     while waiting:
         for named in _named_by(waiting.pop(), packages):
-            if type(named) in DEAD_ENDS or id(named) in reached:
+            if _is_dead_end(named) or id(named) in reached:
                 continue
-            is_other_actor = _native.ActorBase in getattr(named, "__mro__", ())
-            if not is_other_actor and not wraps_any(named, skipped):
+            if not _is_actor_class(named) and not wraps_any(named, skipped):
                 reached[id(named)] = named
                 waiting.append(named)
     return [*reached.values()]
+
+
+def _is_dead_end(thing: object) -> bool:
+    """A class is entered even if it is opaque, as it was for the builds in existing logs."""
+    cls = type(thing)
+    return not issubclass(cls, type) and (is_opaque(thing) or cls in DEAD_ENDS)
+
+
+def _is_actor_class(thing: object) -> bool:
+    """It compares no classes, and asks no module, since either may run a library's code."""
+    bases = () if issubclass(type(thing), ModuleType) else getattr(thing, "__mro__", ())
+    return any(base is _native.ActorBase for base in bases)
 
 
 def wraps_any(thing: object, functions: Container[object]) -> bool:
@@ -98,7 +111,8 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
             yield from (members[name] for name in members if _is_code(name))
     elif type(thing) in TABLES:  # Such as a table of event classes.
         values = cast(Any, thing).values() if type(thing) in MAPPINGS else cast(Any, thing)
-        yield from (value for value in values if isinstance(value, type | FunctionType))
+        entries = filterfalse(_is_dead_end, values)
+        yield from (value for value in entries if isinstance(value, type | FunctionType))
     elif isinstance(thing, FunctionType):
         yield getattr(thing, "__wrapped__", None)
         if not is_library(thing, packages):
@@ -120,9 +134,9 @@ def values_named_by(function: FunctionType) -> Iterator[object]:
         with suppress(ValueError):  # The cell is still empty.
             values.append(cell.cell_contents)
     for value in values:  # The loop appends whatever `module.name` may refer to.
-        if isinstance(value, ModuleType):
+        if not is_opaque(value) and isinstance(value, ModuleType):
             inside = values_named(vars(value), names, function.__qualname__)
             values += [
                 candidate for candidate in inside if not any(candidate is known for known in values)
             ]
-    yield from values
+    yield from (value for value in values if issubclass(type(value), type) or not is_opaque(value))

@@ -8,11 +8,13 @@ truth, the command fails: machine/unsent_messages.c follows each one that is bui
 """
 
 import dis
+from collections.abc import Mapping
 from itertools import pairwise
 from types import CodeType, FunctionType
 from typing import Any
 
 from .. import _native
+from ..app_modules.opaque_objects import globals_of
 from ..checks.notices.app_warnings import Place, line_naming, place_of
 from ..errors import ContextMisuse, DefinitionError
 from ..protocol.file_paths import file_name
@@ -49,10 +51,10 @@ def _call_of(message: Any) -> str:
 def check_messages_are_sent(function: object, where: str) -> None:
     """`where` is used in the error message."""
     if isinstance(function, FunctionType):
-        _check_code(function.__code__, function.__globals__, where)
+        _check_code(function.__code__, globals_of(function), where)
 
 
-def _check_code(code: CodeType, names: dict[str, Any], where: str) -> None:
+def _check_code(code: CodeType, names: Mapping[str, Any], where: str) -> None:
     for constant in code.co_consts:
         if isinstance(constant, CodeType):
             _check_code(constant, names, where)

@@ -17,6 +17,7 @@ from types import CodeType, FrameType, FunctionType, ModuleType
 from typing import Any, cast
 
 from ..app import App
+from ..app_modules.opaque_objects import is_opaque
 from ..errors import StrictViolation
 from ..schema.routes import Route
 from .written_times import times_written_in
@@ -282,6 +283,8 @@ def _functions_by_name(modules: list[dict[str, Any]]) -> dict[str, list[Function
 
     while waiting:
         name, value = waiting.pop()
+        if is_opaque(value):
+            continue
         if isinstance(value, ModuleType):
             enter(vars(value))
         elif isinstance(value, type):
@@ -322,6 +325,8 @@ def callers_named_by(route: Route) -> list[str]:
 
 def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -> Iterator[Any]:
     parts: list[Any] = []
+    if is_opaque(value):
+        return
     if isinstance(value, FunctionType) and value.__globals__ is names:
         parts = [value.__code__]
     elif isinstance(value, CodeType) and value not in seen:

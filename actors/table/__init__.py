@@ -88,7 +88,10 @@ class Table(_native.Table, Generic[K, V], MutableMapping[K, V]):  # noqa: PYI059
         def __class_getitem__(cls, parameters):
             # msgspec describes a class that it does not know without its parameters, but with a note.
             note = msgspec.Meta(extra={"table": dict[parameters]})
-            return Annotated[super().__class_getitem__(parameters), note]
+            alias = super().__class_getitem__(parameters)
+            # Libraries such as pandera take the origin of every alias that is called for a class.
+            alias.__bases__ = cls.__bases__
+            return Annotated[alias, note]
 
     def __init__(self, items: Mapping[K, V] | Iterable[tuple[K, V]] = (), /) -> None:
         if items:

@@ -99,7 +99,7 @@ def load_app(
             use_settings(used)
         return app
     _check_not_shadowed(module_name, module, directory)
-    apps = [known for known, value in vars(module).items() if isinstance(value, App)]
+    apps = [known for known, value in vars(module).items() if issubclass(type(value), App)]
     remedy = (
         f"write {module_name}:{(difflib.get_close_matches(attribute, apps, 1) or apps)[0]}"
         if apps

@@ -8,6 +8,7 @@ from types import FunctionType
 from ... import _native
 from ...app_modules.class_scope import signature_of
 from ...app_modules.lazy_imports import names_in
+from ...app_modules.opaque_objects import globals_of, members_of
 from ...codec.records import is_frozen
 from ...plain.mentions import reached_from
 from ..notices.refusals import refuse_new_code
@@ -36,7 +37,7 @@ def looks_up(function: FunctionType) -> bool:
     for each in reached_from([function]):
         if isinstance(each, FunctionType) and not LOOKUPS.isdisjoint(names_in(each.__code__)):
             for owner, name in DOTTED.findall(source_of(each)):
-                if name in LOOKUPS and _is_actor(each.__globals__.get(owner)):
+                if name in LOOKUPS and _is_actor(globals_of(each).get(owner)):
                     return True
     return False
 
@@ -48,7 +49,7 @@ def _is_actor(cls: object) -> bool:
 def _takes_actor(function: FunctionType) -> bool:
     hints = (each.annotation for each in signature_of(function).parameters.values())
     return any(
-        _is_actor(function.__globals__.get(hint) if isinstance(hint, str) else hint)
+        _is_actor(globals_of(function).get(hint) if isinstance(hint, str) else hint)
         for hint in hints
     )
 
@@ -58,7 +59,7 @@ def _is_method_of_state(cached: object, app: DefinedApp) -> bool:
     for cls in app.shapes.classes:
         if is_frozen(cls) and cls.__eq__ is not object.__eq__:
             continue
-        members = (member for base in cls.__mro__ for member in vars(base).values())
+        members = (member for base in cls.__mro__ for member in members_of(base).values())
         if any(cached is (each.fget if isinstance(each, property) else each) for each in members):
             return True
     return False

@@ -5,13 +5,14 @@ Only what the code itself spells out counts. A stored name may be any word, and 
 
 import ast
 from collections.abc import Iterator
-from inspect import getattr_static, unwrap
+from inspect import unwrap
 from types import FunctionType, ModuleType
 from typing import Any
 
 from ...access import ANYONE, OWNER, USERS, class_guard
 from ...access.function_source import Definition, body_of, variables_of
 from ...access.private_events import audience_method, event_guard
+from ...app_modules.opaque_objects import member_of
 from ...plain.mentions import DEAD_ENDS
 from ...plain.methods import function_of
 from ..notices.refusals import refuse_new_code
@@ -71,7 +72,7 @@ class _Returned:
         """Most guards name only fields and users. This saves parsing their modules."""
         code, variables = function.__code__, variables_of(function)
         names = (*code.co_names, *code.co_varnames, *code.co_cellvars, *code.co_freevars)
-        members = (getattr_static(self._actor, name, None) for name in code.co_names)
+        members = (member_of(self._actor, name) for name in code.co_names)
         values = (*code.co_consts, *map(variables.get, names), *members)
         return any(type(value) not in DEAD_ENDS or _keywords_in(value) for value in values)
 
@@ -110,7 +111,7 @@ class _Returned:
             case ast.Attribute(value=owner, attr=name):
                 found = self._value_of(owner, function)
                 is_namespace = isinstance(found, type | ModuleType)
-                return getattr_static(found, name, None) if is_namespace else None
+                return member_of(found, name) if is_namespace else None
             case _:
                 return None
 

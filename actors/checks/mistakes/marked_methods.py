@@ -16,6 +16,7 @@ from typing import Any
 from ... import _native
 from ...access.function_source import definition_of, variables_of
 from ...actor import Declaration, Mark, Method
+from ...app_modules.opaque_objects import members_of
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
 
@@ -29,7 +30,7 @@ WRAPPERS_MAX = 8
 def check_marked_methods(cls: type, declared: Declaration) -> None:
     """Check an actor class of either style, or the class that hosts an App's functions."""
     for base in cls.__mro__:
-        for name, value in vars(base).items():
+        for name, value in members_of(base).items():
             if not name.startswith("__"):
                 _check_mark_is_visible(cls, name, value, declared)
     for method in declared.methods:

@@ -7,7 +7,7 @@ its source, so an `emit` that the source does not show is not refused.
 
 import ast
 from collections.abc import Iterator
-from inspect import getattr_static, unwrap
+from inspect import unwrap
 from types import FunctionType
 from typing import Any
 
@@ -17,6 +17,7 @@ from ... import _native
 from ...access import Admits, admits_all_of
 from ...access.function_source import body_of, variables_of
 from ...access.private_events import event_guard
+from ...app_modules.opaque_objects import member_of
 from ...errors import Rejected
 from ...fields.constraints import all_members
 from ...fields.constructors import class_of
@@ -164,7 +165,7 @@ def _callee(call: ast.Call, function: FunctionType) -> Any:
     first, *rest = ast.unparse(call.func).split(".")
     value = variables_of(function).get(first)
     for name in rest:
-        value = getattr_static(value, name, None)
+        value = member_of(value, name)
     return value if isinstance(value, type) else None
 
 
@@ -207,7 +208,7 @@ def _own_members(function: FunctionType, cls: type, *, is_handler: bool) -> Iter
     for node in _nodes_in(function):
         match node:
             case ast.Attribute(ast.Name(variable), name) if variable in parameters:
-                yield getattr_static(cls, name, None)
+                yield member_of(cls, name)
             case ast.Attribute(ast.Call(ast.Name("super")), name):
                 yield from (vars(base).get(name) for base in cls.__mro__[1:])
             case _:

@@ -10,6 +10,7 @@ from typing import Any
 
 from msgspec import inspect
 
+from ...app_modules.opaque_objects import members_of
 from ...codec.records import is_pydantic_field
 from ...fields.constraints import all_members
 from ...fields.constructors import class_of, field_hints, is_pydantic
@@ -56,7 +57,7 @@ def ignored_features(info: inspect.Type, role: Role) -> Iterator[Finding]:
 def stray_decorators(cls: type) -> Iterator[Finding]:
     """The methods that have pydantic's decorators, in a class that is not pydantic's."""
     for base in () if is_pydantic(cls) else cls.__mro__[:-1]:
-        for name, value in vars(base).items():
+        for name, value in members_of(base).items():
             if type(value).__name__ == "PydanticDescriptorProxy":
                 feature = f"the pydantic validator or serializer {name}"
                 yield f"{cls.__qualname__}: leftfold does not apply {feature}", DECORATOR_REMEDY

@@ -14,6 +14,7 @@ from typing import Any, cast
 from ... import _native
 from ...access.function_source import Definition, nodes_in, variables_of
 from ...app_modules.lazy_imports import names_in
+from ...app_modules.opaque_objects import inspectable
 from ...determinism.handler_code import LOGGED, refused
 from ...plain.mentions import values_named_by
 from ...plain.methods import function_of
@@ -79,10 +80,9 @@ class _Reach:
     def _add_members(self, owner: object) -> None:
         holder = None if isinstance(owner, type) else owner
         for name, member in getmembers_static(owner):
-            if (name in self.names or name in CONSTRUCTORS) and not isinstance(
-                member, _native.Method
-            ):  # No other handlers.
-                self._add(member, holder)
+            is_handler = type(member) is _native.Method
+            if (name in self.names or name in CONSTRUCTORS) and not is_handler:
+                self._add(inspectable(member), holder)
 
     def variables(self) -> Iterator[tuple[str, object]]:
         """The globals that the functions name, and the attributes of those that are the app's."""

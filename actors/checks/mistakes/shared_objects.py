@@ -47,7 +47,7 @@ def hidden_changes(
 def _attribute_kept_by(cls: type, name: str, code: AppCode) -> str | None:
     """An attribute that this method changes, and that it or another one which the app calls reads."""
     members = getmembers_static(cls)
-    methods = {key: value for key, value in members if isinstance(value, FunctionType)}
+    methods = {key: value for key, value in members if type(value) is FunctionType}
     if name not in methods or (definition := syntax_of(methods[name])) is None:
         return None
     references = References(methods[name], definition, code, owner=cls)

@@ -10,7 +10,6 @@ import dataclasses
 from collections.abc import Iterator
 from enum import Enum
 from functools import partial
-from inspect import getattr_static
 from types import FunctionType, ModuleType
 from typing import Any
 
@@ -19,6 +18,7 @@ import attrs
 from ... import _native
 from ...access.function_source import Definition, nodes_in
 from ...app_modules.lazy_imports import names_in
+from ...app_modules.opaque_objects import globals_of, member_of, members_of
 from ...codec.records import field_names, is_record
 from ...plain.mentions import values_named_by
 from ..notices.app_warnings import Place
@@ -42,7 +42,7 @@ def refuse_shared_state(app: DefinedApp, code: AppCode) -> None:
         name
         for cls in filter(is_record, code.classes)
         for base in filter(code.is_own, cls.__mro__)
-        for name, value in vars(base).items()
+        for name, value in members_of(base).items()
         if not name.startswith("__") and is_mutable(value, code)
     }
     suspects = _with_callers(constants | {*_sharing_helpers(code)}, code)
@@ -58,7 +58,7 @@ def _sharing_helpers(code: AppCode) -> Iterator[str]:
         if function in code.handlers:
             continue
         defaults = (*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values())
-        named = map(function.__globals__.get, function.__code__.co_names)
+        named = map(globals_of(function).get, function.__code__.co_names)
         if any(is_mutable(value, code) for value in (*defaults, *named)):
             yield function.__name__
 
@@ -101,17 +101,17 @@ def _may_share(function: FunctionType, suspects: set[str], code: AppCode) -> boo
     names = {*names_in(function.__code__)}
     if function.__closure__ or names & suspects or names & {"type", "__class__"}:
         return True
-    values = [function.__globals__[name] for name in names & function.__globals__.keys()]
+    values = [globals_of(function)[name] for name in names & function.__globals__.keys()]
     if any(is_mutable(value, code) for value in values):
         return True
     if "cls" not in function.__code__.co_varnames and not any(_has_data(v, code) for v in values):
         return False
     for outer, name in DOTTED.findall(source_of(function)):
-        owner = function.__globals__.get(outer)
+        owner = globals_of(function).get(outer)
         if outer == "cls":
             return True
         if _has_data(owner, code):
-            member = getattr_static(owner, name, None)
+            member = member_of(owner, name)
             if not (callable(member) or isinstance(member, classmethod | Enum)):
                 return True
     return False

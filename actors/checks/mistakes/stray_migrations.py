@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from types import ModuleType
 from typing import Any
 
+from ...app_modules.opaque_objects import members_of
 from ...plain.contents import is_migration
 from ...plain.mentions import is_library, packages_of
 
@@ -55,6 +56,6 @@ def _modules_near(namespace: Namespace, definitions: list[Any]) -> Iterator[Name
 
 def _has_other_actors(module: ModuleType, definitions: list[Any]) -> bool:
     """Such a module may belong to another app, whose App was not imported."""
-    classes = [value for value in vars(module).values() if issubclass(type(value), type)]
+    classes = [value for value in members_of(module).values() if issubclass(type(value), type)]
     actors = [cls for cls in classes if "__actor__" in vars(cls)]
     return bool(actors) and not any(cls in definitions for cls in actors)

@@ -9,12 +9,14 @@ import warnings
 from collections.abc import Iterator
 from contextlib import suppress
 from functools import cached_property
+from itertools import filterfalse
 from types import FunctionType
 from weakref import WeakKeyDictionary
 
 from ...access.function_source import Definition, definition_of, nodes_in
 from ...app_modules.class_scope import own_annotations
 from ...app_modules.lazy_imports import names_in
+from ...app_modules.opaque_objects import is_opaque, members_of
 from ...codec.records import HOOKS, field_names, is_record
 from ...fields.constructors import is_handwritten
 from ...plain.mentions import is_library, packages_of, reached_from, values_named_by
@@ -43,7 +45,7 @@ class AppCode:
         self.decoded = [*app.shapes.classes, *messages, *parts]
         """The classes whose instances leftfold itself creates."""
         self._own_modules: dict[object, bool] = {}
-        self.reached = reached_from(filter(self.is_own, roots))
+        self.reached = [*filterfalse(is_opaque, reached_from(filter(self.is_own, roots)))]
         """Also what is neither a function nor a class, such as a cache around a function."""
         functions = (each for each in self.reached if isinstance(each, FunctionType))
         self.functions = [each for each in functions if self._is_written(each)]
@@ -54,6 +56,8 @@ class AppCode:
 
     def is_own(self, thing: object) -> bool:
         """Whether a class, a function or a module is the app's."""
+        if is_opaque(thing):
+            return False
         module = thing if inspect.ismodule(thing) else getattr(thing, "__module__", None)
         if module not in self._own_modules:
             self._own_modules[module] = not is_library(thing, self._packages)
@@ -69,7 +73,7 @@ class AppCode:
         """The class of each method, by its function."""
         owners: dict[object, type] = {}
         for cls in reversed(self.classes):
-            for name, member in vars(cls).items():
+            for name, member in members_of(cls).items():
                 function = member.fget if isinstance(member, property) else function_of(member)
                 if name in HOOKS:
                     function = getattr(function, "__func__", function)  # See `divert_hooks`.

@@ -14,6 +14,7 @@ from types import FunctionType, MemberDescriptorType, ModuleType
 from typing import Any, NamedTuple, cast
 
 from ...access.function_source import Definition, nodes_in, variables_of
+from ...app_modules.opaque_objects import is_opaque, member_of
 from ...codec.records import field_names, is_frozen, is_record
 from ...plain.methods import function_of
 from ...table import Table
@@ -68,7 +69,7 @@ class References:
         self._variables = variables_of(function)
         self._owner = owner or code.owners.get(function)
         self._receiver = "".join(function.__code__.co_varnames[: function.__code__.co_argcount][:1])
-        member = self._owner and getattr_static(self._owner, function.__name__, None)
+        member = self._owner and member_of(self._owner, function.__name__)
         self._is_class_method = isinstance(member, classmethod)
         self._definition = definition
         self._bindings = bindings = Bindings(definition)
@@ -113,7 +114,7 @@ class References:
             case ast.Name(id=name) if name not in self._locals:
                 value = self._variables.get(name)
             case ast.Attribute(value=inner, attr=name) if outer := self.namespace(inner):
-                value = getattr_static(outer, name, None)
+                value = member_of(outer, name)
             case _:
                 return None
         is_namespace = issubclass(type(value), type | ModuleType)
@@ -125,9 +126,9 @@ class References:
             case ast.Name(id=name) if name not in self._locals:
                 return self._variables.get(name)
             case ast.Attribute(value=inner, attr=name) if self.is_self(inner):
-                return function_of(getattr_static(self._owner, name, None))
+                return function_of(member_of(self._owner, name))
             case ast.Attribute(value=inner, attr=name) if owner := self.namespace(inner):
-                return getattr_static(owner, name, None)
+                return member_of(owner, name)
             case _:
                 return None
 
@@ -163,7 +164,7 @@ class References:
             case ast.Name(id=name):
                 return self._if_mutable(name, self._variables.get(name))
             case ast.Attribute(value=inner, attr=name) if owner := self.namespace(inner):
-                return self._if_mutable(name, getattr_static(owner, name, None))
+                return self._if_mutable(name, member_of(owner, name))
             case ast.Attribute(value=inner, attr=name) if self._is_own_self(inner):
                 return self._constant_of_self(name)
             case ast.Attribute(value=inner, attr=name) if whole := self.shared(inner):
@@ -190,7 +191,7 @@ class References:
                 return None
 
     def _attribute_of(self, whole: Shared, name: str) -> Shared | None:
-        value = getattr_static(whole.value, name, UNKNOWN)
+        value = member_of(whole.value, name, UNKNOWN)
         if type(value) is MemberDescriptorType:
             value = getattr(whole.value, name, UNKNOWN)
         if value is UNKNOWN:
@@ -348,7 +349,7 @@ class References:
         owner: Any = self._owner
         if not is_record(owner) or name in field_names(owner):
             return None
-        return self._if_mutable(name, getattr_static(owner, name, None))
+        return self._if_mutable(name, member_of(owner, name))
 
     def _constant_of_record(self, name: str) -> Shared | None:
         """As `notes = []` in a dataclass, if no object has an attribute of its own with that name."""
@@ -428,6 +429,8 @@ def sole_result(definition: Definition) -> ast.expr | None:
 
 def is_mutable(value: Any, code: AppCode) -> bool:
     """Whether it is a container, a generator of any kind, or an object of the app. Loggers are none of these."""
+    if is_opaque(value):
+        return False
     cls: Any = type(cast(object, value))
     if tuple in cls.__mro__:
         return any(is_mutable(item, code) for item in value)

@@ -20,6 +20,7 @@ from attrs import Factory, define
 
 from ...app import App
 from ...app_modules.lazy_imports import names_in
+from ...app_modules.opaque_objects import globals_of, is_opaque
 from ...codec.records import field_names, is_record
 from ...table import Table
 from ..mistakes.shared_objects import KEEP_IN_FIELD
@@ -65,7 +66,7 @@ class HiddenState:
         for function in self._functions:
             names, where = dict.fromkeys(names_in(function.__code__)), function.__qualname__
             spaces = [function.__globals__]
-            modules = (function.__globals__.get(name) for name in names)
+            modules = (globals_of(function).get(name) for name in names)
             spaces += (vars(each) for each in modules if self._is_own_module(each))
             for space, name in itertools.product(spaces, names):
                 is_shared = (
@@ -101,6 +102,8 @@ class HiddenState:
     def _fingerprint(self, value: Any, depth: int) -> object:
         """A list, if the value is mutable. Objects of libraries, such as loggers, are ignored."""
         cls = cast(type[Any], type(value))
+        if is_opaque(value):
+            return id(value)
         if cls is itertools.count or cls is bytearray:
             return [repr(value)[:100]]
         if issubclass(cls, dict | Table):
@@ -178,6 +181,8 @@ def _codes(code: CodeType) -> Iterator[CodeType]:
 
 
 def _is_data(value: object) -> bool:
+    if is_opaque(value):
+        return False
     is_code = callable(value) or hasattr(type(value), "__get__")
     return not is_code and not isinstance(value, ModuleType)
 

@@ -24,6 +24,7 @@ from typing import Any, NamedTuple, cast
 
 from attrs import frozen
 
+from ...app_modules.opaque_objects import inspectable
 from .code_reading import (
     EXCHANGING_METHODS,
     ITEM_STORES,
@@ -80,7 +81,8 @@ def caches_of(upcasters: list[Any]) -> list[tuple[str, Cache]]:
         found += _cached_attributes(function)
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
         found += ((f"a default of {function.__name__}", value) for value in defaults)
-    return [(name, cast(Cache, each)) for name, each in found if isinstance(each, Variable | dict)]
+    known = ((name, inspectable(each)) for name, each in found)
+    return [(name, cast(Cache, each)) for name, each in known if isinstance(each, Variable | dict)]
 
 
 def _variables_of(function: FunctionType, names: set[str]) -> Iterator[tuple[str, Variable]]:

@@ -1,0 +1,95 @@
+"""Keeps whatever inspects an app's code away from objects that do not bear inspection.
+
+Code may name anything, such as a proxy that raises outside of a web request, or settings that fail
+until they are configured. For those, even `isinstance` and `hasattr` raise. Such an object is *opaque*:
+it leads to no message, and no check judges it.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+from inspect import getattr_static
+from types import FunctionType, ModuleType, NoneType
+from typing import Any, cast
+
+OPAQUE = object()
+"""Stands for each opaque object."""
+ORDINARY = frozenset[type]({str, int, float, bool, NoneType, FunctionType, dict, list, tuple})
+CONTAINERS = (dict, list, tuple, set, frozenset)
+EXPECTED_OF: dict[type, tuple[str, ...]] = {
+    FunctionType: ("__code__", "__globals__"),
+    ModuleType: ("__name__", "__dict__"),
+    type: ("__mro__", "__bases__"),
+}
+"""What the readers of code take from an instance of these."""
+
+
+def is_opaque(value: object) -> bool:
+    """Whether the usual questions about an object or its class raise, or get absurd answers."""
+    cls = type(value)
+    if type(cls) is type and cls in ORDINARY:
+        return False
+    try:
+        return not (_bears_inspection(cls) and _bears_inspection(value))
+    except Exception:  # noqa: BLE001 (a proxy may raise anything)
+        return True
+
+
+def _bears_inspection(subject: Any) -> bool:
+    cls = type(cast(object, subject))
+    if issubclass(cls, type):
+        hash(subject)
+    if issubclass(cls, ModuleType):
+        return True  # Asking a lazy module for a name may import one.
+    if issubclass(cls, CONTAINERS):
+        len(subject)
+        iter(subject)
+    return (
+        all(hasattr(subject, name) for name in _expected_of_proxy(subject))
+        and not hasattr(subject, "__nobody_has_this__")
+        and isinstance(getattr(subject, "__module__", None), str | None)
+    )
+
+
+def _expected_of_proxy(subject: object) -> Iterable[str]:
+    """The names that an object needs, if `isinstance` takes it for another class than it has."""
+    if (cls := subject.__class__) is type(subject):
+        return ()
+    return EXPECTED_OF.get(cls) or (name for name in vars(cls) if not name.startswith("_"))
+
+
+def inspectable(value: object) -> Any:
+    """The value, or OPAQUE in its place."""
+    return OPAQUE if is_opaque(value) else value
+
+
+def member_of(owner: object, name: str, default: object = None) -> Any:
+    """An attribute as it is stored, or OPAQUE in its place. No descriptor runs."""
+    return inspectable(getattr_static(owner, name, default))
+
+
+class Namespace(Mapping[str, Any]):
+    """A view of a module's or a class's names, with OPAQUE in the place of each such value."""
+
+    def __init__(self, names: Mapping[str, object]) -> None:
+        self._names = names
+
+    def __getitem__(self, name: str) -> Any:
+        return inspectable(self._names[name])
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._names
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._names)
+
+    def __len__(self) -> int:
+        return len(self._names)
+
+
+def globals_of(function: FunctionType) -> Namespace:
+    """Those of its module."""
+    return Namespace(function.__globals__)
+
+
+def members_of(owner: object) -> Namespace:
+    """Like `vars`."""
+    return Namespace(vars(owner))
