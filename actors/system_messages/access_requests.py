@@ -19,8 +19,8 @@ from .system_requests import system_message
 class AccessRules:
     """The rules of one build, as far as they do not depend on the state.
 
-    A web server of 0.8.0 judges every event by `events`, even one with its own guard. So that field
-    and `exposed` are narrower than what the build declares, and `as_declared` undoes this.
+    A leader of 0.11.0 sends narrower `events` and `exposed` than the build declares, and the rest in
+    the last two fields. `as_declared` undoes this.
     """
 
     calls: dict[int, Admits]
@@ -46,7 +46,7 @@ class AccessRules:
     """The rules of those actor types. For them, `events` has the narrowest rule of any event."""
 
     def as_declared(self) -> Self:
-        """The rules for a web server that knows the guards of events."""
+        """The rules as a leader of this release sends them."""
         return evolve(
             self,
             events=self.events | self.class_guards,

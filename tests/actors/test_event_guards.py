@@ -1,7 +1,7 @@
 """`@event(allow=...)` is the class's mechanism with another rule."""
 
-import msgspec
 import pytest
+from attrs import evolve
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import DefinitionError, Folded, Rejected
@@ -163,32 +163,18 @@ def test_a_rule_that_cannot_work_is_refused(exams):
         exams('"teachers"')
 
 
-def test_a_web_server_of_an_earlier_release_is_not_told_to_serve_it(exams):
-    module = exams()
+def test_the_narrowed_rules_of_the_previous_release_are_read_as_declared(exams):
+    declared = access_rules(exams('"owner"', 'allow="users"').app)
+    (actor,) = declared.event_guards
+    narrowed = evolve(
+        declared,
+        events=declared.events | {actor: Admits.OWNER},
+        exposed=[],
+        exposed_with_guards=tuple(declared.exposed),
+        class_guards={actor: Admits.USERS},
+    )
 
-    sent = msgspec.to_builtins(access_rules(module.app))
-
-    assert sent["exposed"] == [module.app.id_of(module.Announced)]
-
-
-@pytest.mark.parametrize(
-    ("rule", "options", "told"),
-    [
-        ('"users"', "", "users"),
-        ('"users"', 'allow="owner"', "owner"),
-        ('"owner"', 'allow="anyone"', "owner"),
-        (TEACHERS, 'allow="owner"', "listed"),
-        ('"anyone"', MEMBERS, "listed"),
-    ],
-)
-def test_a_web_server_of_an_earlier_release_is_told_the_narrowest_rule(exams, rule, options, told):
-    module = exams(rule, options)
-    actor = module.app.actor_type(module.Account)
-
-    rules = access_rules(module.app)
-
-    assert rules.events[actor.id].value == told
-    assert rules.as_declared().events[actor.id] is actor.audience.admits
+    assert narrowed != declared and narrowed.as_declared() == declared.as_declared() == declared
 
 
 def test_a_web_server_that_names_no_event_is_told_to_upgrade(exams):

@@ -60,9 +60,9 @@ def print_check(result: UpgradeCheck) -> None:
         _print_conversion(console, report)
         _print_trial(console, report)
         _print_replay(console, result.replay)
+        _print_comparison(console, result, report)
         for failure in result.conversion.queries.failures:
             console.print(f"warning: {failure}")
-        _print_comparison(console, result, report)
         for part in result.not_tried:
             console.print(f"Not tried: {part}.")
         if not result.is_safe:

@@ -18,6 +18,7 @@ from ....actors.codec.json_values import STATE, to_plain
 from ....actors.machine.execution import Executor
 from ....actors.machine.machine import Machine
 from ....actors.protocol.plain_text import one_line
+from ....actors.protocol.rejection import reason_in
 from ....actors.protocol.slot_layout import Status
 from ....actors.schema.routes import Route, encode_body
 from ....runtime.logic.invariant_check import TEXT_MAX
@@ -135,4 +136,6 @@ def _run(executor: Executor, route: Route, keys: list[bytes]) -> Iterator[tuple[
         if status == Status.OK:
             yield key, ""
         elif status == Status.FAILED:
-            yield key, one_line(answer.decode(errors="replace"))[:TEXT_MAX]
+            yield key, one_line(reason_in(answer))[:TEXT_MAX]
+        elif status == Status.REJECTED:
+            yield key, one_line(f"Rejected: {reason_in(answer)}")[:TEXT_MAX]

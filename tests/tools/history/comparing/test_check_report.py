@@ -72,13 +72,15 @@ def check(release, tmp_path):
 
 @pytest.mark.campaign
 def test_queries_that_begin_to_fail_are_named_and_so_are_the_untried(check):
-    source = SOURCE.replace("(self.cents + 1)", "self.cents").replace("Account.count()", "{}[1]")
+    source = SOURCE.replace("(self.cents + 1)", "self.cents").replace(
+        "return Account.count()", "raise Rejected('no')"
+    )
     done = check(source, "--json")
 
     report = json.loads(done.stdout)
     assert (done.returncode, report["different_answers"]) == (1, 0)
     of_function, of_method = sorted(report["failing_queries"], key=lambda text: "share" in text)
-    assert "count would begin to fail: " in of_function and "KeyError" in of_function
+    assert of_function.endswith("count would begin to fail: Rejected: no")
     assert "for 1 of 20 sampled actors, such as '29'" in of_method and "ZeroDiv" in of_method
     (untried,) = report["not_tried"]
     names = untried.partition(": ")[2].split(", ")
