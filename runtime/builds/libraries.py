@@ -11,7 +11,7 @@ from collections.abc import Collection, Mapping
 from contextlib import suppress
 from pathlib import Path
 from zlib import crc32
-lazy from zoneinfo import TZPATH
+lazy import zoneinfo
 
 from .code_hash import INSTALLED, OWN
 
@@ -61,7 +61,7 @@ def _python() -> str:
 
 def _zone_files() -> str:
     """The release that `ZoneInfo` reads: the system's, or without one the package tzdata."""
-    for folder in TZPATH:
+    for folder in zoneinfo.TZPATH:
         with suppress(OSError), Path(folder, "tzdata.zi").open(errors="replace") as file:
             if release := re.fullmatch(r"# version (\d\S*)\s*", file.readline()):
                 return release[1]
