@@ -9,6 +9,9 @@ from pathlib import Path
 
 import attrs
 import pytest
+from harnesses.gateway_thread import Echo
+from harnesses.socketless_connections import HELLO, ping
+from harnesses.stepped_gateway import SteppedGateway
 from services.certificates import Authority
 
 from leftfold.runtime.gateway.tls import TlsEngine, TlsFiles, connect_in_memory
@@ -136,3 +139,31 @@ def test_a_server_refuses_cbc_ciphers_only_on_request(needs_aead: bool, tmp_path
 
     assert all(cipher["aead"] for cipher in ciphers) == needs_aead
     assert any(cipher["protocol"] == "TLSv1.2" for cipher in ciphers)
+
+
+def test_a_gateway_gives_new_clients_the_renewed_certificate_and_keeps_the_others(
+    tmp_path: Path,
+) -> None:
+    authority, now = Authority(tmp_path, "ca"), datetime.now(UTC)
+    files = authority.issue("old", "127.0.0.1", end=days_after(now, 3))
+    certificates, echo = Certificates(files, print), Echo()
+
+    def connect():
+        client = gateway.connect(HELLO)
+        client.engine = TlsEngine(certificates.peers.dial, accepted=False, host="127.0.0.1")
+        gateway.settle(echo, client)
+        return client
+
+    with SteppedGateway(has_tls=True) as gateway:
+        gateway.gateway.tls = certificates.clients
+        early = connect()
+        install(authority.issue("new", "127.0.0.1", end=days_after(now, 20)), files)
+        gateway.gateway.certificates = certificates
+        gateway.turn()
+
+        late = connect()
+        early.unsent = ping(7)
+        gateway.settle(echo, early)
+
+        assert late.engine.end_s() - early.engine.end_s() == 17 * DAY_S
+        assert early.received.endswith(ping(7, 24))
