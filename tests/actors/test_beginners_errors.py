@@ -37,7 +37,7 @@ class Wallet(Actor[str]):
 
     @command
     def misspell(self) -> None:
-        self.cent = 1
+        setattr(self, "cent", 1)  # noqa: B010 (the App would refuse an assignment)
 
     @command
     def ask_the_time(self, name: str) -> None:
@@ -55,7 +55,7 @@ class Wallet(Actor[str]):
 
 class Cart(Actor[str]):
     def __init__(self):
-        self.lines = []
+        setattr(self, "lines", [])  # noqa: B010
 
     @command
     def open(self) -> None: ...

@@ -18,6 +18,7 @@ stored_values.py      defaults that storing would change, and `is` with a stored
 open_access.py        what pages would get although no guard has offered it
 keyword_guards.py     guard functions that return a keyword, such as "owner"
 context_uses.py       assignments of the context's times, and hooks that would send something twice
+doomed_lines.py       an attribute that is no field, and a method in place of its message
 marked_methods.py     methods and decorators that would not get the calls that their author expects
 result_methods.py     @on_result methods that would mistake or miss an outcome
 stray_migrations.py   migrations that no App has picked up
@@ -29,6 +30,7 @@ from .caches import refuse_cached_state
 from .constants import refuse_assigned_constants
 from .context_uses import refuse_context_misuse
 from .declarations import refuse_idle_declarations
+from .doomed_lines import refuse_doomed_lines
 from .import_values import refuse_import_values
 from .inheritance import refuse_misleading_inheritance
 from .keyword_guards import refuse_keyword_guards
@@ -56,3 +58,4 @@ def refuse_mistakes(app: DefinedApp) -> None:
     refuse_open_access(app, code)
     refuse_keyword_guards(app)
     refuse_context_misuse(app, code)
+    refuse_doomed_lines(app, code)

@@ -96,6 +96,11 @@ class References:
         """Whether this is the object whose method the function is."""
         return self._is_receiver(node) and not self._is_class_method
 
+    @property
+    def keeps_receiver(self) -> bool:
+        """Whether the name of the first parameter stands for nothing else, even in an inner function."""
+        return self._receiver in self._bindings.parameters
+
     def _is_receiver(self, node: ast.expr) -> bool:
         return self._owner is not None and isinstance(node, ast.Name) and node.id == self._receiver
 

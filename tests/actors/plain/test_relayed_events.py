@@ -70,3 +70,35 @@ def test_without_an_annotation_it_does_not_reach_pages(release):
 def test_an_older_build_keeps_its_events(release):
     with code_of_a_log(EVENTS_RELAYED - 1):
         assert complete_declaration(made(release, ": Charged").Account).emits == ()
+
+
+FOREIGN = """
+@event(web=True, needs_key=True)
+class Ended: ...
+
+class Account(Actor[str]{guard}):
+    @command(allow="owner")
+    def open(self) -> None: ...
+
+class Position(Actor[str], allow="owner"):
+    @command
+    def roll(self) -> None:
+        account = Account.at(self.key)
+        {emitter}.context.emit(Ended())
+"""
+
+
+def foreign(release, emitter, guard=", allow='owner'"):
+    return release(FOREIGN.format(emitter=emitter, guard=guard), "Account, Position")
+
+
+@pytest.mark.parametrize("emitter", ["account", "Account.at(self.key)"])
+def test_an_actor_emits_through_the_context_of_another(release, emitter):
+    module = foreign(release, emitter)
+    assert emitted(module) == [(module.Account, module.Ended())]
+    with pytest.raises(DefinitionError, match="Give it or Account `allow=`"):
+        foreign(release, emitter, guard="")
+
+
+def test_an_actor_that_is_only_named_gets_no_event(release):
+    assert complete_declaration(foreign(release, "self", guard="").Account).emits == ()

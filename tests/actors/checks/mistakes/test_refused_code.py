@@ -80,6 +80,15 @@ UNIQUE = "email: str | None = index(None, unique=True)"
 SEEN, PREFS = "SEEN = {}", "prefs: dict[str, int] = {}"
 
 REFUSED = {
+    # Lines that would always fail
+    "assigns cent, which is no field.*Write `cents`": case(handler="self.cent = 1  # here"),
+    "assigns _dirty, .*Declare it": case(
+        member="def touch(self): self._dirty = 1  # here", handler="self.touch()"
+    ),
+    r"a method, and not its message. Write `Account.due\(\)`": case(
+        member="@timer\ndef due(self) -> None: ...",
+        handler="self.context.set_timer(self.due, after_ns=1)  # here",
+    ),
     # Constants, and fields on the class
     r"Account.MAX is a constant, but the app assigns it.*field\(default": case(
         "def widen(account): account.MAX = 9", "MAX: int = 5  # here", "widen(self)"
@@ -221,6 +230,13 @@ REFUSED = {
 }
 
 ACCEPTED = {
+    "a property's setter": case(
+        member="total = property(None, lambda self, n: setattr(self, 'cents', n))",
+        handler="self.total = 1",
+    ),
+    "an inner class's self": case(
+        handler="class Box:\n    def __init__(self): self.size = 1\nBox()"
+    ),
     "constants": case(member="MAX = 5\nFEE: ClassVar[int] = 5", handler="Account.MAX + self.FEE"),
     "an assigned field in capitals": case(member="USD: int = 0", handler="self.USD += 1"),
     "a field in capitals": case(
