@@ -142,6 +142,13 @@ enum source_use { SOURCE_FAILED, SOURCE_ORIGINAL, SOURCE_SUBSTITUTED, SOURCE_ANS
 
 static int is_logged(const struct intercepted *function) { return function->answer && running.mode & LOGGED_SOURCES; }
 
+/* For `gmtime` and the like, which read the clock only if their last argument is missing or None. */
+static int is_given_time(const struct intercepted *function, PyObject *arguments)
+{
+    Py_ssize_t place = strcmp(function->original.ml_name, "strftime") == 0;
+    return Py_SIZE(arguments) > place && PyTuple_GET_ITEM(arguments, place) != Py_None;
+}
+
 static enum source_use use_of_source(const struct intercepted *function, PyObject *self)
 {
     enum drawing drawing = drawing_now();
@@ -190,10 +197,13 @@ static PyObject *divert_source(enum source_use use, struct intercepted *function
 /* METH_NOARGS, METH_O and METH_VARARGS */
 __attribute__((noinline)) static PyObject *call_simple(struct intercepted *function, PyObject *self, PyObject *argument)
 {
-    if (is_logged(function)) {
+    int is_packed = function->original.ml_flags & METH_VARARGS;
+    if (is_logged(function) && !(is_packed && is_given_time(function, argument))) {
         enum source_use use = use_of_source(function, self);
         if (use == SOURCE_ORIGINAL)
             return function->original.ml_meth(self, argument);
+        if (is_packed)
+            return divert_source(use, function, self, &PyTuple_GET_ITEM(argument, 0), Py_SIZE(argument), NULL);
         return divert_source(use, function, self, &argument, argument != NULL, NULL);
     }
     /* The methods with an argument that are intercepted for sets are list.extend, and `join`, which has no substitute. */
@@ -395,7 +405,7 @@ static PyObject *answer_from_log(PyObject *Py_UNUSED(module), PyObject *argument
     if (!PyArg_ParseTuple(arguments, "O!Op", &PyCFunction_Type, &object, &answer, &is_draw))
         return NULL;
     struct intercepted *function = find(((struct function_object *)object)->definition);
-    if (!function || function->original.ml_flags & METH_VARARGS) {
+    if (!function) {
         refuse_python("a built-in function cannot be answered");
         return NULL;
     }

@@ -39,7 +39,9 @@ from . import numpy_random
 from .advice import (
     CLOCK,
     ENVIRONMENT,
+    HOOK_REMEDY,
     OUTSIDE,
+    QUERY_REMEDY,
     RANDOMNESS,
     RANDOMNESS_BEFORE_13,
     READING,
@@ -97,6 +99,7 @@ FLOAT_FUNCTIONS = (
 
 CACHED_FUNCTIONS = frozenset({("tempfile", "_gettempdir"), ("uuid", "getnode")})
 """Functions that are also exempt, because the process caches their first result."""
+HOOKS = ("__post_init__", "__attrs_post_init__")
 IO_PACKAGES = frozenset({"tempfile", "subprocess", "urllib"})
 """These packages make different calls on first use than later, so all of them count as I/O."""
 TRIAL_MODE = CHECKED_CALLS | _native.LOGGED_SOURCES
@@ -304,6 +307,8 @@ def _check(source: Hazard, call: str) -> None:
     function = app_frames[0].f_code.co_qualname.partition(".<locals>")[0] if app_frames else "it"
     if source is RANDOMNESS and not RUNNING_ENTRY.rules.uuids_secret:
         source = RANDOMNESS_BEFORE_13
+    if source in (CLOCK, RANDOMNESS) and RUNNING_ENTRY.rules.sources_logged:
+        source = source._replace(remedy=_special_remedy(source, frames) or source.remedy)
     refusal = RefusedCall(
         f"{function} uses {source.name}, which differs on each replica and at each replay: "
         f"{source.remedy}"
@@ -313,6 +318,14 @@ def _check(source: Hazard, call: str) -> None:
         refusal.line += "; dateutil's parse asks for today's date: pass default=, or use isoparse"
     _native.fail_handler(refusal)
     raise refusal
+
+
+def _special_remedy(source: Hazard, frames: list[FrameType]) -> str:
+    """For the places in which the context is no help."""
+    if any(frame.f_code.co_name in HOOKS for frame in frames):
+        return HOOK_REMEDY
+    context: Any = _native.active_context() if _native.fails_lost_calls() else None
+    return QUERY_REMEDY if source is RANDOMNESS and context and context._mode == "query" else ""
 
 
 def _frames() -> Iterator[FrameType]:

@@ -70,6 +70,7 @@ for _module, _names, _source in _NAMES:
 LOGGED = frozenset({
     *(f"random.{name}" for name in REFUSED["random"].keys() - {"gauss", "seed"}),
     *("time.time", "time.time_ns", "time.monotonic", "time.monotonic_ns", "uuid.uuid4"),
+    *("time.localtime", "time.ctime"),
     *("datetime.now", "datetime.utcnow", "datetime.today"),
 })  # fmt: skip
 """Those that the log answers, except in a function that fills a cache (logged_sources.py)."""

@@ -13,6 +13,7 @@ requires a new rule (rules.py).
 import random
 import signal
 import sys
+import time
 import uuid
 from collections.abc import Callable
 from datetime import UTC, date, datetime, tzinfo
@@ -151,6 +152,18 @@ def _today(cls: type[date], /) -> date:
     return cls.fromordinal(_now(type(EPOCH)).toordinal())
 
 
+def _gmtime(module: object, _none: None = None, /) -> time.struct_time:
+    return time.gmtime(_native.reading_s(module))
+
+
+def _ctime(module: object, _none: None = None, /) -> str:
+    return time.asctime(_gmtime(module))
+
+
+def _strftime(module: object, format: str, /) -> str:
+    return time.strftime(format, _gmtime(module))
+
+
 def _context() -> Any:
     return _native.active_context()
 
@@ -175,6 +188,10 @@ READINGS: dict[str, Callable[..., object]] = {
     "time_ns": _native.reading_ns,
     "monotonic": _native.reading_s,
     "monotonic_ns": _native.reading_ns,
+    "gmtime": _gmtime,
+    "localtime": _gmtime,
+    "ctime": _ctime,
+    "strftime": _strftime,
     "now": _now,
     "utcnow": _now,
     "today": _today,

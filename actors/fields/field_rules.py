@@ -35,6 +35,7 @@ REMEDIES: dict[str, str] = {
     "BaseModel": "use a dataclass with Annotated constraints, or a pydantic dataclass as an argument",
     "ByteArrayType": "use bytes",
     "MemoryViewType": "use bytes",
+    "Iterator": "declare an Iterable, which arrives as a list",
     "frozendict": "use a dict",
     "FrozenDictType": "use a dict",
     "Template": "a t-string holds arbitrary objects; use a str",

@@ -1,17 +1,17 @@
-"""Lets a method's message take `*args`, and any iterable for an `Iterable`.
+"""Lets a method's message take `*args`, and any iterable for an `Iterable`; and its reply be one.
 
 The message has one field for each parameter, so `*songs: str` is `songs: tuple[str, ...]`. JSON and
 pages pass it by that name, as they do any other.
 """
 
+import re
 from collections.abc import Callable, Iterable, Iterator, MappingView
 from functools import wraps
 from inspect import Parameter, Signature
-from types import GenericAlias
-from typing import Any, cast, get_origin
+from types import GenericAlias, MappingProxyType, NoneType, UnionType
+from typing import Any, cast, get_args, get_origin
 
-LAZY = (Iterator, MappingView, range)
-"""The iterables that no encoder takes."""
+ITERABLE_TEXT = re.compile(r"([\w.]+\.)?Iterable\[.*\]( \| None)?")
 
 
 def field_hint(parameter: Parameter) -> Any:
@@ -32,7 +32,7 @@ def constructor_for(parameters: list[Parameter]) -> Callable[..., None] | None:
     def __init__(self: Any, /, *arguments: object, **named: object) -> None:
         fields = named if rest in named else signature.bind(*arguments, **named).arguments
         for name in iterables & fields.keys():
-            if isinstance(fields[name], LAZY):
+            if isinstance(fields[name], Iterable):
                 fields[name] = list(cast(Iterable[object], fields[name]))
         self.__attrs_init__(*arguments if rest in named else (), **fields)
 
@@ -52,14 +52,23 @@ def taking_fields(function: Callable[..., Any], signature: Signature) -> Callabl
     return call
 
 
+def collected(reply: Any) -> object:
+    """A list or a dict in place of an iterator or a view, which no encoder takes."""
+    cls = reply.__class__
+    if cls is MappingProxyType:
+        return dict(reply)
+    return list(reply) if issubclass(cls, Iterator | MappingView) else reply
+
+
 def _rest_of(parameters: Iterable[Parameter]) -> str:
     """The name of `*args`; empty if there is none."""
     return next((each.name for each in parameters if each.kind is Parameter.VAR_POSITIONAL), "")
 
 
 def _is_iterable(annotation: object) -> bool:
-    """The annotation may be a string."""
+    """Whether it is `Iterable[...]`, perhaps with `| None`. The annotation may be a string."""
     text = getattr(annotation, "__forward_arg__", annotation)
     if isinstance(text, str):
-        return text.partition("[")[0].rpartition(".")[2] == "Iterable"
-    return get_origin(annotation) is Iterable
+        return bool(ITERABLE_TEXT.fullmatch(text))
+    members = get_args(annotation) if get_origin(annotation) is UnionType else (annotation,)
+    return [get_origin(member) for member in members if member is not NoneType] == [Iterable]

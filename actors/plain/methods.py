@@ -48,7 +48,7 @@ from ..protocol.failure import WrongReply
 from ..schema.declared_values import without_subclasses
 from ..schema.routes import reply_types
 from ..transaction.shapes import Shapes
-from .loose_arguments import LAZY, constructor_for, field_hint, taking_fields
+from .loose_arguments import collected, constructor_for, field_hint, taking_fields
 from .pickling import make_picklable
 from .unsent import truth_of_message
 lazy from .actor_class import Actor
@@ -462,8 +462,8 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
 
 def _boxing(box: type, shape: _native.Shape) -> Callable[[object], object]:
     def checked(reply: object) -> object:
-        if isinstance(reply, LAZY) and RUNNING_ENTRY.rules.ordinary_values_taken:
-            reply = list(cast(Iterable[object], reply))
+        if RUNNING_ENTRY.rules.ordinary_values_taken:
+            reply = collected(reply)
         boxed = box(reply)
         try:
             shape.check(boxed)

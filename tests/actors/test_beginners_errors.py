@@ -92,7 +92,7 @@ def test_a_method_that_clients_do_not_have(fold, name, advice):
         (Wallet.unannotated_query(), "returned int, but its return annotation is missing"),
         (Wallet.misspell(), "Wallet has no field 'cent': did you mean 'cents'"),
         (Cart.open(), "Cart has no field 'lines': declare it in the class body"),
-        (Wallet.ask_the_time("gmtime"), "uses the clock.*use context.time_ns"),
+        (Wallet.ask_the_time("asctime"), "uses the clock.*use context.time_ns"),
     ],
 )
 def test_a_failure_is_explained_outside_of_the_log(fold, call, advice):

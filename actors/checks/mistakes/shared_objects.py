@@ -11,6 +11,7 @@ from types import FunctionType
 from typing import cast
 
 from ...access.function_source import Definition, body_of, nodes_in
+from ...codec.records import is_record
 from ..reading.app_code import AppCode, syntax_of
 from ..reading.references import References
 from ..reading.writes import fills_memo, mentions, reads, writes_in
@@ -57,7 +58,10 @@ def _attribute_kept_by(cls: type, name: str, code: AppCode) -> str | None:
             continue
         if fills_memo(write, definition) or _starts_afresh(path[0], definition):
             continue
-        if any(reads(each, path[0]) for each in used if each):
+        # A record's fields are read from outside, as a price is.
+        outside = code.functions_naming(path[0]) if is_record(cls) else ()
+        readers = (each for function, each in outside if function in code.called)
+        if any(reads(each, path[0]) for each in (*used, *readers) if each):
             return path[0]
     return None
 

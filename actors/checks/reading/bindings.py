@@ -74,7 +74,7 @@ def _inner_variables(node: ast.AST) -> dict[ast.AST, ast.expr | None]:
 def _assigned_by(node: ast.AST) -> list[Assignment]:
     match node:
         case ast.Assign(targets, value):
-            return [(each.id, value) for each in targets if isinstance(each, ast.Name)]
+            return [pair for target in targets for pair in _unpacked(target, value)]
         case ast.AnnAssign(ast.Name(name), value=value) | ast.NamedExpr(ast.Name(name), value):
             return [(name, value)] if value else []
         case ast.For(target, items):
@@ -83,11 +83,27 @@ def _assigned_by(node: ast.AST) -> list[Assignment]:
             return []
 
 
+def _unpacked(target: ast.expr, value: ast.expr) -> Iterator[Assignment]:
+    match target, value:
+        case ast.Name(name), _:
+            yield name, value
+        case ast.Tuple(targets), ast.Tuple(values) if len(targets) == len(values):
+            for pair in zip(targets, values, strict=True):
+                yield from _unpacked(*pair)
+        case ast.Tuple(targets), ast.Name():
+            for each in targets:
+                yield from _loop_variables(each, value)
+        case _:
+            pass
+
+
 def _loop_variables(target: ast.expr, items: ast.expr) -> Iterator[Assignment]:
     """Each name that takes the items of a collection, and an expression for such an item."""
     match target, items:
         case ast.Tuple([_, inner]), ast.Call(ast.Name("enumerate"), [whole, *_]):
             yield from _loop_variables(inner, whole)
+        case ast.Tuple(), ast.Call(ast.Name("sorted" | "list" | "reversed"), [whole]):
+            yield from _loop_variables(target, whole)
         case ast.Tuple(targets), ast.Call(ast.Name("zip"), collections):
             for pair in zip(targets, collections, strict=False):
                 yield from _loop_variables(*pair)

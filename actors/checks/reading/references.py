@@ -171,13 +171,17 @@ class References:
             case ast.Attribute(value=inner, attr=name) if owner := self.namespace(inner):
                 return self._if_mutable(name, member_of(owner, name))
             case ast.Attribute(value=inner, attr=name) if self._is_own_self(inner):
-                return self._constant_of_self(name)
+                return self._constant_of_self(name) or self._in_each_result(node, References.shared)
             case ast.Attribute(value=inner, attr=name) if whole := self.shared(inner):
                 return self._attribute_of(whole, name)
-            case ast.Attribute(attr=name):
-                return self._constant_of_record(name)
+            case ast.Attribute(value=inner, attr=name):
+                return self._copied_attribute(inner, name) or self._constant_of_record(name)
             case ast.Subscript(value=inner, slice=index) if not isinstance(index, ast.Slice):
-                return self._item_of(inner) or self._copied_item(inner, index)
+                return (
+                    self._named_item(inner, index)
+                    or self._item_of(inner)
+                    or self._copied_item(inner, index)
+                )
             case ast.Call(ast.Attribute(inner, "get"), [key, *_]) if self._copied_item(inner, key):
                 return self._item_of(inner) or self._copied_item(inner, key)
             case ast.Call(function, [items]) | ast.Call(function, [items, ast.Constant()]) if (
@@ -203,6 +207,18 @@ class References:
             return whole._replace(value=UNKNOWN)
         return self._if_mutable(whole.variable, value)
 
+    def _copied_attribute(self, node: ast.expr, name: str) -> Shared | None:
+        """An attribute of a shallow copy of a shared object, unless the function replaces it."""
+        targets = (write.target for write in writes_in(self._definition) if not write.is_call)
+        match self.origin(node):
+            case ast.Call(function, [inner], keywords) if name_of(function) in ("copy", "replace"):
+                is_replaced = any(each.arg in (name, None) for each in keywords)
+                is_replaced |= any(name_of(each) == name for each in targets)
+                whole = None if is_replaced else self._if_known(self.shared(inner))
+                return whole and self._if_known(self._attribute_of(whole, name))
+            case _:
+                return None
+
     def _item_of(self, node: ast.expr) -> Shared | None:
         """Where all items are objects of the app, one of them stands for the others."""
         whole = self.shared(node)
@@ -211,9 +227,15 @@ class References:
         items: list[object] = _items_of(whole.value)
         if items and all(self._code.is_own(type(item)) for item in items):
             return self._if_mutable(whole.variable, items[0])
-        is_uniform = items and all(type(item) is type(items[0]) for item in items)
+        is_uniform = items and all(_is_alike(item, items[0]) for item in items)
         is_known = is_uniform and isinstance(items[0], CONTAINERS)
         return whole._replace(value=items[0] if is_known else UNKNOWN)
+
+    def _named_item(self, node: ast.expr, key: ast.expr) -> Shared | None:
+        whole = self.shared(node)
+        is_named = isinstance(key, ast.Constant) and key is not ANY_ITEM
+        is_dict = whole is not None and whole.value.__class__ is dict
+        return self._mutable_item(whole, key) if whole and is_named and is_dict else None
 
     def _is_own_self(self, node: ast.expr) -> bool:
         """Whether it is `self`, and no caller has passed a shared object for that."""
@@ -247,6 +269,12 @@ class References:
                 return self._copied_item(inner, ANY_ITEM)
             case ast.List([ast.Starred(inner)]):
                 return self._copied_item(inner, ANY_ITEM)
+            case ast.BinOp(inner, ast.Add(), _):
+                return self._copied_item(inner, ANY_ITEM) if _is_first_or_any(key) else None
+            case ast.BinOp(inner, ast.BitOr(), ast.Dict(keys)) if all(
+                _differs(key, k) for k in keys
+            ):
+                return item_of(inner)
             case ast.Dict([None, *keys], [inner, *_]) if all(_differs(key, k) for k in keys):
                 return item_of(inner)
             case (
@@ -317,10 +345,13 @@ class References:
         return Shared(function.__name__, []) if is_new_and_mutable else None
 
     def _in_each_result(
-        self, call: ast.Call, find: Callable[[References, ast.expr], Shared | None]
+        self, call: ast.Call | ast.Attribute, find: Callable[[References, ast.expr], Shared | None]
     ) -> Shared | None:
-        """What is found in each result of one of the app's functions, apart from None."""
-        resolved = self.resolved(call) or self._method_of_shared(call)
+        """What is found in each result of one of the app's functions or properties, apart from None."""
+        if isinstance(call, ast.Call):
+            resolved = self.resolved(call) or self._method_of_shared(call)
+        else:
+            resolved = self._own_property(call.attr)
         if resolved is None or resolved.function in self._callers:
             return None
         function, definition, passed = resolved
@@ -330,6 +361,14 @@ class References:
         results = (node.value for node in nodes_in(definition) if isinstance(node, ast.Return))
         found = _common(find(inner, each) for each in results if each and not is_none(each))
         return self._if_known(found)
+
+    def _own_property(self, name: str) -> ResolvedCall | None:
+        member = getattr_static(self._owner, name, None)
+        getter = member.fget if isinstance(member, property) else None
+        if not isinstance(getter, FunctionType) or not self._code.is_own(getter):
+            return None
+        definition = syntax_of(getter)
+        return definition and ResolvedCall(getter, definition, {})
 
     def _method_of_shared(self, call: ast.Call) -> ResolvedCall | None:
         """As `CATALOG.find(name)`. Its only known argument is `self`."""
@@ -417,6 +456,16 @@ def _differs(key: ast.expr, other: ast.expr | None) -> bool:
     if key is ANY_ITEM or not (isinstance(key, ast.Constant) and isinstance(other, ast.Constant)):
         return False
     return key.value != other.value
+
+
+def _is_alike(value: Any, other: Any) -> bool:
+    """Whether two values have the same class, and so do their items."""
+    classes = [{*map(type, _items_of(each))} for each in (value, other)]
+    return value.__class__ is other.__class__ and classes[0] == classes[1]
+
+
+def _is_first_or_any(key: ast.expr) -> bool:
+    return key is ANY_ITEM or (isinstance(key, ast.Constant) and key.value == 0)
 
 
 def _items_of(value: Any) -> list[Any]:

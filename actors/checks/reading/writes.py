@@ -60,6 +60,9 @@ def writes_in(definition: Definition) -> Iterator[Write]:
                 yield from (Write(each, [], node) for each in _parts_among(targets))
             case ast.Call(func=ast.Attribute(value=target, attr=method)) if method in MUTATORS:
                 yield Write(target, node.args[-1:], node, is_statement=node in statements)
+            case ast.Call(ast.Name("setattr"), [owner, ast.Constant(str(name)), value]):
+                target = ast.copy_location(ast.Attribute(owner, name, ast.Store()), node)
+                yield Write(target, [value], ast.copy_location(ast.Expr(node), node))
             case ast.Call(func=function, args=[target, *values]) if _changes_list(function):
                 yield Write(target, values[:1], node, is_statement=node in statements)
             case _:

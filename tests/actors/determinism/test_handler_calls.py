@@ -110,10 +110,7 @@ def directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 REFUSED = {
-    "the clock.*context.(time_ns|now)": (
-        *("time.thread_time()", "now()", "time.gmtime()", "time.localtime(None)"),
-        "time.strftime('%Y')",
-    ),
+    "the clock.*context.(time_ns|now)": (*("time.thread_time()", "now()", "time.asctime()"),),
     "randomness.*context.rng": (
         *("random.gauss()", "random.Random()", "os.urandom(16)"),
         *("secrets.token_hex()", "random.SystemRandom().random()"),

@@ -167,6 +167,9 @@ READINGS = {
     "datetime.now(tz=ZoneInfo('Europe/Oslo'))": lambda now: now.astimezone(OSLO),
     "datetime.now()": lambda now: now.replace(tzinfo=None),
     "datetime.today()": lambda now: now.replace(tzinfo=None),
+    "time.gmtime()[:6], time.localtime(None)[:6]": lambda now: (now.timetuple()[:6],) * 2,
+    "time.strftime('%F %T'), time.ctime()": lambda now: (f"{now:%F %T}", now.ctime()),
+    "time.strftime('%Y', time.gmtime(0))": lambda _: "1970",
     "date.today()": lambda now: now.date(),
     "type(type('Own', (datetime,), {}).now(UTC)).__name__": lambda _: "Own",
     "[time.time() for _ in 'a'][0]": lambda now: now.timestamp(),
@@ -345,7 +348,7 @@ def test_only_a_clients_query_may_draw():
     _, a = desk("random.random()")
     a.work()
     assert a.peek() != a.peek()
-    with pytest.raises(CommandFailed, match="uses randomness"):
+    with pytest.raises(CommandFailed, match=r"uses randomness.*without a decorator"):
         a.peek_within()
 
 
@@ -374,7 +377,7 @@ def test_a_hook_gets_no_answer_since_it_runs_again():
         def offer_forever(self) -> None:
             self.offer = Offer(date.max)
 
-    with pytest.raises(CommandFailed, match=r"uses the clock.*use context\.now"):
+    with pytest.raises(CommandFailed, match=r"uses the clock.*default_factory"):
         Folded(App(actors=[Shop])).at(Shop, "a").offer_forever()
 
 

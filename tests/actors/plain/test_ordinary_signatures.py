@@ -106,7 +106,7 @@ def test_json_passes_them_as_one_array():
 
 def test_any_iterable_arrives_as_a_list(fold):
     mix = fold.at(Playlist, "mix")
-    for names in (["a", "b"], iter("ab"), {"a": 0, "b": 0}.keys()):
+    for names in (["a", "b"], iter("ab"), {"a": 0, "b": 0}):
         assert mix.pair(names, range(2)) == {"a": 0, "b": 1}
     mix.add("", "a")
     assert mix.stored() == [Song("a")]

@@ -409,7 +409,7 @@ REFUSALS = {
     "later message": ("@actor(id=1, key=str)\nclass Shop:\n    @handler\n    def put(self, command: Put, context): ...", "Put is not defined yet"),
     "t-string": ("from string.templatelib import Template\n" + FIELD.format("Template"), "Shop.held: Template is refused: .*use a str"),
     "frozendict": (FIELD.format("frozendict[str, int]"), "Shop.held: .* is refused: use a dict"),
-    "lazy clock": ("lazy from time import ctime\n" + METHOD.format("(self) -> str: return ctime()#"), "uses time.ctime"),
+    "lazy clock": ("lazy from time import process_time\n" + METHOD.format("(self) -> float: return process_time()#"), "uses time.process_time"),
     "lazy module": ("lazy import random\n" + METHOD.format("(self) -> float: return random.gauss()#"), "uses random.gauss"),
 }  # fmt: skip
 
