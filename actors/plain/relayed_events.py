@@ -74,7 +74,8 @@ def _functions_in(module: ModuleType) -> Iterator[tuple[object, FunctionType]]:
     """Each with its class, or with None."""
     for value in list(vars(module).values()):
         is_class = issubclass(type(value), type) and value.__module__ == module.__name__
-        owner, members = (value, vars(value).values()) if is_class else (None, [value])
+        owner: Any = value if is_class else None
+        members: list[Any] = [*vars(owner).values()] if is_class else [value]
         functions = (function_of(each) for each in members if type(each) in METHODS)
         yield from ((owner, function) for function in functions)
 
@@ -119,5 +120,5 @@ def _events_in(hint: Any, aliases: set[object]) -> Iterator[type]:
 
 def _unguarded_events(modules: Iterable[dict[str, Any]]) -> Iterator[type]:
     """Those that any actor can emit. A guard may need another actor's fields or key."""
-    events = (value for module in modules for value in module.values() if is_event(value))
-    return (cls for cls in events if not vars(cls).get("__web__") and not event_guard(cls))
+    events: list[type] = [each for module in modules for each in module.values() if is_event(each)]
+    return (cls for cls in events if not getattr(cls, "__web__", False) and not event_guard(cls))

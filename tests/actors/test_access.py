@@ -203,9 +203,9 @@ def test_a_function_that_needs_an_existing_actor_refuses_for_a_missing_one():
     refusal(fold.at(cls, "a", caller="ann").knock)
 
 
-def test_a_function_that_returns_a_verdict_or_reads_the_clock_admits_nobody():
-    clock = [time.time]
-    for allow, reason in ((lambda _: True, "returns the callers"), (lambda _: clock[0](), "time")):
+def test_a_function_that_returns_a_verdict_or_reads_a_stopwatch_admits_nobody():
+    clock = [time.perf_counter]
+    for allow, reason in ((lambda _: True, "returns the callers"), (lambda _: clock[0](), "clock")):
         fold, cls = door(allow)
         with pytest.warns(AppWarning, match=f"W207 .*{reason}"):
             refusal(fold.at(cls, "a", caller="ann").knock)

@@ -781,7 +781,7 @@ def test_operations(reader: Reader, tmp_path: Path, monkeypatch):
 
 @follows()
 def test_the_sample_errors(reader: Reader):
-    reader.save("# helpers.py\nimport time\n\n\ndef stamp(): return time.time()\n")
+    reader.save("# helpers.py\nimport time\n\n\ndef stamp(): return time.perf_counter()\n")
     reader.save(
         "# shop.py\n"
         "import helpers\n"
