@@ -75,7 +75,7 @@ def _functions_in(module: ModuleType) -> Iterator[tuple[object, FunctionType]]:
     for value in list(vars(module).values()):
         is_class = issubclass(type(value), type) and value.__module__ == module.__name__
         owner: Any = value if is_class else None
-        members: list[Any] = [*vars(owner).values()] if is_class else [value]
+        members: list[Any] = [*owner.__dict__.values()] if is_class else [value]
         functions = (function_of(each) for each in members if type(each) in METHODS)
         yield from ((owner, function) for function in functions)
 
