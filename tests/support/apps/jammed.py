@@ -1,4 +1,4 @@
-"""An app with every door, whose timers fall ever further behind until a file exists."""
+"""An app with every door, in which a timer from before each request stays due until a file exists."""
 
 import ctypes
 from datetime import timedelta
@@ -10,26 +10,28 @@ libc = ctypes.CDLL(None)
 
 
 class Mill(Actor[int], allow="anyone"):
-    turned_s: float = 0.0
+    is_jammed: bool = False
 
     @command
     def jam(self, until_file: str) -> None:
-        self.context.schedule(Mill.turn(until_file), every=timedelta(milliseconds=20))
+        self.is_jammed = True
+        self.context.set_timer(Mill.turn(until_file), after=timedelta(milliseconds=20))
 
     @timer
     def turn(self, until_file: str) -> None:
-        if libc.access(until_file.encode(), 0) != 0:
+        self.is_jammed = libc.access(until_file.encode(), 0) != 0
+        if self.is_jammed:
             libc.usleep(40_000)
-        self.turned_s = self.context.due.timestamp()
+            next_due = self.context.due + timedelta(microseconds=1)
+            self.context.set_timer(Mill.turn(until_file), at=next_due)
 
     @command(web=True)
-    def unseen_s(self) -> float:
-        """How far this command has overtaken the schedule."""
-        return self.context.now.timestamp() - self.turned_s
+    def overtakes(self) -> bool:
+        return self.is_jammed
 
     @query(web=True)
-    def last_turn_s(self) -> float:
-        return self.turned_s
+    def looks_jammed(self) -> bool:
+        return self.is_jammed
 
 
 @fix.message("D", ignores=None)

@@ -2,7 +2,6 @@
 
 import asyncio
 import re
-import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from http.client import HTTPConnection
@@ -20,7 +19,6 @@ from leftfold import BlockingClient, Client
 from leftfold.runtime.fix.connection import ask_patiently
 
 APP = "jammed:app"
-TURN_S = 0.021
 pytestmark = pytest.mark.campaign
 
 
@@ -117,13 +115,12 @@ def test_http_requests_wait_and_the_probe_does_not(tmp_path):
         wait_until(lambda: is_healthy(server), "it has a leader")
 
         with waiting_for_timers(running):
-            sent_s = time.time()
-            command = pool.submit(request, server, "POST", "/ask/Mill/1/unseen_s", b"{}")
-            query = pool.submit(request, server, "GET", "/query/Mill/1/last_turn_s")
+            command = pool.submit(request, server, "POST", "/ask/Mill/1/overtakes", b"{}")
+            query = pool.submit(request, server, "GET", "/query/Mill/1/looks_jammed")
             assert is_healthy(server)
             wait_until(
                 lambda: re.search(r"[2-9] requests queued", status(running)), "both are queued"
             )
 
-        assert command.result()[1] < TURN_S
-        assert query.result()[1] > sent_s - TURN_S
+        assert command.result()[1] is False
+        assert query.result()[1] is False
