@@ -60,6 +60,8 @@ class EffectCount:
 @system_message()
 class EffectCounts:
     classes: list[EffectCount]
+    awaits_purpose: bool = False
+    """Whether none is offered, since the cluster was restored (machine_state/restores.py)."""
 
 
 @system_message(150, since=11)

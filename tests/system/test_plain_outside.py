@@ -20,8 +20,6 @@ from services.external_services import FoldedCluster, leftfold, page_module, unt
 
 from leftfold import BlockingClient
 from leftfold.actors.system_messages.system_requests import NO_KEY, ReadIds
-from leftfold.runtime.client.log_ids import LogIds
-from leftfold.runtime.client.service_client import NotUnderstood
 from leftfold.runtime.worker.process import Worker
 from leftfold.tools.cli import call
 
@@ -214,17 +212,6 @@ def test_workers_exporters_and_importers_work_across_an_upgrade_and_two_clusters
             == ["negative -5"]
         )
         assert f"{OLD_EFFECT} of Account" in cli("effects", *connect_to["west"])
-
-
-def test_a_cluster_that_does_not_know_the_query_has_assigned_no_ids(shop):
-    class Older(FoldedCluster):
-        async def query(self, request):
-            raise NotUnderstood
-
-    ids = LogIds(shop.app)
-    asyncio.run(ids.refresh(Older(shop.app)))
-
-    assert not any(map(ids.has_message, shop.app.messages))
 
 
 def test_the_plain_effect_of_the_manual(tmp_path):

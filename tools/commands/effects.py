@@ -19,7 +19,7 @@ from ...actors.system_messages import effect_requests
 from ...actors.system_messages import system_requests as requests
 from ...actors.system_messages.effect_requests import EFFECT_KEYS_MAX, EffectCount
 from ...actors.system_messages.system_requests import NO_KEY, Affected, EffectRow
-from ...runtime.client import BlockingClient, UnknownMessage
+from ...runtime.client import BlockingClient
 from ...runtime.errors import OperatorError
 from ...runtime.protocol.restore_point import AWAITS_PURPOSE
 from ..exit_codes import EXIT_OPERATOR, require_whole_list
@@ -197,14 +197,15 @@ def _list(
     client: BlockingClient, name: str, limit: int, *, only_given_up: bool, as_json: bool
 ) -> int:
     """Print up to `limit` of each kind, and return how many are left out."""
-    counts, listing = _counts(client), requests.ListEffects
+    counted = client.query(NO_KEY, effect_requests.CountEffects())
+    counts, listing = counted.classes, requests.ListEffects
     if name:
         counts = [_find_class(counts, name)]
         listing = partial(effect_requests.ListEffectsOf, counts[0].message_id)
     rows, total = (list[EffectRow](), 0) if only_given_up else first_rows(client, listing, limit)
     kept, kept_total = _first_given_up(client, counts, limit)
     warnings = [backlog_warning(count) for count in counts if count.outlasts_period]
-    if _awaits_purpose(client):
+    if counted.awaits_purpose:
         warnings.append(AWAITS_PURPOSE)
     left_out = total + kept_total - len(rows) - len(kept)
     if as_json:
@@ -226,14 +227,6 @@ def _list(
     for warning in warnings:
         print(warning)
     return left_out
-
-
-def _awaits_purpose(client: BlockingClient) -> bool:
-    try:
-        restore = client.query(NO_KEY, effect_requests.ReadRestore()).restore
-    except UnknownMessage:  # An older release, which marks no restore.
-        return False
-    return restore is not None and restore.purpose is None
 
 
 def _first_given_up(

@@ -90,7 +90,7 @@ def backlog_metrics(reading: Reading, now_s: float) -> Iterator[Metric]:
     yield GaugeMetricFamily(
         "leftfold_restore_unanswered",
         "1 while a restored cluster runs no effect, since nobody has said whether it is a copy.",
-        float(report.get("awaits_purpose", False)),
+        report.get("awaits_purpose"),
     )
     yield from _gauges("leftfold_hold", "hold", HOLD_GAUGES, report.get("holds", {}), now_s)
     letters = GaugeMetricFamily(

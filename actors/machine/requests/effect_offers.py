@@ -31,7 +31,7 @@ NO_LIMIT = KEYS_MAX * OFFERED_MAX
 
 def first_offer(state: State, id: int, full: Collection[str] = ()) -> str | None:
     """The key of the effect of this class that a worker would lease first, if there is one."""
-    if _awaits_purpose(state) or state.timers.throttles.blocks(id, state.time_ns):
+    if awaits_purpose(state) or state.timers.throttles.blocks(id, state.time_ns):
         return None
     if (receiver := _only_receiver(state, id)) is not None and "" not in full:
         return next(iter(receiver))
@@ -40,7 +40,8 @@ def first_offer(state: State, id: int, full: Collection[str] = ()) -> str | None
     return None
 
 
-def _awaits_purpose(state: State) -> bool:
+def awaits_purpose(state: State) -> bool:
+    """Whether the cluster was restored, and nobody has said what it is."""
     return state.restore is not None and state.restore.purpose is None
 
 

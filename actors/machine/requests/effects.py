@@ -56,7 +56,7 @@ from ...system_messages.system_requests import Done
 from ..execution import Executor
 from ..lifetimes import ORPHANED, is_orphaned
 from ..simple_effects import is_unwatched_webhook
-from .effect_offers import KEYS_MAX, Offers
+from .effect_offers import KEYS_MAX, Offers, awaits_purpose
 from .effect_rows import class_names, count_effects, pending_row_of
 from .lease_grace import GRACE_NS, put_off
 from .pages import page_of
@@ -273,7 +273,8 @@ class Effects:
 
     def counts(self, _: effect_requests.CountEffects) -> effect_requests.EffectCounts:
         """For operators, and for workers that lack a function."""
-        return effect_requests.EffectCounts(count_effects(self.app, self.state))
+        counts = count_effects(self.app, self.state)
+        return effect_requests.EffectCounts(counts, awaits_purpose(self.state))
 
     def fire(self, timer: Timer, *, results_wait: bool) -> None:
         """Handle an effect's timer that is due. While `results_wait` for timers at the leader, this

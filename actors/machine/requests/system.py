@@ -19,6 +19,7 @@ from ...errors import Rejected
 from ...limits import ANSWER_BYTES_MAX, HOLD_BYTES, HOLDS_MAX, NO_LIMIT, OUTSIDE_BYTES_MAX
 from ...machine_state.state import State
 from ...machine_state.streams import Hold
+from ...message import message_version
 from ...post import EncodedCommand, by_id, is_hold_of_posts, posts_in
 from ...protocol.assigned_ids import ACTOR, Claim, assign
 from ...protocol.failure import shortened
@@ -54,6 +55,8 @@ from .web_requests import WebRequests
 DECODERS: dict[int, Callable[[bytes], Any]] = {
     number: msgspec.msgpack.Decoder(cls).decode for number, cls in requests.REQUESTS.items()
 }
+SET_PURPOSE = message_version(effect_requests.SetPurpose)
+"""Only a log that marks a restore knows this request."""
 READ_AHEAD_BYTES = 512 << 10
 WRAPPERS = (
     requests.ImportMessage,
@@ -79,7 +82,9 @@ def answer(
     """Execute the request with this number."""
     handler = (QUERIES if is_query else COMMANDS).get(requests.REQUESTS.get(number, object))
     version = executor.context._rules.version  # pyright: ignore[reportPrivateUsage]
-    if handler is None or not _is_known(number, version, state):
+    if number == SET_PURPOSE and state.restore is None:
+        handler = None
+    if handler is None or version < requests.FIRST_VERSIONS.get(number, 0):
         return Status.UNKNOWN_MESSAGE, 0, b"there is no system request %d" % number
     try:
         request = _decoder(number, version)(body)
@@ -103,12 +108,6 @@ def answer(
         sizes = len(encoded), ANSWER_BYTES_MAX
         return Status.REPLY_TOO_LARGE, 0, b"the answer has %d bytes, and %d are allowed" % sizes
     return OK, SYSTEM, encoded
-
-
-def _is_known(number: int, version: int, state: State) -> bool:
-    if requests.REQUESTS[number] is effect_requests.SetPurpose:
-        return state.restore is not None
-    return version >= requests.FIRST_VERSIONS.get(number, 0)
 
 
 @cache
