@@ -2,8 +2,8 @@
  *
  * The *engine* (TlsEngine in tls.py) is Python's `ssl`, working in memory, so leftfold links no
  * library for TLS. This file moves the encrypted bytes between the engine and the socket, and runs
- * no bytecode. A receive or a send of up to CHUNK_BYTES is one system call, as it is without TLS.
- * OpenSSL on the socket itself would make two for each record that it reads.
+ * no bytecode for a message. A receive or a send of up to CHUNK_BYTES is one system call, as it is
+ * without TLS. OpenSSL on the socket itself would make two for each record that it reads.
  *
  * Memory is bounded: about one chunk waits to be decrypted, and one to be sent.
  *

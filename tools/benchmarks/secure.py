@@ -87,13 +87,17 @@ def _kill_leaders(clusters: Mapping[str, Cluster], kills: int) -> dict[str, list
     for _ in range(kills):
         for name, cluster in clusters.items():
             waits_ms[name].append(cluster.wait_ms_after_kill())
+        for cluster in clusters.values():
+            cluster.restart_killed()
+        for cluster in clusters.values():
+            cluster.wait_until_settled()
     return waits_ms
 
 
 def run(
     accounts: int = 100_000,
     seconds: Annotated[float, Flag("of each load, for each system")] = 3.0,
-    kills: Annotated[int, Flag("of each cluster's leader")] = 11,
+    kills: Annotated[int, Flag("of each cluster's leader")] = 9,
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
     directory: Directory = None,
 ) -> dict[str, Any]:

@@ -96,19 +96,30 @@ class Cluster(Contender):
         addresses = [f"{host}:{deployment.ports[CLIENT_PORT]}" for host in deployment.hosts]
         target = {"accounts": accounts, "addresses": addresses, "options": options}
         client = _start_client(stack, python, project, target)
-        return cls(replicas, client, deployment, stack, leftfold)
+        cluster = cls(replicas, client, deployment, stack, leftfold)
+        # A replica's id decides which of the others shares its core, so all clusters lead alike.
+        if leader := cluster._find_leader():
+            deployment.transfer(deployment.hosts[leader], 1, leftfold)
+        return cluster
 
     def wait_ms_after_kill(self) -> float:
-        """Kill the leader, and return how long a command then takes. The replica is restarted."""
-        leader = self._find_leader()
-        pids = [*process_tree(self.servers[leader].process.pid)]
-        wait_ms = self._order("wait_ms_after_kill", pids)
-        self.servers[leader].process.wait()
-        host = self.deployment.hosts[leader]
-        self.servers[leader] = self.deployment.start_replica(self.stack, host, self.leftfold)
-        self.deployment.wait_until_ready(self.servers[leader], host)
-        self.wait_until_disk_is_idle()
+        """Kill the leader, and return how long a command then takes."""
+        leader = self.servers[self._find_leader()].process
+        wait_ms = self._order("wait_ms_after_kill", [*process_tree(leader.pid)])
+        leader.wait()
         return wait_ms
+
+    def restart_killed(self) -> None:
+        """Start the replica that was killed."""
+        for index, host in enumerate(self.deployment.hosts):
+            if self.servers[index].process.poll() is not None:
+                self.servers[index] = self.deployment.start_replica(self.stack, host, self.leftfold)
+
+    def wait_until_settled(self) -> None:
+        """Wait until all replicas are ready, and have nothing more to write."""
+        for host, replica in zip(self.deployment.hosts, self.servers, strict=True):
+            self.deployment.wait_until_ready(replica, host)
+        self.wait_until_disk_is_idle()
 
     def _find_leader(self) -> int:
         async def find() -> int:

@@ -97,6 +97,13 @@ class LocalDeployment:
 
         uvloop.run(replica.once_ready(probe, OSError))
 
+    def transfer(self, host: str, replica_id: int, leftfold: Sequence[str]) -> None:
+        """On this host, ask for another replica to lead. Raises OperatorError."""
+        directory = self._settings_of(host).with_name("data")
+        _leftfold(
+            self.project, "transfer", str(replica_id), f"--dir={directory}", leftfold=leftfold
+        )
+
     def probe(self, host: str, path: str) -> None:
         """Raises OSError unless this health check of the replica passes."""
         with closing(HTTPConnection(host, int(self.ports[HEALTH_PORT]))) as connection:
@@ -142,8 +149,8 @@ def wait_for_port(running: Server, host: str, port: int) -> None:
     uvloop.run(running.once_ready(connect, OSError))
 
 
-def _leftfold(project: Path, *arguments: str) -> None:
-    command = [*LEFTFOLD, *arguments]
+def _leftfold(project: Path, *arguments: str, leftfold: Sequence[str] = LEFTFOLD) -> None:
+    command = [*leftfold, *arguments]
     done = subprocess.run(command, cwd=project, capture_output=True, text=True, check=False)
     if done.returncode:
         raise OperatorError(done.stderr)
