@@ -18,6 +18,7 @@ from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode
 from ..reading.defined_app import DefinedApp
+from ..reading.resolver import value_in
 
 SUSPECTS = (
     *(r"now\(", r"today\(", "uuid[14]", r"urandom\("),
@@ -114,16 +115,9 @@ def _sources(
     """The nondeterministic parts of an expression that is evaluated at import."""
     if isinstance(node, ast.Name) and node.id in tainted:
         yield node.lineno, tainted[node.id]
-    elif isinstance(node, ast.Call) and (source := refused(_resolved(node.func, names))):
+    elif isinstance(node, ast.Call) and (source := refused(value_in(node.func, names))):
         if source[1].startswith((CALENDAR_REMEDY, CLOCK.remedy, RANDOMNESS.remedy)):
             yield node.lineno, source
     elif not isinstance(node, ast.Lambda):
         for child in ast.iter_child_nodes(node):
             yield from _sources(child, names, tainted)
-
-
-def _resolved(node: ast.expr, names: dict[str, Any]) -> object:
-    if isinstance(node, ast.Attribute):
-        owner = _resolved(node.value, names)
-        return getattr(owner, node.attr, None) if isinstance(owner, type | type(sys)) else None
-    return names.get(node.id) if isinstance(node, ast.Name) else None

@@ -6,7 +6,7 @@ Only what the code itself spells out counts. A stored name may be any word, and 
 import ast
 from collections.abc import Iterator
 from inspect import unwrap
-from types import FunctionType, ModuleType
+from types import FunctionType
 from typing import Any
 
 from ...access import ANYONE, OWNER, USERS, class_guard
@@ -18,6 +18,7 @@ from ...plain.methods import function_of
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import syntax_of
 from ..reading.defined_app import DefinedApp
+from ..reading.resolver import Resolver
 
 KEYWORDS = (OWNER, USERS, ANYONE)
 REMEDY = (
@@ -102,18 +103,10 @@ class _Returned:
         return words.union(*(self._in(value, function) for value in values))
 
     def _value_of(self, node: ast.expr, function: FunctionType) -> object:
-        """A variable, or an attribute of a class or a module. None for a field, or if it is unknown."""
-        match node:
-            case ast.Name(id=name):
-                code = function.__code__
-                is_actor = code.co_argcount > 0 and name == code.co_varnames[0]
-                return self._actor if is_actor else variables_of(function).get(name)
-            case ast.Attribute(value=owner, attr=name):
-                found = self._value_of(owner, function)
-                is_namespace = isinstance(found, type | ModuleType)
-                return member_of(found, name) if is_namespace else None
-            case _:
-                return None
+        """A guard gets only the actor, so its other parameters have their defaults."""
+        definition = syntax_of(function)
+        assert definition is not None, "the node is a part of it"
+        return Resolver(function, definition, self._actor, variables_of(function)).member_of(node)
 
 
 def _nodes_of(function: FunctionType) -> Iterator[ast.AST]:

@@ -15,7 +15,7 @@ from msgspec import inspect
 
 from ... import _native
 from ...access import Admits, admits_all_of
-from ...access.function_source import body_of, variables_of
+from ...access.function_source import body_of
 from ...access.private_events import event_guard
 from ...app_modules.opaque_objects import member_of
 from ...errors import Rejected
@@ -30,6 +30,7 @@ from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode, syntax_of
 from ..reading.defined_app import DefinedApp
+from ..reading.resolver import Resolver
 
 RULES = '"owner", "users", a function, or "anyone" if it is public'
 
@@ -138,8 +139,8 @@ def _unaddressed(route: Route, code: AppCode) -> Iterator[tuple[type, Place]]:
     calls = [(function, call) for function in functions for call in calls_in(function)]
     emits = [(function, call) for function, call in calls if _is_emit(call, route.actor)]
     arguments = {call.args[0] for _, call in emits}
-    built = {call: _callee(call, function) for function, call in calls}
-    events = {call: cls for call, cls in built.items() if cls in route.actor.emits}
+    built = (each for function in functions for each in _classes_called_by(function))
+    events = {call: cls for call, cls in built if cls in route.actor.emits}
     loose = [cls for call, cls in events.items() if call not in arguments]
     for function, call in emits:
         if not call.keywords:
@@ -160,13 +161,12 @@ def _is_emit(call: ast.Call, actor: ActorType) -> bool:
             return False
 
 
-def _callee(call: ast.Call, function: FunctionType) -> Any:
-    """The class that a call names, also through a module; else None."""
-    first, *rest = ast.unparse(call.func).split(".")
-    value = variables_of(function).get(first)
-    for name in rest:
-        value = member_of(value, name)
-    return value if isinstance(value, type) else None
+def _classes_called_by(function: FunctionType) -> Iterator[tuple[ast.Call, type]]:
+    if definition := syntax_of(function):
+        resolver = Resolver(function, definition)
+        for call in calls_in(function):
+            if isinstance(cls := resolver.value_of(call.func), type):
+                yield call, cls
 
 
 def calls_in(function: FunctionType) -> list[ast.Call]:

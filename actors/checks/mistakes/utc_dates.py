@@ -10,10 +10,11 @@ import inspect
 from collections.abc import Iterator
 from types import FunctionType
 
-from ...access.function_source import Definition, nodes_in, variables_of
+from ...access.function_source import Definition, nodes_in
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode, syntax_of
+from ..reading.resolver import Resolver
 
 PARTS_OF_A_DATE = frozenset(
     (
@@ -29,6 +30,7 @@ PARTS_OF_A_DATE = frozenset(
     )
 )
 TIMER_CALLS = ("set_timer", "schedule")
+RECEIVERS = ("self", "cls")
 
 
 def refuse_utc_dates(code: AppCode) -> None:
@@ -36,11 +38,11 @@ def refuse_utc_dates(code: AppCode) -> None:
     for function in code.functions:
         if "schedule" not in function.__code__.co_names:
             continue
-        for call in filter(_is_zoned_schedule, _calls_in(syntax_of(function))):
-            message = call.args[0]
-            if isinstance(message, ast.Call) and (method := _callee(code, function, message)):
-                for place in _DateSearch(code, method).places():
-                    _refuse(method, place)
+        schedules = filter(_is_zoned_schedule, _calls_in(syntax_of(function)))
+        messages = [call.args[0] for call in schedules if isinstance(call.args[0], ast.Call)]
+        for _, method in _callees(code, function, messages):
+            for place in _DateSearch(code, method).places():
+                _refuse(method, place)
 
 
 def _refuse(method: FunctionType, place: Place) -> None:
@@ -74,26 +76,17 @@ def _is_context(node: ast.expr) -> bool:
             return False
 
 
-def _callee(code: AppCode, caller: FunctionType, call: ast.Call) -> FunctionType | None:
-    """The app's function for `helper()`, `self.method()`, `Cls.method()` or `Cls.at(key).method()`."""
-    match call.func:
-        case ast.Name(name):
-            found = variables_of(caller).get(name)
-            return found if isinstance(found, FunctionType) and code.is_own(found) else None
-        case ast.Attribute(ast.Name("self"), name):
-            return _method(code, code.owners.get(caller), name)
-        case ast.Attribute(ast.Name(cls) | ast.Call(ast.Attribute(ast.Name(cls), "at")), name):
-            return _method(code, variables_of(caller).get(cls), name)
-        case _:
-            return None
-
-
-def _method(code: AppCode, cls: object, name: str) -> FunctionType | None:
-    for base in cls.__mro__ if isinstance(cls, type) else ():
-        for function, owner in code.owners.items():
-            if owner is base and isinstance(function, FunctionType) and function.__name__ == name:
-                return function
-    return None
+def _callees(
+    code: AppCode, caller: FunctionType, calls: list[ast.Call]
+) -> Iterator[tuple[ast.Call, FunctionType]]:
+    """Those of a function's calls that lead to the app's own code, each with that code."""
+    definition = syntax_of(caller)
+    if definition is None or not calls:
+        return
+    resolver = Resolver(caller, definition, code.owners.get(caller))
+    for call in calls:
+        if (callee := resolver.function_called_by(call)) and code.is_own(callee):
+            yield call, callee
 
 
 class _DateSearch:
@@ -121,9 +114,9 @@ class _DateSearch:
                 yield Place(function.__code__.co_filename, node.lineno)
         calls = [*_calls_in(definition)]
         later = [call.args[0] for call in calls if _sets_timer(call)]
-        for call in calls:
-            if call not in later and (callee := _callee(self._code, function, call)):
-                yield from self._search(callee, times.parameters_in(call, callee))
+        immediate = [call for call in calls if call not in later]
+        for call, callee in _callees(self._code, function, immediate):
+            yield from self._search(callee, times.parameters_in(call, callee))
 
 
 def _sets_timer(call: ast.Call) -> bool:
@@ -172,7 +165,7 @@ class _UtcTimes:
 
     def parameters_in(self, call: ast.Call, callee: FunctionType) -> frozenset[str]:
         """The parameters to which a call passes such a time."""
-        names = [name for name in inspect.signature(callee).parameters if name != "self"]
+        names = [name for name in inspect.signature(callee).parameters if name not in RECEIVERS]
         named = ((keyword.arg or "", keyword.value) for keyword in call.keywords)
         passed = (*zip(names, call.args, strict=False), *named)
         return frozenset(name for name, value in passed if self._is_time(value))

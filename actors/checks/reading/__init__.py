@@ -3,7 +3,8 @@
 defined_app.py  what the checks see of an App
 app_code.py     the app's own functions and classes
 bindings.py     what the local variables of a function are assigned
-references.py   what the names in a function refer to
+resolver.py     what the names in a function refer to
+references.py   which of them refer to something outside the state
 writes.py       what a function changes in place
 readers.py      whether the app reads a global or a class attribute
 """

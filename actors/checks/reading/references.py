@@ -10,7 +10,7 @@ from enum import Enum
 from functools import partial
 from inspect import getattr_static
 from random import Random
-from types import FunctionType, MemberDescriptorType, ModuleType
+from types import FunctionType, MemberDescriptorType
 from typing import Any, NamedTuple, cast
 
 from ...access.function_source import Definition, nodes_in, variables_of
@@ -19,7 +19,8 @@ from ...codec.records import field_names, is_frozen, is_record
 from ...plain.methods import function_of
 from ...table import Table
 from .app_code import AppCode, is_cache, syntax_of
-from .bindings import ANY_ITEM, Bindings, is_none
+from .bindings import ANY_ITEM, is_none
+from .resolver import Resolver, is_namespace
 from .writes import name_of, writes_in
 
 CONTAINERS = (list, dict, set, deque, bytearray, Table)
@@ -68,11 +69,9 @@ class References:
         self._code = code
         self._variables = variables_of(function)
         self._owner = owner or code.owners.get(function)
-        self._receiver = "".join(function.__code__.co_varnames[: function.__code__.co_argcount][:1])
-        member = self._owner and member_of(self._owner, function.__name__)
-        self._is_class_method = isinstance(member, classmethod)
+        self._resolver = Resolver(function, definition, self._owner)
         self._definition = definition
-        self._bindings = bindings = Bindings(definition)
+        self._bindings = bindings = self._resolver.bindings
         self._augmented = bindings.augmented
         self._locals = bindings.names
         self._aliases = {name: each[0] for name, each in bindings.values.items() if len(each) == 1}
@@ -94,48 +93,23 @@ class References:
 
     def is_self(self, node: ast.expr) -> bool:
         """Whether this is the object whose method the function is."""
-        return self._is_receiver(node) and not self._is_class_method
+        return self._resolver.is_self(node)
 
     @property
     def keeps_receiver(self) -> bool:
         """Whether the name of the first parameter stands for nothing else, even in an inner function."""
-        return self._receiver in self._bindings.parameters
-
-    def _is_receiver(self, node: ast.expr) -> bool:
-        return self._owner is not None and isinstance(node, ast.Name) and node.id == self._receiver
+        return self._resolver.receiver in self._bindings.parameters
 
     def namespace(self, node: ast.expr) -> Any:
         """The class or the module of the app that an expression is; else None."""
-        match node:
-            case ast.Call(func=ast.Name(id="type"), args=[inner]) if self.is_self(inner):
-                return self._owner
-            case ast.Attribute(value=inner, attr="__class__") if self.is_self(inner):
-                return self._owner
-            case ast.Name() if self._is_class_method and self._is_receiver(node):
-                return self._owner
-            case ast.Name(id=name) if name in self._aliases:
-                with self._following(name) as origin:
-                    return self.namespace(origin)
-            case ast.Name(id=name) if name not in self._locals:
-                value = self._variables.get(name)
-            case ast.Attribute(value=inner, attr=name) if outer := self.namespace(inner):
-                value = member_of(outer, name)
-            case _:
-                return None
-        is_namespace = issubclass(type(value), type | ModuleType)
-        return value if is_namespace and self._code.is_own(value) else None
+        value = self._resolver.value_of(node)
+        return value if is_namespace(value) and self._code.is_own(value) else None
 
     def _member_called_by(self, call: ast.Call) -> Any:
         """Only a call through `self` runs a handler. One such as `Order.pay(...)` makes a message."""
-        match call.func:
-            case ast.Name(id=name) if name not in self._locals:
-                return self._variables.get(name)
-            case ast.Attribute(value=inner, attr=name) if self.is_self(inner):
-                return function_of(member_of(self._owner, name))
-            case ast.Attribute(value=inner, attr=name) if owner := self.namespace(inner):
-                return member_of(owner, name)
-            case _:
-                return None
+        if isinstance(call.func, ast.Attribute) and self.is_self(call.func.value):
+            return function_of(self._resolver.member_of(call.func))
+        return self._resolver.value_of(call.func)
 
     def resolved(self, call: ast.Call) -> ResolvedCall | None:
         """None unless it certainly calls a function of the app, with arguments that it spells out."""
@@ -239,7 +213,7 @@ class References:
 
     def _is_own_self(self, node: ast.expr) -> bool:
         """Whether it is `self`, and no caller has passed a shared object for that."""
-        return self.is_self(node) and self._receiver not in self.arguments
+        return self.is_self(node) and self._resolver.receiver not in self.arguments
 
     def _builtin_name(self, function: ast.expr) -> str:
         """The name of a function that is called, unless it may be one of the app's."""

@@ -8,17 +8,17 @@ elsewhere in the handler does not change it.
 import ast
 import inspect
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterator, Mapping
-from functools import cached_property
-from types import FunctionType, ModuleType
+from collections.abc import Iterator
+from types import FunctionType
 from typing import Any, NamedTuple, cast
 
 import msgspec
 
 from ... import _native
-from ...access.function_source import definition_of
+from ...access.function_source import Definition, definition_of
 from ...access.private_events import UsualAudience
 from ...app import App
+from ...checks.reading.resolver import Resolver
 from ...plain.mentions import OWN, is_library
 from ...protocol.client_errors import Forbidden
 from ...schema.routes import Route
@@ -51,25 +51,12 @@ class _Code:
     """A function of the app, as the actors of `cls` run it."""
 
     def __init__(
-        self, function: FunctionType, cls: type, slicer: Slicer, packages: set[str]
+        self, function: FunctionType, cls: type, definition: Definition, packages: set[str]
     ) -> None:
-        self.function, self.cls, self.slicer = function, cls, slicer
-        self._packages = packages
-
-    @cached_property
-    def scope(self) -> Mapping[str, object]:
-        """What its names refer to."""
-        return scope_of(self.function, self._packages)
-
-    def value_of(self, node: ast.AST) -> object:
-        """What a name, or an attribute of a module or a class, refers to; None for anything else."""
-        if isinstance(node, ast.Name):
-            return self.scope.get(node.id)
-        if not isinstance(node, ast.Attribute):
-            return None
-        owner = self.value_of(node.value)
-        is_static = isinstance(owner, ModuleType | type)
-        return inspect.getattr_static(owner, node.attr, None) if is_static else None
+        self.function, self.cls, self.slicer = function, cls, Slicer(definition)
+        self.scope = scope_of(function, packages)
+        """What its names refer to, including those that it imports."""
+        self.value_of = Resolver(function, definition, known=self.scope).value_of
 
 
 class _Trail(NamedTuple):
@@ -146,7 +133,7 @@ class DecisionReader:
         if (function, cls) not in self._trails:
             self._trails[function, cls] = []  # A recursive call adds nothing.
             if definition := definition_of(function):
-                code = _Code(function, cls, Slicer(definition), self._packages)
+                code = _Code(function, cls, definition, self._packages)
                 self._trails[function, cls] = [*self._trails_in(code)]
         if len(self._trails[function, cls]) > TRAILS_MAX:
             raise _TooManyTrails

@@ -8,10 +8,23 @@ from leftfold.runtime.errors import OperatorError
 SOURCE = """
 from datetime import UTC, datetime, timedelta
 
+import sys
+
 from leftfold import Actor, App, command, timer
+
+dates = sys.modules[__name__]
 
 def month_of(time):
     return time.month
+
+class Calendar:
+    @staticmethod
+    def month(time):
+        return time.month
+
+    @classmethod
+    def year(cls, time):
+        return time.year
 
 class Branch(Actor[str]):
     booked: str = ""
@@ -55,6 +68,11 @@ def load(body, zone='"Europe/Berlin"'):
         'self.booked = f"{self.context.due:%F}"',
         "due = self.context.due - timedelta(days=1); self.booked = due.strftime('%F')",
         "self.booked = str(month_of(self.context.due))",
+        "self.booked = str(dates.month_of(self.context.due))",
+        "month = dates.month_of; self.booked = str(month(self.context.due))",
+        "self.booked = str(Calendar.month(self.context.due))",
+        "self.booked = str(dates.Calendar.year(self.context.due))",
+        "south = dates.Branch.at('south'); south.visit()",
         "self.book()",
         "Branch.at('south').visit()",
         "self.context.for_each(Branch.visit())",
@@ -74,6 +92,8 @@ def test_a_date_from_utc_is_refused(body):
         "due = self.context.due; due = due.astimezone(UTC); self.booked = str(due.day)",
         'self.booked = f"{self.context.due}"',
         "self.booked = str(month_of(self.context.local_due))",
+        "month_of = str; self.booked = month_of(self.context.due)",
+        "self.booked = str([month_of(self.context.due) for month_of in (str, repr)])",
         "self.context.set_timer(Branch.later(), at=self.context.due + timedelta(hours=9))",
     ],
 )
