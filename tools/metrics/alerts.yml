@@ -1,4 +1,4 @@
-# Alert rules for Prometheus: each names the heading in docs/operations/monitoring.md that says what to do.
+# Alert rules for Prometheus: each names the heading in docs/reference/alerts.md that says what to do.
 #
 # They expect one job for each cluster, whose targets are its replicas (`leftfold metrics`, port 9464).
 groups:
@@ -10,7 +10,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The replica at {{ $labels.instance }} is not running."
-          runbook: docs/operations/monitoring.md#leftfolddown
+          runbook: docs/reference/alerts.md#leftfolddown
       # Metrics die with their machine, so the next two look for jobs that had some within a day.
       - alert: LeftfoldMachineSilent
         expr: up == 0 and on (job) last_over_time(leftfold_up[1d])
@@ -18,41 +18,41 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The metrics at {{ $labels.instance }} do not answer."
-          runbook: docs/operations/monitoring.md#leftfoldmachinesilent
+          runbook: docs/reference/alerts.md#leftfoldmachinesilent
       - alert: LeftfoldClusterSilent
         expr: count by (job) (last_over_time(leftfold_up[1d])) unless on (job) leftfold_up
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "No replica of {{ $labels.job }} reports metrics any more."
-          runbook: docs/operations/monitoring.md#leftfoldclustersilent
+          runbook: docs/reference/alerts.md#leftfoldclustersilent
       - alert: LeftfoldNoMetrics
         expr: absent_over_time(leftfold_up[1d])
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "Prometheus has leftfold's rules, but no metrics from any replica."
-          runbook: docs/operations/monitoring.md#leftfoldnometrics
+          runbook: docs/reference/alerts.md#leftfoldnometrics
       - alert: LeftfoldMemberUnreachable
         expr: count by (job, member) (leftfold_member_linked == 0)
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} replicas of {{ $labels.job }} cannot reach replica {{ $labels.member }}."
-          runbook: docs/operations/monitoring.md#leftfoldmemberunreachable
+          runbook: docs/reference/alerts.md#leftfoldmemberunreachable
       - alert: LeftfoldFrequentElections
         expr: delta(max by (job) (leftfold_consensus_term > 0)[15m:1m]) > 8
         labels: {severity: warning}
         annotations:
           summary: "The cluster {{ $labels.job }} has had more than eight elections in 15 minutes."
-          runbook: docs/operations/monitoring.md#leftfoldfrequentelections
+          runbook: docs/reference/alerts.md#leftfoldfrequentelections
       - alert: LeftfoldNotReady
         expr: leftfold_up == 1 and leftfold_ready == 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The replica at {{ $labels.instance }} is running, but has not served clients for 10 minutes."
-          runbook: docs/operations/monitoring.md#leftfoldnotready
+          runbook: docs/reference/alerts.md#leftfoldnotready
       # If all the others follow a leader, only its metrics are missing.
       - alert: LeftfoldNoLeader
         expr: >-
@@ -62,14 +62,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The cluster {{ $labels.job }} has no leader and accepts no commands."
-          runbook: docs/operations/monitoring.md#leftfoldnoleader
+          runbook: docs/reference/alerts.md#leftfoldnoleader
       # `increase` extrapolates, and would count two starts as a little more than two.
       - alert: LeftfoldStartsAgainAndAgain
         expr: last_over_time(leftfold_starts_total[15m]) - min_over_time(leftfold_starts_total[15m]) > 2
         labels: {severity: warning}
         annotations:
           summary: "The processes of {{ $labels.instance }} were started more than twice in 15 minutes."
-          runbook: docs/operations/monitoring.md#leftfoldstartsagainandagain
+          runbook: docs/reference/alerts.md#leftfoldstartsagainandagain
       # The average also catches a server that listens briefly between its crashes.
       - alert: LeftfoldServerDown
         expr: avg_over_time(leftfold_server_up[4m]) < 0.5 and on (job, instance) leftfold_ready == 1
@@ -77,7 +77,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The {{ $labels.server }} server of {{ $labels.instance }} does not start, or keeps exiting."
-          runbook: docs/operations/monitoring.md#leftfoldserverdown
+          runbook: docs/reference/alerts.md#leftfoldserverdown
       # A server has one thread, so it is at its limit if it nearly always runs or waits for a core.
       - alert: LeftfoldServerSaturated
         expr: >-
@@ -90,7 +90,7 @@ groups:
             The server {{ $labels.process }} of {{ $labels.instance }} is saturated.
             {{ if eq $labels.process "fix" }}Spread the members over more acceptors{{ else }}Run more
             web processes, with --processes{{ end }}, or add cores if it waits for one.
-          runbook: docs/operations/monitoring.md#leftfoldserversaturated
+          runbook: docs/reference/alerts.md#leftfoldserversaturated
       # A release's new handler may fail before its first scrape, which `increase` would miss.
       - alert: LeftfoldHandlerFailing
         expr: >-
@@ -105,13 +105,13 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.handler }} of {{ $labels.job }} has failed in the last 10 minutes."
-          runbook: docs/operations/monitoring.md#leftfoldhandlerfailing
+          runbook: docs/reference/alerts.md#leftfoldhandlerfailing
       - alert: LeftfoldTimersParked
         expr: max by (job) (leftfold_parked and leftfold_up == 1) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} timers or results of {{ $labels.job }} have failed, and are waiting for a retry."
-          runbook: docs/operations/monitoring.md#leftfoldtimersparked
+          runbook: docs/reference/alerts.md#leftfoldtimersparked
       # The busiest method is no label, since a change of labels would restart the `for`.
       - alert: LeftfoldTimersLate
         expr: max by (job) (leftfold_consensus_timers_late_ms and leftfold_up == 1) / 1000 > 5
@@ -123,7 +123,7 @@ groups:
             {{- with printf "topk(1, rate(leftfold_timer_seconds_total{job=%q}[2m]) > 0)" $labels.job | query }}
             The busiest is {{ . | first | label "handler" }}. Make timers cheaper or fewer, or give
             catch_up=False to a schedule whose runs may be skipped.{{ end }}
-          runbook: docs/operations/monitoring.md#leftfoldtimerslate
+          runbook: docs/reference/alerts.md#leftfoldtimerslate
       - alert: LeftfoldRequestsWaitForTimers
         expr: >-
           max by (job) (
@@ -136,7 +136,7 @@ groups:
             The requests of {{ $labels.job }} wait for timers that are {{ $value | humanizeDuration }} late.
             {{- with printf "topk(1, rate(leftfold_timer_seconds_total{job=%q}[2m]) > 0)" $labels.job | query }}
             The busiest is {{ . | first | label "handler" }}.{{ end }}
-          runbook: docs/operations/monitoring.md#leftfoldrequestswaitfortimers
+          runbook: docs/reference/alerts.md#leftfoldrequestswaitfortimers
       # The counter catches a backlog that has ended between two scrapes.
       - alert: LeftfoldTimerWaitExpired
         expr: >-
@@ -147,7 +147,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The wait_for_timers_s of {{ $labels.job }} has run out, so requests have overtaken late timers."
-          runbook: docs/operations/monitoring.md#leftfoldtimerwaitexpired
+          runbook: docs/reference/alerts.md#leftfoldtimerwaitexpired
       # The backlogs are the leader's: a follower that lags still has items that are gone.
       - alert: LeftfoldItemsDropped
         expr: >-
@@ -155,14 +155,14 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} timers or results of {{ $labels.job }} were rejected by their methods, and can be retried."
-          runbook: docs/operations/monitoring.md#leftfolditemsdropped
+          runbook: docs/reference/alerts.md#leftfolditemsdropped
       - alert: LeftfoldRestoreUnanswered
         expr: max by (job) (leftfold_restore_unanswered) > 0
         for: 10m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} was restored, and runs no effect: run `leftfold restored replacement` or `leftfold restored copy`."
-          runbook: docs/operations/monitoring.md#leftfoldrestoreunanswered
+          runbook: docs/reference/alerts.md#leftfoldrestoreunanswered
       - alert: LeftfoldEffectsWaiting
         expr: >-
           max by (job, effect) (
@@ -173,7 +173,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "An effect {{ $labels.effect }} of {{ $labels.job }} has had no result for over 10 minutes."
-          runbook: docs/operations/monitoring.md#leftfoldeffectswaiting
+          runbook: docs/reference/alerts.md#leftfoldeffectswaiting
       - alert: LeftfoldEffectsNearDeadline
         expr: >-
           max by (job, effect) (
@@ -184,7 +184,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "An effect {{ $labels.effect }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of the time until it is given up."
-          runbook: docs/operations/monitoring.md#leftfoldeffectsneardeadline
+          runbook: docs/reference/alerts.md#leftfoldeffectsneardeadline
       - alert: LeftfoldEffectsOverRate
         expr: >-
           max by (job, effect) (
@@ -194,14 +194,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "More effects {{ $labels.effect }} of {{ $labels.job }} are waiting than their rate can start before they are given up."
-          runbook: docs/operations/monitoring.md#leftfoldeffectsoverrate
+          runbook: docs/reference/alerts.md#leftfoldeffectsoverrate
       - alert: LeftfoldEffectsGivenUp
         expr: >-
           max by (job, effect) (leftfold_effects_kept > 0 and on (job, instance) leftfold_leads == 1)
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} effects {{ $labels.effect }} of {{ $labels.job }} were given up, and the app does not know."
-          runbook: docs/operations/monitoring.md#leftfoldeffectsgivenup
+          runbook: docs/reference/alerts.md#leftfoldeffectsgivenup
       - alert: LeftfoldExportStalled
         expr: >-
           max by (job, hold) (
@@ -211,7 +211,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "An event of {{ $labels.job }} has waited {{ $value | humanizeDuration }} for the exporter {{ $labels.hold }}."
-          runbook: docs/operations/monitoring.md#leftfoldexportstalled
+          runbook: docs/reference/alerts.md#leftfoldexportstalled
       - alert: LeftfoldHoldNearLimit
         expr: >-
           max by (job, hold) (
@@ -226,137 +226,137 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "The hold {{ $labels.hold }} of {{ $labels.job }} has used {{ $value | humanizePercentage }} of its limit, or of memory."
-          runbook: docs/operations/monitoring.md#leftfoldholdnearlimit
+          runbook: docs/reference/alerts.md#leftfoldholdnearlimit
       - alert: LeftfoldHoldDropped
         expr: >-
           max by (job, hold) (leftfold_hold_dropped > 0 and on (job, instance) leftfold_leads == 1)
         labels: {severity: critical}
         annotations:
           summary: "The hold {{ $labels.hold }} of {{ $labels.job }} was dropped, so its export may lose events."
-          runbook: docs/operations/monitoring.md#leftfoldholddropped
+          runbook: docs/reference/alerts.md#leftfoldholddropped
       - alert: LeftfoldDeadLetters
         expr: >-
           max by (job, source) (leftfold_dead_letters > 0 and on (job, instance) leftfold_leads == 1)
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} messages that {{ $labels.job }} has imported from {{ $labels.source }} are waiting for a retry."
-          runbook: docs/operations/monitoring.md#leftfolddeadletters
+          runbook: docs/reference/alerts.md#leftfolddeadletters
       - alert: LeftfoldMirrorStale
         expr: min by (job, target) (leftfold_mirror_lag_seconds) > 60
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "The tables of {{ $labels.job }} in {{ $labels.target }} are {{ $value | humanizeDuration }} behind."
-          runbook: docs/operations/monitoring.md#leftfoldmirrorstale
+          runbook: docs/reference/alerts.md#leftfoldmirrorstale
       - alert: LeftfoldMirrorProblem
         expr: leftfold_mirror_problem > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The mirror of {{ $labels.instance }} to {{ $labels.target }} has a problem: see `leftfold status`."
-          runbook: docs/operations/monitoring.md#leftfoldmirrorproblem
+          runbook: docs/reference/alerts.md#leftfoldmirrorproblem
       - alert: LeftfoldJobFailed
         expr: max by (job) (leftfold_logic_jobs_with_failures and leftfold_up == 1) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} jobs of {{ $labels.job }} have failures, and are waiting for a retry."
-          runbook: docs/operations/monitoring.md#leftfoldjobfailed
+          runbook: docs/reference/alerts.md#leftfoldjobfailed
       - alert: LeftfoldJobUnfinished
         expr: max by (job) ((leftfold_logic_job_debts - leftfold_logic_jobs_with_failures) and leftfold_up == 1) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} jobs of {{ $labels.job }} have missed actors, and must be finished or discarded."
-          runbook: docs/operations/monitoring.md#leftfoldjobunfinished
+          runbook: docs/reference/alerts.md#leftfoldjobunfinished
       - alert: LeftfoldActorsQuarantined
         expr: leftfold_logic_quarantined > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} actors of {{ $labels.instance }} refuse commands, because the replicas disagreed about them."
-          runbook: docs/operations/monitoring.md#leftfoldactorsquarantined
+          runbook: docs/reference/alerts.md#leftfoldactorsquarantined
       - alert: LeftfoldInvariantBroken
         expr: leftfold_logic_broken_invariants > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} invariants of the app did not hold in the last snapshot of {{ $labels.instance }}."
-          runbook: docs/operations/monitoring.md#leftfoldinvariantbroken
+          runbook: docs/reference/alerts.md#leftfoldinvariantbroken
       - alert: LeftfoldInvariantUnchecked
         expr: leftfold_logic_unchecked_invariants > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} could not check {{ $value }} invariants of the app."
-          runbook: docs/operations/monitoring.md#leftfoldinvariantunchecked
+          runbook: docs/reference/alerts.md#leftfoldinvariantunchecked
       - alert: LeftfoldLimitHalfUsed
         expr: max by (job) (leftfold_logic_limits_half_used > 0 or leftfold_gateway_limits_half_used > 0)
         labels: {severity: warning}
         annotations:
           summary: "The app of {{ $labels.job }} has used more than half of a limit."
-          runbook: docs/operations/monitoring.md#leftfoldlimithalfused
+          runbook: docs/reference/alerts.md#leftfoldlimithalfused
       - alert: LeftfoldBuildRefused
         expr: max by (job) (leftfold_logic_build_refused) > 0
         labels: {severity: warning}
         annotations:
           summary: "The cluster {{ $labels.job }} still runs its old code, because the new build was refused or aborted."
-          runbook: docs/operations/monitoring.md#leftfoldbuildrefused
+          runbook: docs/reference/alerts.md#leftfoldbuildrefused
       - alert: LeftfoldBuildWaiting
         expr: max by (job) (leftfold_logic_build_waiting and leftfold_up == 1) > 0
         for: 1h
         labels: {severity: warning}
         annotations:
           summary: "For an hour, a replica of {{ $labels.job }} has offered a build that is not active."
-          runbook: docs/operations/monitoring.md#leftfoldbuildwaiting
+          runbook: docs/reference/alerts.md#leftfoldbuildwaiting
       - alert: LeftfoldCertificateExpiring
         expr: leftfold_certificate_left_seconds < 14 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The {{ $labels.server }} certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
-          runbook: docs/operations/monitoring.md#leftfoldcertificateexpiring
+          runbook: docs/reference/alerts.md#leftfoldcertificateexpiring
       - alert: LeftfoldCertificateNearlyExpired
         expr: leftfold_certificate_left_seconds < 2 * 86400
         labels: {severity: critical}
         annotations:
           summary: "The {{ $labels.server }} certificate of {{ $labels.instance }} has {{ $value | humanizeDuration }} left."
-          runbook: docs/operations/monitoring.md#leftfoldcertificatenearlyexpired
+          runbook: docs/reference/alerts.md#leftfoldcertificatenearlyexpired
       - alert: LeftfoldTokenFileUnusable
         expr: leftfold_gateway_token_file_unusable == 1 and leftfold_up == 1
         for: 2m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot use its token file, and still accepts the previous tokens."
-          runbook: docs/operations/monitoring.md#leftfoldtokenfileunusable
+          runbook: docs/reference/alerts.md#leftfoldtokenfileunusable
       - alert: LeftfoldBackupFailing
         expr: leftfold_backup_failures > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The last {{ $value }} backups of {{ $labels.instance }} have failed."
-          runbook: docs/operations/monitoring.md#leftfoldbackupfailing
+          runbook: docs/reference/alerts.md#leftfoldbackupfailing
       - alert: LeftfoldBackupOverdue
         expr: min by (job) (leftfold_backup_age_seconds / leftfold_backup_interval_seconds) > 2.5
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The cluster {{ $labels.job }} has had no good backup for {{ $value | humanize }} intervals."
-          runbook: docs/operations/monitoring.md#leftfoldbackupoverdue
+          runbook: docs/reference/alerts.md#leftfoldbackupoverdue
       - alert: LeftfoldBackupsOfAnotherHistory
         expr: max by (job) (leftfold_backups_of_other_histories) > 0
         labels: {severity: critical}
         annotations:
           summary: "The cluster {{ $labels.job }} may have started empty: {{ $value }} of its backups are of another history."
-          runbook: docs/operations/monitoring.md#leftfoldbackupsofanotherhistory
+          runbook: docs/reference/alerts.md#leftfoldbackupsofanotherhistory
       - alert: LeftfoldForgettingOverdue
         expr: leftfold_oldest_copy_age_seconds > leftfold_oldest_copy_limit_seconds
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has deleted data that should be gone, held back by: {{ $labels.kept_by }}."
-          runbook: docs/operations/monitoring.md#leftfoldforgettingoverdue
+          runbook: docs/reference/alerts.md#leftfoldforgettingoverdue
       - alert: LeftfoldDiskNearlyFull
         expr: leftfold_disk_free_bytes / leftfold_disk_size_bytes < 0.15
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanizePercentage }} of the disk of {{ $labels.instance }} is free."
-          runbook: docs/operations/monitoring.md#leftfolddisknearlyfull
+          runbook: docs/reference/alerts.md#leftfolddisknearlyfull
       - alert: LeftfoldNoMemoryToDouble
         expr: >-
           leftfold_consensus_memory_in_use_bytes + leftfold_consensus_memory_state_bytes > leftfold_consensus_memory_limit_bytes
@@ -365,35 +365,35 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} may have too little memory for a snapshot or an upgrade."
-          runbook: docs/operations/monitoring.md#leftfoldnomemorytodouble
+          runbook: docs/reference/alerts.md#leftfoldnomemorytodouble
       - alert: LeftfoldMemoryNearlyFull
         expr: leftfold_consensus_memory_in_use_bytes / leftfold_consensus_memory_limit_bytes > 0.8 and leftfold_up == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its memory."
-          runbook: docs/operations/monitoring.md#leftfoldmemorynearlyfull
+          runbook: docs/reference/alerts.md#leftfoldmemorynearlyfull
       - alert: LeftfoldCommandsRefused
         expr: rate(leftfold_consensus_refused_total[5m]) > 0 and leftfold_leads == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The leader {{ $labels.instance }} refuses commands."
-          runbook: docs/operations/monitoring.md#leftfoldcommandsrefused
+          runbook: docs/reference/alerts.md#leftfoldcommandsrefused
       - alert: LeftfoldDiskSlow
         expr: histogram_quantile(0.99, rate(leftfold_journal_fsync_seconds_bucket[5m])) > 0.1
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The p99 sync latency is {{ $value | humanizeDuration }} on {{ $labels.instance }}."
-          runbook: docs/operations/monitoring.md#leftfolddiskslow
+          runbook: docs/reference/alerts.md#leftfolddiskslow
       - alert: LeftfoldDiskStalled
         expr: leftfold_consensus_disk_stalled == 1 and leftfold_up == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The disk of {{ $labels.instance }} has stopped storing the log."
-          runbook: docs/operations/monitoring.md#leftfolddiskstalled
+          runbook: docs/reference/alerts.md#leftfolddiskstalled
       # In a quiet cluster, a replica that has stopped would take days to lack 10,000 entries.
       - alert: LeftfoldReplicaBehind
         expr: >-
@@ -406,21 +406,21 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} is {{ $value }} entries behind the others."
-          runbook: docs/operations/monitoring.md#leftfoldreplicabehind
+          runbook: docs/reference/alerts.md#leftfoldreplicabehind
       - alert: LeftfoldHandlersStalled
         expr: leftfold_consensus_logic_stalled == 1 and leftfold_up == 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "The handlers of {{ $labels.instance }} make no progress."
-          runbook: docs/operations/monitoring.md#leftfoldhandlersstalled
+          runbook: docs/reference/alerts.md#leftfoldhandlersstalled
       - alert: LeftfoldHandlersBusy
         expr: sum by (job, instance) (rate(leftfold_logic_busy_seconds_total[5m])) > 0.8
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "The handlers of {{ $labels.instance }} take {{ $value | humanizePercentage }} of their one thread."
-          runbook: docs/operations/monitoring.md#leftfoldhandlersbusy
+          runbook: docs/reference/alerts.md#leftfoldhandlersbusy
       # The gauge is itself a duration, so the rule needs no `for`.
       # A new leader counts from zero, so the times of the last minute's leaders are added up.
       - alert: LeftfoldOverloaded
@@ -430,4 +430,4 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has had more requests than it can serve for {{ $value | humanizeDuration }}."
-          runbook: docs/operations/monitoring.md#leftfoldoverloaded
+          runbook: docs/reference/alerts.md#leftfoldoverloaded

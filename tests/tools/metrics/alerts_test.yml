@@ -322,13 +322,13 @@ tests:
               summary: >-
                 The server web-1 of 1 is saturated. Run more web processes, with --processes, or add
                 cores if it waits for one.
-              runbook: docs/operations/monitoring.md#leftfoldserversaturated
+              runbook: docs/reference/alerts.md#leftfoldserversaturated
           - exp_labels: {severity: warning, job: shop, instance: "1", process: fix}
             exp_annotations:
               summary: >-
                 The server fix of 1 is saturated. Spread the members over more acceptors, or add
                 cores if it waits for one.
-              runbook: docs/operations/monitoring.md#leftfoldserversaturated
+              runbook: docs/reference/alerts.md#leftfoldserversaturated
   - name: late timers are reported with their busiest method, unlike a short backlog or a dead leader's last value
     interval: 30s
     input_series:
@@ -352,11 +352,11 @@ tests:
               summary: >-
                 The timers of game are 1m 30s late. The busiest is Room.tick. Make timers cheaper or
                 fewer, or give catch_up=False to a schedule whose runs may be skipped.
-              runbook: docs/operations/monitoring.md#leftfoldtimerslate
+              runbook: docs/reference/alerts.md#leftfoldtimerslate
           - exp_labels: {severity: warning, job: full}
             exp_annotations:
               summary: The timers of full are 10s late.
-              runbook: docs/operations/monitoring.md#leftfoldtimerslate
+              runbook: docs/reference/alerts.md#leftfoldtimerslate
       - {alertname: LeftfoldTimersLate, eval_time: 3m, exp_alerts: []}
   - name: requests that keep waiting for timers are reported with the busiest method, unlike late ticks
     interval: 30s
@@ -375,7 +375,7 @@ tests:
           - exp_labels: {severity: critical, job: bank}
             exp_annotations:
               summary: The requests of bank wait for timers that are 40s late. The busiest is Account.pay.
-              runbook: docs/operations/monitoring.md#leftfoldrequestswaitfortimers
+              runbook: docs/reference/alerts.md#leftfoldrequestswaitfortimers
   - name: a wait for timers that has run out is reported while that lasts, and even if no scrape saw it
     interval: 1m
     input_series:

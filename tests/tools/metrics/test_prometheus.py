@@ -63,11 +63,11 @@ def test_failed_queries_count_as_failures_of_their_handlers(directory: Path) -> 
 def test_each_alert_has_its_heading_in_the_manual() -> None:
     names = re.findall(r"alert: (\w+)", ALERTS)
     headings = re.findall(
-        r"^### (Leftfold\w+)$", (ROOT / "docs/operations/monitoring.md").read_text(), re.MULTILINE
+        r"^## (Leftfold\w+)$", (ROOT / "docs/reference/alerts.md").read_text(), re.MULTILINE
     )
 
     assert names == headings
-    assert re.findall(r"runbook: docs/operations/monitoring.md#(\w+)", ALERTS) == [
+    assert re.findall(r"runbook: docs/reference/alerts.md#(\w+)", ALERTS) == [
         name.lower() for name in names
     ]
 
