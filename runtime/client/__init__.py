@@ -40,13 +40,8 @@ reconnecting/           when to leave a replica, and where to go next
 session.c, request.c, request_encoding.c and subscriptions.c do the work for every message.
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING
-
 from ...actors.message import Command
 from ..protocol.client_frames import BEFORE_ALL, OLDEST_RETAINED, Position
-from .blocking_client import BlockingClient
-from .cluster_client import ClusterClient
 from .codec import Call, Event, EventFilter, Reply, call
 from .errors import (
     ActorFailed,
@@ -80,18 +75,15 @@ from .errors import (
     WindowExceeded,
     WrongCluster,
 )
-from .history import Recording
-from .outcomes import outcomes_of
 from .positions import ClusterPosition
 from .reconnecting.failover import reason_of
-from .refusals import why
-from .subscriptions import Subscription
-
-if TYPE_CHECKING:
-    from .asyncio_client import Client
-
-_WITH_ASYNCIO = {"Client": "asyncio_client"}
-"""These are imported on first use: asyncio is slow to import, and most commands don't need it."""
+lazy from .asyncio_client import Client
+lazy from .blocking_client import BlockingClient
+lazy from .cluster_client import ClusterClient
+lazy from .history import Recording
+lazy from .outcomes import outcomes_of
+lazy from .refusals import why
+lazy from .subscriptions import Subscription
 
 __all__ = [
     "BEFORE_ALL",
@@ -143,13 +135,3 @@ __all__ = [
     "reason_of",
     "why",
 ]
-
-if not TYPE_CHECKING:
-
-    def __getattr__(name: str) -> object:
-        if name not in _WITH_ASYNCIO:
-            raise AttributeError(f"module {__name__!r} has no attribute {name!r}", name=name)
-        return getattr(import_module(f"{__name__}.{_WITH_ASYNCIO[name]}"), name)
-
-    def __dir__() -> list[str]:
-        return sorted({*globals(), *_WITH_ASYNCIO})
