@@ -160,8 +160,7 @@ class Shelf(MutableMapping[Name, "Dropped"]):
             self._sort_orphans()
         while self._orphans:
             deadline_ns, name = self._orphans[0]
-            item = self.get(name)
-            if item is not None and item.is_orphaned and item.timer.deadline_ns == deadline_ns:
+            if name in self._encoded and self._deadline_if_orphaned(name) == deadline_ns:
                 return deadline_ns, name
             heappop(self._orphans)
         return None
@@ -169,7 +168,11 @@ class Shelf(MutableMapping[Name, "Dropped"]):
     def _sort_orphans(self) -> None:
         for key in self._unsorted_owners:
             for name in self._names_of(key):
-                item = self[name]
-                if item.is_orphaned:
-                    heappush(self._orphans, (item.timer.deadline_ns, name))
+                if (deadline_ns := self._deadline_if_orphaned(name)) is not None:
+                    heappush(self._orphans, (deadline_ns, name))
         self._unsorted_owners.clear()
+
+    def _deadline_if_orphaned(self, name: Name) -> int | None:
+        """It spares the copy that reading an orphan makes, which takes most of the time."""
+        serial, item = self._decode(self._encoded[name])
+        return None if self._has_owner(serial, item) else item.timer.deadline_ns

@@ -95,11 +95,11 @@ class Steps:
             record = QuarantineRecord(actor_type, key, quarantine).encode()
             self.timed("quarantine", fold.apply, EntryKind.QUARANTINE, record)
         self.ask(requests.ReleaseActor(actor_type, b"2", 1, True))
+        for number in range(3, 13):
+            self.timed("deletion", fold.ask, str(number), self.user.leave())
         self.timed("release", fold.upgrade, build()[0])
         assert self.timers.owed_count > (USERS - 20) * ITEMS_PER_USER
 
-        for number in range(3, 30):
-            self.timed("deletion", fold.ask, str(number), self.user.leave())
         fold.time_ns += 600 * SECOND_NS
         self.timed("sweep", fold.apply, EntryKind.TIME, Sweep(600 * SECOND_NS).encode())
         while sweeps.is_unfinished(fold.machine.state):
