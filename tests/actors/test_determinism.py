@@ -20,7 +20,8 @@ BANNED = {
 # Exceptions, with their reasons.
 ALLOWED = {  # Random is seeded from the position.
     ("actors/context.py", "random"),
-    ("warnings/hidden_state.py", "random"),  # Only to recognize an app's own generator.
+    # It answers their functions from the log.
+    *(("determinism/logged_sources.py", name) for name in ("datetime", "random", "signal", "time")),
     ("transaction/set_pop.py", "weakref"),  # Only to free a cache, which changes no result.
     ("reading/app_code.py", "weakref"),  # Likewise.
     ("reading/references.py", "random"),  # Only to recognize an app's own generator.
