@@ -486,6 +486,7 @@ def test_an_upgrade_frees_the_old_state_without_the_garbage_collector() -> None:
 @pytest.mark.sampled
 @pytest.mark.usefixtures("gc_disabled")
 def test_a_restore_frees_the_replaced_machine_without_the_garbage_collector() -> None:
+    machine_of("first")  # The frames of the self-test keep the first machine of a process alive.
     machine = machine_of("first")
     apply(machine, command(1, 1, {"n": 5}))
     apply(machine, record("second"), EntryKind.UPGRADE)
