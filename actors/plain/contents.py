@@ -16,12 +16,12 @@ from ..actor import Declaration, Method, declaration
 from ..app_modules.lazy_imports import import_own_modules
 from ..effect import is_effect
 from ..errors import DefinitionError
-from ..message import message_id, message_names
+from ..message import is_message, message_id, message_names
 from ..protocol.assigned_ids import ACTOR, Claim
 from ..protocol.rules import Definitions
 from ..schema.routes import reply_types
 from .actor_class import Actor
-from .mentions import messages_named_by
+from .mentions import reached_from
 from .relayed_events import is_event, relayed_events
 from .unsent import check_messages_are_sent
 
@@ -128,10 +128,12 @@ def complete_declaration(cls: type) -> Declaration:
 def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
     for method in declared.methods if Definitions.are_checked else ():
         check_messages_are_sent(method.function, method.name)
-    named = sorted(messages_named_by(roots), key=lambda cls: cls.__qualname__)
+    reached = reached_from(roots)
+    classes = (value for value in reached if isinstance(value, type))
+    named = sorted(filter(is_message, classes), key=lambda cls: cls.__qualname__)
     events = [*filter(is_event, named)]
     if Definitions.rules.events_relayed:
-        events += relayed_events(roots)
+        events += relayed_events(roots, reached)
     awaited = {method.message for method in declared.methods}
     ignored = (
         Method("on_result", True, cls, ignore_result, False, cls.__qualname__)

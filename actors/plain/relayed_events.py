@@ -22,17 +22,18 @@ from ..access.private_events import event_guard
 from ..app_modules.class_scope import evaluated, signature_of, type_parameters
 from ..app_modules.lazy_imports import names_in
 from ..fields.aliases import ALIAS
-from .mentions import is_library, packages_of, reached_from, values_named_by
+from ..fields.annotations import PLAIN
+from .mentions import is_library, packages_of, values_named_by
 from .methods import function_of
 
 METHODS = (FunctionType, _native.Method)
 MODULES_MAX = 16
 
 
-def relayed_events(roots: list[Any]) -> list[type]:
-    """For the code that these classes and functions lead to, sorted by name."""
+def relayed_events(roots: list[Any], reached: list[object]) -> list[type]:
+    """For these classes and functions, and the code that they lead to. It is sorted by name."""
     packages = packages_of(roots)
-    functions = (each for each in reached_from(roots) if isinstance(each, FunctionType))
+    functions = (each for each in reached if isinstance(each, FunctionType))
     emitters = (each for each in functions if "emit" in names_in(each.__code__))
     homes = [vars(sys.modules[root.__module__]) for root in roots if root.__module__ in sys.modules]
     events: set[type] = set()
@@ -104,6 +105,8 @@ def _named_through_classes(function: FunctionType) -> Iterator[object]:
 
 def _annotated_events(function: FunctionType) -> Iterator[type]:
     for parameter in signature_of(function).parameters.values():
+        if parameter.annotation is parameter.empty or parameter.annotation in PLAIN:
+            continue  # Evaluating them all would slow the import.
         with suppress(NameError):  # Only type checkers know it.
             hint = evaluated(parameter.annotation, function.__globals__, type_parameters(function))
             yield from _events_in(hint, set())

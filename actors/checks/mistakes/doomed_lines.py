@@ -2,13 +2,14 @@
 
 import ast
 import dis
+from collections.abc import Iterable
 from difflib import get_close_matches
 from inspect import getattr_static
+from itertools import batched
 from types import FunctionType
 
 from ... import _native
 from ...access.function_source import nodes_in
-from ...app_modules.lazy_imports import names_in
 from ...codec.records import field_names
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
@@ -18,26 +19,27 @@ from ..reading.references import References
 from .context_uses import context_calls
 
 STORE_ATTR = dis.opmap["STORE_ATTR"]
+ARGUMENT_MAX = 255
+"""Of an instruction without a prefix."""
 MESSAGE_TAKERS = ("set_timer", "schedule")
 
 
 def refuse_doomed_lines(app: DefinedApp, code: AppCode) -> None:
     """A method of a base or a mixin is accepted if it works in any of the app's actors."""
-    actors = [actor.cls for actor in app.actor_types.values()]
+    heirs_by_base: dict[object, list[type]] = {}
+    for cls in (actor.cls for actor in app.actor_types.values()):
+        for base in cls.__mro__ if _native.ActorBase in cls.__mro__ else ():
+            heirs_by_base.setdefault(base, []).append(cls)
     for function in code.functions:
-        owner = code.owners.get(function)
-        heirs = [cls for cls in actors if owner in cls.__mro__ and _native.ActorBase in cls.__mro__]
+        heirs = heirs_by_base.get(code.owners.get(function))
         if heirs and function.__code__.co_argcount:
             _check_attributes(function, heirs, code)
             _check_messages(function, heirs[0])
 
 
 def _check_attributes(function: FunctionType, heirs: list[type], code: AppCode) -> None:
-    if STORE_ATTR not in function.__code__.co_code[::2] or any(map(_has_own_setter, heirs)):
-        return
-    lacking = {name for name in names_in(function.__code__) if not _is_in_any(name, heirs)}
-    stored = {step.argval for step in dis.get_instructions(function) if step.opcode == STORE_ATTR}
-    if lacking.isdisjoint(stored) or function not in code.called:
+    lacking = {name for name in _stored_by(function) if not _is_in_any(name, heirs)}
+    if not lacking or any(map(_has_own_setter, heirs)) or function not in code.called:
         return  # Parsing every method would slow the import.
     if (definition := syntax_of(function)) is None:
         return
@@ -53,6 +55,16 @@ def _check_attributes(function: FunctionType, heirs: list[type], code: AppCode) 
                     )
             case _:
                 pass
+
+
+def _stored_by(function: FunctionType) -> Iterable[str]:
+    """The attributes that it may assign. Disassembling is much slower."""
+    names, steps = function.__code__.co_names, function.__code__.co_code
+    if len(names) > ARGUMENT_MAX:
+        return names
+    return (
+        names[number] for opcode, number in batched(steps, 2, strict=True) if opcode == STORE_ATTR
+    )
 
 
 def _has_own_setter(cls: type) -> bool:

@@ -7,8 +7,8 @@ from randomness: replicas fill a memo at different times. No check at run time c
 import ast
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
-from inspect import getmembers_static, unwrap
-from types import FunctionType, ModuleType
+from inspect import unwrap
+from types import FunctionType, MemberDescriptorType, ModuleType
 from typing import Any, cast
 
 from ... import _native
@@ -35,13 +35,14 @@ def refuse_random_sources(app: DefinedApp, code: AppCode) -> None:
     """Queries are spared: one replica answers them."""
     routes = (*app.commands.values(), *app.timers.values(), *app.results.values())
     reach = _Reach(code, (route.method.function for route in routes))
-    generators = {name for name, value in reach.variables() if _is_generator(value)}
+    variables = [*reach.variables()]
+    generators = {name for name, value in variables if _is_generator(value)}
     for function, holder in reach.functions.items():
         if "random" in (names := {*names_in(function.__code__)}) or names & generators:
             _check_numpy(function, generators)
         if function not in code.handlers and reach.names & SUSPECTS:
             _check_memo(function, holder, code)
-    for name, value in reach.variables():
+    for name, value in variables:
         if type(value) is defaultdict:
             _check_filler(f"The factory of {name}", cast(Any, value).default_factory, code)
 
@@ -79,10 +80,21 @@ class _Reach:
 
     def _add_members(self, owner: object) -> None:
         holder = None if isinstance(owner, type) else owner
-        for name, member in getmembers_static(owner):
+        for name, member in self._members_of(owner):
             is_handler = type(member) is _native.Method
             if (name in self.names or name in CONSTRUCTORS) and not is_handler:
                 self._add(inspectable(member), holder)
+
+    def _members_of(self, owner: Any) -> list[tuple[str, object]]:
+        """Those that the app has given it. Most of a class's members are a library's."""
+        is_class = issubclass(type(owner), type)
+        bases = filter(self._code.is_own, (owner if is_class else type(owner)).__mro__)
+        members = [item for base in bases for item in vars(base).items()]
+        if is_class:
+            return members
+        slots = (name for name, member in members if type(member) is MemberDescriptorType)
+        members += [(name, getattr(owner, name, None)) for name in slots]
+        return [*members, *getattr(owner, "__dict__", {}).items()]
 
     def variables(self) -> Iterator[tuple[str, object]]:
         """The globals that the functions name, and the attributes of those that are the app's."""
@@ -90,7 +102,7 @@ class _Reach:
             variables = variables_of(function)
             yield from ((name, variables.get(name)) for name in names_in(function.__code__))
         for owner in self._objects.values():
-            yield from getmembers_static(owner)
+            yield from self._members_of(owner)
 
 
 def _is_generator(value: object) -> bool:
