@@ -12,7 +12,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 from attrs import define, field
 
-from .dependents import Kind, dependents_of, described, needing_values
+from .dependents import Kind, dependents_of, described, foreign_keys_to, needing_values
 from .layout import Column, Layout, predecessors
 from .session import OWN, Obstacle, Session, quoted
 from .table_locks import ExclusiveLocks, lock_for_writing
@@ -201,11 +201,19 @@ class TableChange:
                 "that, and create it again once the mirror has gone on. It does so by itself for "
                 "plain views whose owner's role it has been granted."
             )
-        foreign = sorted(self.types.keys() - self.stored.columns.keys())
-        if foreign and self._loses_rows(name, column):
+        if self._loses_rows(name, column):
+            self._require_replaceable_rows(change)
+
+    def _require_replaceable_rows(self, change: str) -> None:
+        if foreign := sorted(self.types.keys() - self.stored.columns.keys()):
             raise Obstacle(
                 f"{change}, so all rows are replaced, and your columns would lose their values: "
                 f"{', '.join(foreign)}. Save and drop those, and the mirror goes on."
+            )
+        if keys := foreign_keys_to(self.session, self.oid):
+            raise Obstacle(
+                f"{change}, so all rows are replaced, but this refers to them: {', '.join(keys)}. "
+                "Drop that, and create it again once the mirror has gone on."
             )
 
     def _loses_rows(self, name: str, column: Column) -> bool:

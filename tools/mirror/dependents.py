@@ -40,7 +40,16 @@ WHERE deptype IN ('a', 'n') AND contype IS DISTINCT FROM 'n'
         WHEN 'pg_type'::regclass THEN %(column)s::name IS NULL
             AND refobjid = (SELECT reltype FROM pg_class WHERE oid = %(oid)s) END
 ORDER BY 1"""
+FOREIGN_KEYS = """
+SELECT pg_describe_object(tableoid, oid, 0) FROM pg_constraint WHERE confrelid = %s ORDER BY 1"""
+VIEW = """
+SELECT pg_get_viewdef(ev_class), ev_action::text FROM pg_rewrite
+WHERE ev_class = %s AND rulename = '_RETURN'"""
 NAME = r'(?:\w+|"(?:[^"]|"")+")'
+COMPARES_ROWS = re.compile(r"\b(?:SELECT DISTINCT(?! ON )|EXCEPT|INTERSECT|UNION(?! ALL))\b")
+HIDES_NAMES = re.compile(r"\{SUBLINK|:aliascolnames \(|:alias \{ALIAS :aliasname \S+ :colnames \(")
+"""In a view's tree: a subquery in an expression, or a list of new names for a query's columns."""
+ANY_ITEM, OUTERMOST_ITEM = r"^ *|SELECT ", r"^ {4}|^ SELECT "
 
 
 class Kind(StrEnum):
@@ -73,6 +82,11 @@ def dependents_of(session: Session, oid: int, column: str | None = None) -> list
     return [Dependent(text, Kind(kind), view) for text, kind, view in rows if OWN not in text]
 
 
+def foreign_keys_to(session: Session, oid: int) -> list[str]:
+    """The descriptions of those that refer to any column of a table."""
+    return [text for (text,) in session.run(FOREIGN_KEYS, [oid])]
+
+
 def described(dependents: list[Dependent]) -> str:
     """For a message."""
     return ", ".join(dict.fromkeys(each.description for each in dependents))
@@ -99,11 +113,14 @@ def _names_shown(session: Session, view: int, column: str) -> list[str]:
     """The names under which a view shows a column; none if it also filters or computes with it.
 
     The catalog does not tell these uses apart, but PostgreSQL prints each item of a select list on a
-    line of its own.
+    line of its own. An inner list counts only if each use of its items has to name them.
     """
-    definition = session.value("SELECT pg_get_viewdef(%s::oid)", view)
+    [(definition, tree)] = session.run(VIEW, [view])
+    if COMPARES_ROWS.search(definition):
+        return []
+    start = OUTERMOST_ITEM if HIDES_NAMES.search(tree) else ANY_ITEM
     name = session.value("SELECT quote_ident(%s)", column)
-    item = re.compile(rf"(?m)(?:^ *|SELECT )(?:{NAME}\.)?{re.escape(name)}(?: AS ({NAME}))?,?$")
+    item = re.compile(rf"(?m)(?:{start})(?:{NAME}\.)?{re.escape(name)}(?: AS ({NAME}))?,?$")
     shown = {alias or name for alias in item.findall(definition)}
     words = set(re.findall(NAME, item.sub("", definition)))
     if name in words or shown & words:

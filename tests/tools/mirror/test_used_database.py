@@ -197,7 +197,12 @@ def test_a_new_type_of_key_takes_no_rows_or_values_of_users_along(site):
     site.sql("DROP TABLE mine")
     again = "Wallet", "--replace", site.sql("SELECT id FROM _mirror")[0][0]
     assert "would lose their values: flag" in refusal(site, *again)
-    site.sql("ALTER TABLE wallet DROP flag")
+    site.sql("ALTER TABLE wallet DROP flag, ADD UNIQUE (cents)")
+    site.sql("CREATE TABLE mine (cents bigint REFERENCES wallet (cents) ON DELETE CASCADE)")
+    site.sql("INSERT INTO mine VALUES (1)")
+    assert "mine_cents_fkey" in refusal(site, *again)
+    assert site.sql("TABLE mine") == [(1,)]
+    site.sql("DROP TABLE mine")
     mirrored(site, *again)
     assert site.sql("TABLE wallet") == [(7, 1)]
 
@@ -210,6 +215,8 @@ def test_a_removed_column_is_emptied_and_stays_for_views_that_only_show_it(site,
         "CREATE VIEW everything AS SELECT * FROM account; ALTER VIEW everything OWNER TO analyst;"
         f"GRANT SELECT ON account TO analyst; GRANT USAGE ON SCHEMA {site.schema} TO analyst;"
         'CREATE VIEW above AS SELECT key, note AS "A note" FROM everything;'
+        "CREATE VIEW chosen AS SELECT * FROM account WHERE key IN (SELECT key FROM account);"
+        "CREATE VIEW twice AS WITH t AS (TABLE account) TABLE t UNION ALL TABLE account;"
         "CREATE MATERIALIZED VIEW copied AS SELECT * FROM account; CREATE INDEX mine ON account (note);"
         "ALTER TABLE account ALTER note SET NOT NULL"
     )
@@ -224,7 +231,9 @@ def test_a_removed_column_is_emptied_and_stays_for_views_that_only_show_it(site,
     assert site.sql("SELECT * FROM above WHERE key = 'a'") == [("a", "a")]
 
     mirrored(site, *WITHOUT_NOTE)
-    site.sql("DROP VIEW above, everything; DROP MATERIALIZED VIEW copied; DROP INDEX mine")
+    site.sql(
+        "DROP VIEW above, everything, chosen, twice; DROP MATERIALIZED VIEW copied; DROP INDEX mine"
+    )
     assert "Dropped account.note" in mirrored(site, *WITHOUT_NOTE)
 
 
@@ -235,6 +244,16 @@ def test_what_needs_the_values_of_a_removed_column_is_named(site, client):
         "CREATE VIEW above AS SELECT count(remark) FROM below",
         "view nested": "CREATE VIEW nested AS SELECT key FROM "
         "(SELECT key, note AS n FROM account) t WHERE n IS NULL",
+        "view listed": "CREATE VIEW listed AS SELECT key FROM account "
+        "WHERE key IN (SELECT note FROM account)",
+        "view others": "CREATE VIEW others AS SELECT key FROM account "
+        "EXCEPT SELECT note FROM account",
+        "view kinds": "CREATE VIEW kinds AS SELECT count(*) FROM "
+        "(SELECT DISTINCT cents, note FROM account) t",
+        "view renamed": "CREATE VIEW renamed AS WITH t (k, n) AS (SELECT key, note FROM account) "
+        "SELECT k FROM t WHERE n IS NULL",
+        "view aliased": "CREATE VIEW aliased AS SELECT k FROM "
+        "(SELECT key, note FROM account) t (k, n) WHERE n IS NULL",
         "materialized view sums": "CREATE MATERIALIZED VIEW sums AS "
         "SELECT note, count(*) FROM account GROUP BY 1",
         "policy hiding": "CREATE POLICY hiding ON account USING (note IS NULL)",
