@@ -34,6 +34,7 @@ How a command runs:
 machine/            applies log entries to the state
 machine_state/      the state: actors, sessions, timers, the last events
 transaction/        the undo log, and the containers and fields that write to it
+graphs/             what may be stored without a declaration, and by which name
 table/              Table, a dict for large state
 determinism/        what a handler may call
 clock/              log time as datetimes, and schedules
@@ -49,6 +50,7 @@ protocol/           what the machine reads from the log and writes to clients, a
 codec/              messages and state as msgpack
 replies/            results and errors on their way to a client
 system_messages/    the requests that the machine answers itself
+heaps/              an actor with shared or undeclared objects as bytes, and back
 snapshot/           the state as bytes, and back
 
 What is built on all this:

@@ -306,7 +306,7 @@ def _define_state(cls: C) -> C:
         field_transformer=with_own_defaults,
     )(cls)
     check_fields(defined, defined.__qualname__)
-    check_types(defined)
+    check_types(defined, is_state=True)
     check_factories(defined)
     defined.__row_codec__ = row_codec(defined)  # type: ignore[attr-defined]  # for table/rows.c
     return defined
@@ -383,7 +383,7 @@ def define_actor(
     )(cls)
     owner = defined.__qualname__
     check_fields(defined, owner)
-    check_types(defined)
+    check_types(defined, is_state=True)
     with going_on():
         check_factories(defined)
     for event in emits:

@@ -34,11 +34,13 @@ from .fields.field_rules import check_types
 from .fields.hooks import state_decoder
 from .fields.required_fields import check_fields_get_values
 from .fields.text_keys import Key
+from .heaps.codec import Heaps
 from .indexes.domains import domains_of
 from .indexes.indexes import indexed_fields
 from .limits import MESSAGE_BYTES_MAX, RAISED_MAX
 from .machine_state.pending_effects import Outcome, PendingEffect
 from .message import is_boxed, message_class, message_id, message_names, message_versions
+from .plain.app_shapes import lazy_shapes
 from .plain.constants import Constants
 from .plain.contents import Contents
 from .plain.mentions import classes_named_by
@@ -177,6 +179,7 @@ class App:
             self.web = tuple(dict.fromkeys((*self._listed_for_web, *marked)))
             self.imports = tuple(map(message_class, imports))
             self._check_classes()
+            self._shapes = lazy_shapes([cls for cls, _ in self._contents.actors])
             self._connect(assign({}, self.claims))
             if Definitions.are_checked:
                 self._check_new_code()
@@ -202,7 +205,7 @@ class App:
 
     def _check_classes(self) -> None:
         for cls in (*(cls for cls, _ in self._contents.actors), *self._contents.messages):
-            check_types(cls, is_last_try=True)
+            check_types(cls, is_last_try=True, is_state="__actor__" in vars(cls))
         for cls, declared in self._contents.actors:
             check_fields_get_values(cls, any(method.creates for method in declared.methods))
         stop_if_refused()
@@ -354,15 +357,17 @@ class App:
         """The wire id of a message class; None if it does not belong to this App."""
         return self._ids_by_class.get(cls)
 
-    @cached_property
+    @property
     def shapes(self) -> Shapes:
         """The types of the state, as transactions check them."""
-        return Shapes(actor.cls for actor in self.actor_types.values())
+        return self._shapes()
 
     @cached_property
     def has_sets(self) -> bool:
         """Whether a set is declared anywhere. Then all sets are sorted in this App's handlers."""
-        return holds_sets([*self.messages.values(), *self._types])
+        return (
+            holds_sets([*self.messages.values(), *self._types]) or self.shapes.has_undeclared_sets
+        )
 
     @cached_property
     def has_deques(self) -> bool:
@@ -374,7 +379,8 @@ class App:
     def sorts_sets(self, rules: Rules) -> bool:
         """Whether the app holds sets that these rules read in sorted order."""
         classes = [*self.messages.values(), *self._types]
-        return holds_sets(classes, in_aliases=rules.aliased_sets_sorted)
+        is_declared = holds_sets(classes, in_aliases=rules.aliased_sets_sorted)
+        return is_declared or (rules.graphs_kept and self.shapes.has_undeclared_sets)
 
     @cached_property
     def rejections(self) -> dict[str, type[Rejected]]:
@@ -574,6 +580,7 @@ class App:
             state_decoder(cls),
             declared.versions,
             state_decoder(list[cls]),  # type: ignore[valid-type]
+            Heaps(cls, declared.versions, self._shapes),
             indexed_fields(cls),
             cls is self._contents.keyless,
             any(method.creates for method in declared.methods),

@@ -153,7 +153,7 @@ class DefinitionError(ActorsError, TypeError):
     with pytest.raises(DefinitionError, match="Wallet.cents"):
 
         class Wallet(Actor[str]):
-            cents: object = 0
+            cents = 0  # It lacks a type.
     ```
     """
 

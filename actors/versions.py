@@ -33,7 +33,7 @@ import decimal
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from difflib import get_close_matches
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias, TypeVar, cast
 
 import msgspec
 from attrs import frozen
@@ -75,6 +75,7 @@ def upcast(
     after: str | None = None,
     drops: Iterable[str] = (),
     reinterprets: Iterable[str] = (),
+    of: type | None = None,
 ) -> Callable[[L], L]:
     """Mark a static method that migrates the stored fields of one version to the next.
 
@@ -96,6 +97,10 @@ def upcast(
     If the new class or the returned dict omits a field, list it in `drops` to accept losing its
     values. If a field's stored values change meaning, as when you renumber an enum, list the field
     in `reinterprets`. A field of a nested record is written as "Line.price".
+
+    With `of=Order`, an actor's upcaster gets the attributes of each `Order` in the actor instead, once
+    for each object. Their values are real objects. So are the fields of an actor that has undeclared or
+    shared objects.
     """
     if type(from_version) is not int or not 0 <= from_version < VERSION_MAX:
         raise DefinitionError(
@@ -105,9 +110,13 @@ def upcast(
     if after is not None and type(after) is not str:
         raise DefinitionError("@upcast(after=...): give the name of a migration, as a string")
 
+    if of is not None and not isinstance(cast(object, of), type):
+        raise DefinitionError("@upcast(of=...): give the class whose objects it converts")
+
     def decorate(method: L) -> L:
         function: Any = getattr(method, "__func__", method)
         function.__upcasts__, function.__after__ = from_version, after
+        function.__of__ = of
         function.__drops__ = _field_names(drops)
         function.__reinterprets__ = _field_names(reinterprets)
         if types:
@@ -223,9 +232,24 @@ class Versions:
 
     def lift_once(self, step: int, fields: Fields) -> Fields:
         """Upcast the fields of this version to the next."""
+        if self.class_upcast_from(step):
+            raise UpcastFailed(
+                f"{self.steps[step][0]} has `of=`, which only a release of an actor runs"
+            )
+        return self._run(step, _call, fields)
+
+    def class_upcast_from(self, step: int) -> type | None:
+        """The class in `of=`, if the upcaster from this version has one."""
+        return getattr(self.steps[step][1], "__of__", None)
+
+    def lift_objects(self, step: int, fields: Fields) -> Fields:
+        """Like `lift_once`, for attributes that are real objects already."""
+        return self._run(step, _native.with_sorted_sets, fields)
+
+    def _run(self, step: int, call: Callable[[Lift, Fields], Fields], fields: Fields) -> Fields:
         name, upcaster = self.steps[step]
         try:
-            fields = _call(upcaster, fields)
+            fields = call(upcaster, fields)
         except MemoryError:
             raise
         except Exception as error:

@@ -16,6 +16,9 @@ records.py         attrs classes and dataclasses alike
 subclasses.py      instances of subclasses in messages
 containers.py      deque, defaultdict, Counter, NamedTuple and TypedDict
 set_order.py       sets in sorted order
+member_order.py    that order, for members that cannot be compared
+unfolding.py       shared and undeclared objects as a tree, for the tools
+shown_values.py    reads such a tree where an operator has typed it
 unions.py          unions of classes, tagged by name
 json_values.py     the same values as JSON
 state_json.py      JSON that an operator can type back in

@@ -70,6 +70,7 @@ FIELD_TYPES: Final = (
     FieldType("Counter", MappingType, Counter, "map", can_be_member=False),
     FieldType("NamedTuple", NamedTupleType, None, "array"),
     FieldType("TypedDict", TypedDictType, dict, "map", can_be_member=False),
+    FieldType("any", inspect.AnyType, object, None),
     FieldType("union", inspect.UnionType, None, None),
 )
 BY_NAME: Final = {row.name: row for row in FIELD_TYPES}

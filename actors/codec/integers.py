@@ -219,6 +219,11 @@ def _write(value: Any, out: bytearray) -> None:
         out += encode_64_bits(value)
 
 
+def array_head(length: int) -> bytes:
+    """The header of an array with this many items."""
+    return _head(length, 0x90, 0xDC)
+
+
 def map_head(length: int) -> bytes:
     """The header of a map with this many entries."""
     return _head(length, 0x80, 0xDE)

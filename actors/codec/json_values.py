@@ -32,6 +32,7 @@ from .integers import encode_64_bits
 from .message_codec import CLASSES_MAX
 from .records import field_names, is_record
 from .set_order import in_order
+from .unfolding import unfolded
 from .unions import TAG, tag_of, tagged
 
 INTEGER_CHARACTERS_MAX = 4_300
@@ -116,6 +117,8 @@ def is_surely_finite(body: bytes) -> bool:
 
 def to_plain(value: object, format: JsonFormat = MESSAGES) -> Any:
     """The value as dicts, lists, strings and numbers, which `msgspec.json` can write."""
+    if format.is_for_state:
+        value = unfolded(value)
     return _plain(value, format, not _is_message(value), 0)
 
 

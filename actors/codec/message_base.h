@@ -4,6 +4,7 @@
  */
 #pragma once
 #include "message_codec.h"
+#include "owners.h"
 #include "type_object.h"
 
 enum { SPARES_MAX = 2 };
@@ -54,6 +55,8 @@ static inline void keep_spare(struct message_class *class, PyObject *message)
     if (class->keeps_spares && !((struct type_object *)class->type)->finalize) {
         for (size_t at = 0; at < class->count; at++)
             Py_CLEAR(*message_field(message, class, at));
+        if (owner_number(message))
+            forget_object(message);
         if (class->notes_omissions)
             ((struct arguments *)message)->omitted = 0;
         if (class->spares_count < SPARES_MAX) {

@@ -118,5 +118,6 @@ def encode_private_fields(cls: Any) -> None:
 def is_frozen(cls: type) -> bool:
     """Whether a record class refuses assignments to its fields."""
     if attrs.has(cls):
-        return attrs.inspect(cls).is_frozen
+        decorated = next(each for each in cls.__mro__ if "__attrs_attrs__" in vars(each))
+        return attrs.inspect(decorated).is_frozen
     return cast(Any, cls).__dataclass_params__.frozen

@@ -9,18 +9,17 @@ code in the process, are not affected.
 import builtins
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
-from datetime import date, datetime, timedelta
+from datetime import datetime
 from enum import Enum
 from functools import cache
 from typing import Any, cast
-from uuid import UUID
 
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table
+from .member_order import SELF_ORDERED, in_total_order
 from .records import field_names, is_record
 
-SELF_ORDERED = frozenset((int, str, bytes, date, timedelta, UUID))
 _iterate_unsorted = set[Any].__iter__
 
 
@@ -47,6 +46,8 @@ def install() -> None:
 
 def in_order(members: list[Any]) -> list[Any]:
     """Sorted. Members that no field could hold have no order, and stay as they are."""
+    if _native.runs_open_app():
+        return in_total_order(members)
     try:
         return strictly_in_order(members)
     except TypeError:
@@ -107,8 +108,12 @@ def convert_sorted(convert: Callable[[Any], Any], value: Any) -> Any:
 
 
 def iterate(self: set[Any]) -> Iterator[Any]:
-    """`__iter__` for the sets that are sorted in any mode."""
-    return iter(in_order(list(_iterate_unsorted(self))))
+    """`__iter__` for the sets in the state, in any mode. One in an open place keeps its own order."""
+    order = _native.known_order(self)
+    if order is None:
+        order = in_order(list(_iterate_unsorted(self)))
+        _native.keep_sorted(self, order)
+    return iter(order)
 
 
 def least(members: set[Any]) -> Any:

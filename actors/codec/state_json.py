@@ -16,10 +16,13 @@ from ..table import Table
 from .containers import TypedDictType
 from .json_input import alternatives, is_read_back, item_types, may_be_pairs
 from .json_values import DEPTH_MAX, MESSAGES, STATE, to_plain
+from .unfolding import unfolded
 
 
 def to_state(value: object, info: inspect.Type) -> Any:
     """A value of this declared type, in the format STATE."""
+    if (tree := unfolded(value, info)) is not value:
+        return to_plain(tree, STATE)
     misread = frozenset(
         id(items)
         for items, mapping in _possible_pairs(value, info, 0)

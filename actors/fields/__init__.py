@@ -3,6 +3,8 @@
 field_rules.py      the field types that messages and actors may have
 annotations.py      rewrites annotations into types that msgspec decodes
 collection_hints.py the same for a deque, a defaultdict and a Counter
+open_hints.py       the annotations that leave a stored value undeclared
+subclasses.py       how a subclass of a declared record is stored
 constraints.py      the constraints of annotated_types and pydantic
 wrapped_constraints.py  finds those inside a NewType
 aliases.py          what the alias of a `type` statement stands for

@@ -4,20 +4,20 @@ A union of classes becomes a `TaggedUnion` (codec/unions.py), a deque, a default
 becomes a `Collection` (codec/containers.py), and constraints get a note for msgspec (constraints.py).
 A `datetime` must have a time zone, and a `time` must have none.
 An alias is replaced by what it stands for, and `Was` moves to the class (codec/former_names.py).
-Every other annotation is left as it was written. Generic
-classes and recursive aliases are refused here, since msgspec would fail on them without naming the
-field.
+In the state, what no encoder could follow becomes an open place (open_hints.py). Every other annotation
+is left as it was written. In a message, generic classes and recursive aliases are refused here, since
+msgspec would fail on them without naming the field.
 """
 
 import builtins
 import re
 import sys
 import typing
-from collections import deque
+from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
 from datetime import datetime, time
 from functools import cache, partial
-from types import GenericAlias, UnionType
+from types import GenericAlias, NoneType, UnionType
 from typing import (
     Annotated,
     Any,
@@ -56,6 +56,15 @@ from .aliases import ALIAS, alias_in, subscripted, value_of
 from .collection_hints import Sample, collection_hint, default_of, item_of
 from .constraints import annotated, note_for, shadowed_notes
 from .hooks import divert_hooks
+from .open_hints import (
+    BARE,
+    has_behavior_of_its_own,
+    is_any,
+    is_open_key,
+    is_refused_by_msgspec,
+    open_hint,
+)
+from .open_hints import is_open as is_open_hint
 from .wrapped_constraints import WrappedConstraints
 
 AWARE, NAIVE = msgspec.Meta(tz=True), msgspec.Meta(tz=False)
@@ -78,6 +87,9 @@ class Contents:
     hides_classes: bool = False
     """Whether a NewType or a generic class leads to classes that are not among `classes`."""
     is_state: bool = True
+    may_be_open: bool = False
+    """Whether it is a part of the state, in a build that can store undeclared values."""
+    has_open_place: bool = False
 
 
 @frozen
@@ -87,14 +99,14 @@ class _RecordedWas:
     names: tuple[str, ...]
 
 
-def prepare_annotations(root: type) -> None:
+def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
     """Rewrite the annotations. Raises NameError if a type is not defined yet; retry later."""
     fields: dict[type, dict[str, Contents]] = {}
     waiting = [root]
     while waiting:
         cls = waiting.pop()
         if cls not in fields:
-            fields[cls] = _prepare(cls)
+            fields[cls] = _prepare(cls, may_be_open)
             # msgspec finds a field whose name is not ASCII only once the name has cached its UTF-8.
             msgspec.msgpack.encode(list(fields[cls]))
             if is_record(cls):
@@ -112,7 +124,9 @@ def prepare_annotations(root: type) -> None:
         cast(Any, root).__has_former_names__ = True
     if any(field.has_deque for field in all_fields):
         cast(Any, root).__holds_deques__ = True
-    if any(field.has_set for field in all_fields):
+    if may_be_open and any(field.has_open_place for field in all_fields):
+        cast(Any, root).__holds_undeclared__ = True
+    if any(field.has_set or (may_be_open and field.has_open_place) for field in all_fields):
         cast(Any, root).__holds_sets__ = True
         cast(Any, root).__shows_sets__ = _shows_set(root, set())
         set_order.install()
@@ -130,11 +144,12 @@ def prepare_annotations(root: type) -> None:
         cast(Any, cls).__union_fields__ = names
 
 
-def _shows_set(hint: Any, seen: set[type]) -> bool:
+def _shows_set(hint: Any, seen: set[Any]) -> bool:
     """Whether a hint, as it was written, leads to a set other than through the value of a generic
     alias. Up to cluster version 6, only such a set counts."""
     if isinstance(hint, ALIAS):
-        parts = [hint.__value__]
+        parts = [] if hint in seen else [hint.__value__]
+        seen.add(hint)
     elif is_tagged_union(hint):
         parts = hint.alternatives
     elif isinstance(hint, type) and is_record(hint):
@@ -151,12 +166,17 @@ def _reaches(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
     return field.has_union or any(cls in holders for cls in field.classes)
 
 
-def _prepare(cls: type) -> dict[str, Contents]:
+def _prepare(cls: type, may_be_open: bool) -> dict[str, Contents]:
     fields: dict[str, Contents] = {}
     for name, owner, hint in _hints(cls):
-        contents = fields[name] = Contents(is_state="__message_id__" not in vars(cls))
+        contents = fields[name] = Contents(
+            is_state="__message_id__" not in vars(cls), may_be_open=may_be_open
+        )
         where, sample = f"{cls.__qualname__}.{name}", partial(default_of, cls, name)
-        rewritten = _rewrite(_without_was(owner, name, hint), where, contents, (), sample)
+        rewritten = _without_was(owner, name, hint)
+        if may_be_open and has_behavior_of_its_own(cls, name, rewritten, sample):
+            rewritten = open_hint(rewritten)
+        rewritten = _rewrite(rewritten, where, contents, (), sample)
         if rewritten is hint:
             continue
         _replace(owner, name, hint, rewritten)
@@ -247,6 +267,11 @@ def _hints(cls: type) -> Iterator[tuple[str, type, Any]]:
             yield name, owner, _evaluated(owner, name, annotated[owner][name])
 
 
+def hints_of(cls: type) -> Iterator[Any]:
+    """The types of a record's fields."""
+    return (hint for _, _, hint in _hints(cls))
+
+
 def _evaluated(owner: type, name: str, written: Any) -> Any:
     """One annotation. If it is a string that a member would mislead, the class keeps the result,
     since msgspec and `get_type_hints` evaluate it as well."""
@@ -293,7 +318,11 @@ def _rewrite(
     the default for this part of the field, and `notes` are the metadata around the hint."""
     if hint in PLAIN:
         return hint
+    if contents.may_be_open and (opened := _opened(hint, aliases)) is not None:
+        contents.has_open_place = True
+        return opened
     origin, arguments = get_origin(hint), get_args(hint)
+    contents.has_open_place |= hint in BARE
     if (alias := alias_in(hint)) is not None:
         if alias in aliases:
             raise DefinitionError(f"{where}: recursive aliases such as {alias} {RECURSIVE}")
@@ -337,7 +366,7 @@ def _rewrite(
         return hint
     if (origin or hint) in COLLECTIONS:
         inner = partial(item_of, sample)
-        parts = tuple(_rewrite(part, where, contents, aliases, inner) for part in arguments)
+        parts = _rewrite_parts(hint, where, contents, aliases, inner)
         return collection_hint(origin or hint, parts, notes, sample(), contents.is_state)
     if _has_fields(origin or hint):
         contents.classes += [] if origin else [hint]
@@ -348,13 +377,83 @@ def _rewrite(
         return hint
     is_union = origin in (Union, UnionType)
     inner = sample if is_union else partial(item_of, sample)
-    parts = tuple(_rewrite(part, where, contents, aliases, inner) for part in arguments)
-    if is_union and sum(map(_count_classes, parts)) > 1:
-        contents.has_union = True
-        return _union(parts, where)
-    if all(part is argument for part, argument in zip(parts, arguments, strict=True)):
+    if is_union:
+        return _rewrite_union(hint, where, contents, aliases, inner)
+    return _with_parts(hint, _rewrite_parts(hint, where, contents, aliases, inner))
+
+
+def _opened(hint: Any, aliases: tuple[Any, ...]) -> Any:
+    """What stands for a hint in the state, if its place is open; otherwise None."""
+    if is_any(hint):
         return hint
-    return subscripted(origin, parts)
+    wrapped = getattr(hint, "__supertype__", None)
+    if wrapped is not None:
+        return _opened(wrapped, aliases)
+    if isinstance(hint, typing.ForwardRef) or (
+        alias_in(hint) is not None and alias_in(hint) in aliases
+    ):
+        return open_hint(Any)
+    return open_hint(hint) if is_open_hint(hint, hints_of) else None
+
+
+def _rewrite_parts(
+    hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...], sample: Sample
+) -> tuple[Any, ...]:
+    arguments = get_args(hint)
+    is_mapping = get_origin(hint) in (dict, defaultdict, Counter)
+    if contents.may_be_open and is_mapping and is_open_key(arguments[0]):
+        arguments = open_hint(arguments[0]), *arguments[1:]
+    return tuple(_rewrite(part, where, contents, aliases, sample) for part in arguments)
+
+
+def _with_parts(hint: Any, parts: tuple[Any, ...]) -> Any:
+    is_same = all(part is argument for part, argument in zip(parts, get_args(hint), strict=True))
+    return hint if is_same else subscripted(get_origin(hint), parts)
+
+
+def _rewrite_union(
+    hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...], sample: Sample
+) -> Any:
+    """In the state, one whose members could not be told apart by their bytes is open."""
+    count = len(contents.classes)
+    parts = _rewrite_parts(hint, where, contents, aliases, sample)
+    has_classes = sum(map(_count_classes, parts)) > 1
+    if not contents.may_be_open or _can_be_declared(parts):
+        contents.has_union |= has_classes
+        return _union(parts, where) if has_classes else _with_parts(hint, parts)
+    del contents.classes[count:]
+    contents.has_open_place = True
+    return open_hint(*parts)
+
+
+def _can_be_declared(parts: tuple[Any, ...]) -> bool:
+    if any(map(is_any, parts)):
+        return False
+    others = [part for part in parts if not _count_classes(part) and part is not NoneType]
+    if not others or (len(others) == 1 and len(parts) == 2 and NoneType in parts):
+        return True
+    # What msgspec makes of a class depends on annotations that are yet to be rewritten.
+    outlines = tuple(_outline(part) for part in parts)
+    return (
+        not any(map(is_collection, others))
+        and not is_refused_by_msgspec(cast(Any, Union)[outlines])
+        and not (
+            sum(outline is dict for outline in outlines) > 1
+            and any(_outline(part) is dict for part in others)
+        )
+    )
+
+
+def _outline(hint: Any) -> Any:
+    """A type that is encoded as this one is, without what is inside."""
+    if _count_classes(hint) or is_typed_dict(hint) or dict_hint(hint):
+        return dict
+    if is_named_tuple(hint):
+        return tuple[Any]
+    origin = get_origin(hint)
+    if origin in (list, set, frozenset, tuple):
+        return origin[Annotated[Any, id(hint)]]  # pyright: ignore
+    return dict if origin is dict else hint
 
 
 def _rewrite_annotated(

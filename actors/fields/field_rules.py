@@ -26,6 +26,7 @@ from ..protocol.rules import Definitions
 from ..table import Table, table_hint
 from .annotations import GENERIC, generic_fields, prepare_annotations
 from .default_values import DefaultValue, can_change
+from .open_hints import Undeclared, note_on
 
 LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
 
@@ -50,6 +51,7 @@ UNSUPPORTED = {
     "Enums must": "give the members such values, and look up the rest in a dict or a property",
 }
 """The remedies for msgspec's errors, by a word in them."""
+MESSAGE_REMEDY = "in a message, use a dataclass with plain fields"
 UNION_REMEDY = "wrap the alternatives in classes, or hold them in two fields of which one is None"
 MERGED_KEYS_REMEDY = "Use strings as the enum's values"
 SETS = (msgspec.inspect.SetType, msgspec.inspect.FrozenSetType)
@@ -173,14 +175,15 @@ def _check_dataclass(cls: Any) -> None:
 
 
 @going_on()
-def check_types(cls: type, *, is_last_try: bool = False) -> None:
+def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False) -> None:
     """Check the types of all fields, recursively. Until the last try, some may be undefined."""
     is_flat_message = "__message_id__" in vars(cls) and has_only_scalars(cls)
     if is_flat_message and is_last_try:
         return  # Its definition has left nothing open.
-    seen: set[type] = set()
+    may_be_open = is_state and Definitions.rules.graphs_kept
+    seen: set[type] = {Undeclared} if may_be_open else set()
     try:
-        prepare_annotations(cls)
+        prepare_annotations(cls, may_be_open=may_be_open)
         if not is_flat_message:
             _check_type(msgspec.inspect.type_info(cls), cls.__qualname__, seen)
     except NameError as error:
@@ -219,8 +222,12 @@ def _culprit(cls: type) -> str:
 
 def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
     is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
+    if (note := note_on(info)) and Undeclared not in seen:
+        raise DefinitionError(f"{where}: only the state can hold a {note.text}: {MESSAGE_REMEDY}")
     info = expanded(info)
-    if isinstance(info, LEAVES):
+    if isinstance(info, LEAVES) or (
+        isinstance(info, msgspec.inspect.AnyType) and Undeclared in seen
+    ):
         return
     if isinstance(info, NamedTupleType | TypedDictType):
         if get_origin(info.cls):

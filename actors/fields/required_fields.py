@@ -104,6 +104,8 @@ def _blank(info: inspect.Type) -> Any:
         case inspect.DataclassType() | NamedTupleType():
             fields = (field for field in info.fields if field.required)
             return info.cls(**{field.name: _blank(field.type) for field in fields})
+        case inspect.AnyType():
+            return None
         case inspect.UnionType():
             return None if info.includes_none else _blank(info.types[0])
         case inspect.EnumType():

@@ -33,6 +33,7 @@ explanations.py    names the real cause of some of them
 interruptions.py   undoes an entry of a test that was cut short
 withdrawn_methods.py  keeps pages from what a release no longer exposes
 adoption.py        converts actors from older cluster versions for transactions
+dropped_cycles.py  frees the cycles that have left the state
 self_test.py       checks that the patches to CPython work
 jobs/              one command for many actors
 recording/         what web servers and tools observe

@@ -110,7 +110,7 @@ static int recheck_fields(const struct actors *actors, PyObject *instance)
 static int check_defaults(const struct actors *actors, const struct shape *shape, PyObject *instance)
 {
     struct check check = {.validates = 1, .is_whole = 1, .is_new = 1};
-    if (check_object(&check, shape, instance, 0))
+    if (check_root(&check, shape, instance))
         return 1;
     if (!PyErr_ExceptionMatches(PyExc_TypeError))
         return 0;

@@ -244,6 +244,17 @@ static int is_later_write(const struct hash_table *firsts, const struct change *
     return change->kind == &field_written && hash_table_find(firsts, &key)->value != at + 1;
 }
 
+/* A query may write there, to move an iterator or to fill a cache. The rollback undoes that. */
+static int is_in_plain_object(struct undo_log *log, PyObject *owner)
+{
+    if (!log->open_dict)
+        return 0;
+    if (PyDict_Check(owner) && !is_tracked(owner))
+        return 1;
+    const struct shape *shape = class_shape(log, Py_TYPE(owner));
+    return shape && shape->traits & IS_UNDECLARED;
+}
+
 int check_query_writes(struct transaction *self, size_t mark, PyObject *answer)
 {
     if (!has_writes(self, mark))
@@ -255,7 +266,7 @@ int check_query_writes(struct transaction *self, size_t mark, PyObject *answer)
     int done = new_writes && find_first_writes(self, mark, &firsts);
     for (size_t at = self->log.count; done && at-- > mark; at = skip_steps(self, at)) {
         const struct change *change = &self->log.changes[at];
-        if (is_write(self, change) && !is_own(&ownership, change->owner) && !is_later_write(&firsts, change, at))
+        if (is_write(self, change) && !is_in_plain_object(&self->log, change->owner) && !is_own(&ownership, change->owner) && !is_later_write(&firsts, change, at))
             done = add_write(self, &new_writes, at);
     }
     hash_table_clear(&ownership.references);

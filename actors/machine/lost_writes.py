@@ -29,10 +29,10 @@ Default = tuple[defaultdict[Any, Any], object, Any]
 
 
 def check_query_writes(writes: Logged, actors: Iterable[object]) -> None:
-    """Raise if a query has written to a part of one of these actors."""
+    """Raise if a query has written to a part of one of these actors. Inside of a plain object it may."""
     written = {id(owner) for _, owner in writes}
     for actor in {id(actor): actor for actor in actors}.values():
-        if changed := _changed_part(actor, written):
+        if changed := _changed_part(actor, written, enters_plain=False):
             raise _query_has_written(changed)
 
 
@@ -62,14 +62,14 @@ def _position(write: tuple[int, object]) -> int:
     return write[0]
 
 
-def _changed_part(actor: object, written: set[int]) -> str:
+def _changed_part(actor: object, written: set[int], *, enters_plain: bool = True) -> str:
     """Describe what leads to one of these ids: the actor, or one of its fields. Empty if none does."""
     name = type(actor).__qualname__
     if id(actor) in written:
         return f"a field of {name}"
     for field in field_names(type(actor)):
         value = _native.unlogged(partial(_field_of, actor), field)
-        if any(id(part) in written for part in _parts([value])):
+        if any(id(part) in written for part in _parts([value], enters_plain=enters_plain)):
             return f"{name}.{field}"
     return ""
 
@@ -103,7 +103,9 @@ def _exposed_ids(answer: object) -> set[int]:
     return {id(part) for part in _parts([answer], enters_state=False)}
 
 
-def _parts(roots: Iterable[object], *, enters_state: bool = True) -> Iterator[object]:
+def _parts(
+    roots: Iterable[object], *, enters_state: bool = True, enters_plain: bool = True
+) -> Iterator[object]:
     """Yield the records and containers that the roots lead to. This follows references as the garbage
     collector does, since reading a field may be logged."""
     waiting = [*filter(_has_parts, roots)]
@@ -111,15 +113,32 @@ def _parts(roots: Iterable[object], *, enters_state: bool = True) -> Iterator[ob
     while waiting:
         value = waiting.pop()
         yield value
-        if enters_state or not _native.is_in_state(value):
-            for part in filter(_has_parts, gc.get_referents(value)):
+        is_plain = _is_plain_object(value)
+        if (enters_state or not _native.is_in_state(value)) and (enters_plain or not is_plain):
+            for part in filter(_has_parts, _referents(value)):
                 if id(part) not in seen:
                     seen.add(id(part))
                     waiting.append(part)
 
 
 def _has_parts(value: object) -> bool:
-    return isinstance(value, CONTAINERS) or is_record(type(value))
+    return isinstance(value, CONTAINERS) or is_record(type(value)) or _native.has_owner(value)
+
+
+def _is_plain_object(value: object) -> bool:
+    """Whether it is stored as its attributes, in a dict or in slots."""
+    has_slots = (
+        _native.has_owner(value)
+        and not isinstance(value, CONTAINERS)
+        and not is_record(type(value))
+    )
+    return has_slots or _native.is_plain_object(cast(object, value))
+
+
+def _referents(value: object) -> list[object]:
+    """The collector may pass over the __dict__ of an object, to which its writes are logged."""
+    found = gc.get_referents(value)
+    return [*found, _native.attributes_of(value)] if _native.is_plain_object(value) else found
 
 
 def may_hold(root: object, written: list[object]) -> bool:
@@ -128,7 +147,7 @@ def may_hold(root: object, written: list[object]) -> bool:
     for value in found:  # It grows, breadth first.
         if id(value) in wanted or len(found) + _size_of(value) > SEARCHED_MAX:
             return True
-        found += filter(_has_parts, gc.get_referents(value))
+        found += filter(_has_parts, _referents(value))
     return False
 
 

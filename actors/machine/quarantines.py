@@ -164,7 +164,9 @@ def read_back(actor: ActorType, instances: Table[bytes, Any], key: bytes) -> boo
     """Replace an actor with its deserialized bytes. Returns whether that succeeded."""
     try:
         with more_depth():
-            [instances[key]] = actor.decode_states(actor.version, encode_body([instances[key]]))
+            [instances[key]] = actor.decode_states(
+                actor.version, actor.encode_state(instances[key])
+            )
     except MemoryError:
         raise
     except Exception:  # noqa: BLE001 (whatever the handler left behind)
@@ -226,7 +228,7 @@ def _with_state(
         return None
     if not survives_serialization(stored, instance):
         return None
-    encoded = encode_body([instance])
+    encoded = actor.encode_state(instance)
     if len(encoded) > STATE_BYTES_MAX:
         return None
     quarantine = evolve(quarantine, code=str(Code.DIFFERENT))

@@ -1,7 +1,7 @@
 /* Begins a transaction, runs its handlers, and commits it or rolls it back. See transaction.h. */
 #include "transaction_steps.h"
 
-#include "tracked.h"
+#include "graph.h"
 #include "type_object.h"
 #include "used_items.h"
 
@@ -79,6 +79,7 @@ PyObject *reach_actor(struct transaction *self, struct actors *actors, PyObject 
     if (actors->keeps_key && !((struct keyed_actor *)instance)->key)
         ((struct keyed_actor *)instance)->key = Py_NewRef(key);
     self->inspects |= actors->is_inspected;
+    self->log.has_graphs |= self->log.keeps_graphs && (actors->needs_owner || owner_number(instance));
     struct visits *touched = &self->touched;
     if (touched->count && touched->all[touched->count - 1].object == instance)
         return instance;
@@ -149,7 +150,7 @@ int begin_transaction(struct transaction *self, int is_query)
     self->is_query = is_query;
     self->log.used.are_noted = self->log.keeps_values && !is_query;
     self->call_depth = self->send_depth = self->inspects = self->has_rolled_back = self->has_new_target = self->has_deleted = 0;
-    self->has_just_called = 0;
+    self->has_just_called = self->log.has_graphs = 0;
     self->delivering = NULL;
     if (self->is_read_only != is_query)
         set_read_only(self, is_query);
@@ -244,11 +245,11 @@ static int check_state(struct transaction *self)
     }
     if (self->log.has_shifts && !follow_shifts(&self->log))
         return 0;
-    int is_valid = check_changes(&self->log, &height);
+    int is_valid = !self->log.has_new_class && check_changes(&self->log, &height);
     if (is_valid && !(self->inspects && self->log.count))
         return 1;
     /* The object that was written to may not be in the state. Only the actors themselves can tell. */
-    if (!is_valid && !ignore_wrong_value())
+    if (!is_valid && !self->log.has_new_class && !ignore_wrong_value())
         return 0;
     PyObject *new_touched = list_touched(&self->touched);
     PyObject *new_height = PyLong_FromSize_t(height);
@@ -258,6 +259,15 @@ static int check_state(struct transaction *self)
     Py_XDECREF(new_touched);
     Py_XDECREF(new_height);
     return done;
+}
+
+static int check_identities(struct transaction *self)
+{
+    struct undo_log *log = &self->log;
+    log->has_graphs |= log->has_new_class;
+    if (!log->has_graphs && log->keeps_values && log->has_mutable && !check_single_places(self))
+        return 0;
+    return !log->has_graphs || check_graphs(self);
 }
 
 int prepare_commit(struct transaction *self)
@@ -271,9 +281,9 @@ int prepare_commit(struct transaction *self)
         return 0;
     if (self->log.keeps_values && self->log.has_exposed && !check_exposed_dicts(&self->log))
         return 0;
-    if (!check_state(self))
+    if (self->log.open_dict && !(check_count(&self->log) && check_constants(&self->log)))
         return 0;
-    if (self->log.keeps_values && self->log.has_mutable && !check_single_places(self))
+    if (!check_state(self) || !check_identities(self))
         return 0;
     return self->has_indexes ? prepare_indexes(self) : 1;
 }
@@ -314,7 +324,7 @@ static inline int keep_changes(struct transaction *self)
         return 0;
     if (!report_touched(self, self->changes_at))
         return 0;
-    return commit_changes(&self->log);
+    return self->log.has_graphs ? commit_graphs(self) : commit_changes(&self->log);
 }
 
 static inline int call_on_change(struct transaction *self)

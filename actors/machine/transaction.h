@@ -25,6 +25,7 @@ struct actors {
     PyObject *field_names; /* a tuple */
     PyTypeObject *key_type;
     PyObject *key_parts, *encode_json; /* `TextKey.plain_parts`, and the function that encodes such a tuple */
+    int needs_owner;  /* they are always graphs (transaction/graph.h) */
     int is_inspected; /* their depth has no bound, so it has to be watched */
     int keeps_key;    /* they are a struct keyed_actor */
     int is_created_explicitly; /* only by a route that `creates` */

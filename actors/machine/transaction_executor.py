@@ -141,6 +141,10 @@ class TransactionExecutor(Executor):
             covers_all_writes=self._rules.all_writes_undone,
             converts_outputs=self._rules.outgoing_values_declared,
             keeps_values=self._rules.values_unchanged,
+            keeps_graphs=self._keeps_graphs,
+            open_dict=app.shapes.open.dict
+            if app.shapes.has_open_places and self._keeps_graphs
+            else None,
             freezes_buffers=self._rules.indexed_buffers_frozen,
             fails_lost_calls=self._rules.lost_calls_fail,
             hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,
@@ -210,10 +214,17 @@ class TransactionExecutor(Executor):
             "posts": actor.id in self.context._posting,
             "indexes": tuple(self.context._indexes[actor.id].values()),
             "key_type": actor.key,
-            "is_inspected": self._app.shapes.is_recursive(actor.cls),
+            "is_inspected": self._app.shapes.is_recursive(actor.cls) and not self._keeps_graphs,
+            "needs_owner": self._app.shapes.needs_owner(actor.cls),
             "keeps_key": issubclass(actor.cls, _native.ActorBase),
             "is_created_explicitly": actor.is_created_explicitly,
         }
+
+    @property
+    def _keeps_graphs(self) -> bool:
+        """No log of an older version has a build with open places, but a test may run one there."""
+        actors = self._app.actor_types.values()
+        return self._rules.graphs_kept or any(actor.heaps.is_always for actor in actors)
 
     @property
     def ids_by_name(self) -> Table[bytes, int] | None:
@@ -533,20 +544,25 @@ class TransactionExecutor(Executor):
             self.context._scan_max = limit
 
     def _read(self, run: Callable[[], T], name: str) -> T:
+        problem, open_ones = "", None
         try:
             self._transaction.begin(True)
             result = run()
             if self._is_watched:
-                self._check_unchanged(
-                    f"was changed by {name}, which is a query", only_existing=True
-                )
-            return result
+                problem, before = f"was changed by {name}, which is a query", self.context._before
+                may_cache = [each for each in before if each[0].heaps.may_hold_undeclared]
+                open_ones = {each: before.pop(each) for each in may_cache}
+                self._check_unchanged(problem, only_existing=True)
         except BaseException as error:
             self.context._release_locals(error)
             raise
         finally:
             self._transaction.roll_back()
             self.context._before.clear()
+        if open_ones:  # A query may write inside of a plain object, if that is undone.
+            self.context._before = open_ones
+            self._check_unchanged(problem, only_existing=True)
+        return result
 
     def collect_garbage(self, generation: int) -> None:
         """It runs at moments that differ between replicas, so the writes of finalizers are undone."""

@@ -106,7 +106,7 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
     static char *of_actors[] = {"actor",    "id",           "cls",       "instances", "emits", "indexes",
                                 "key_type", "is_inspected", "keeps_key", "is_created_explicitly", "timers",
                                 "create", "has_text_keys", "posts", "has_audience", "emits_to_owner",
-                                "field_names", "key_parts", "encode_json", NULL};
+                                "field_names", "key_parts", "encode_json", "needs_owner", NULL};
     static char *of_route[] = {"actors",   "call",       "replies",  "codec",   "row",
                                "is_query", "is_command", "is_boxed", "creates", "is_guarded", NULL};
     Py_ssize_t actors_count = PyTuple_Size(all_actors);
@@ -119,12 +119,13 @@ static int read_tables(struct transaction *self, PyObject *all_actors, PyObject 
     }
     for (Py_ssize_t at = 0; at < actors_count; at++) {
         struct actors *actors = &self->all_actors[at];
-        if (!parse_named(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!pppO!OppppO!O!O", of_actors, &actors->actor, &actors->id,
+        if (!parse_named(PyTuple_GetItem(all_actors, at), "OOOO!O!O!O!pppO!OppppO!O!Op", of_actors, &actors->actor, &actors->id,
                          &actors->class, table_type, &actors->instances, &PyDict_Type, &actors->emits, &PyTuple_Type,
                          &actors->indexes, &PyType_Type, &actors->key_type, &actors->is_inspected, &actors->keeps_key,
                          &actors->is_created_explicitly, &PyDict_Type, &actors->timers, &actors->create,
                          &actors->has_text_keys, &actors->posts, &actors->has_audience, &actors->emits_to_owner,
-                         &PyTuple_Type, &actors->field_names, &PyTuple_Type, &actors->key_parts, &actors->encode_json))
+                         &PyTuple_Type, &actors->field_names, &PyTuple_Type, &actors->key_parts, &actors->encode_json,
+                         &actors->needs_owner))
             return 0;
         actors->indexed_slots = indexed_slots(actors->indexes);
         self->has_indexes |= Py_SIZE(actors->indexes) != 0;
@@ -213,22 +214,23 @@ static int read_arguments(struct transaction *self, PyObject *arguments, PyObjec
                                  "classes", "actors", "actors_numbers", "routes", "route_numbers", "outputs_max",
                                  "message_bytes_max", "key_bytes_max", "send_depth_max", "is_watched",
                                  "covers_all_writes", "hook_runs", "timers", "lifetimes", "effects", "converts_outputs",
-                                 "freezes_buffers", "keeps_values", "fails_lost_calls", "constants", NULL};
-    PyObject *all_actors, *routes, *timers, *lifetimes, *effects;
+                                 "freezes_buffers", "keeps_values", "fails_lost_calls", "constants", "keeps_graphs", "open_dict", NULL};
+    PyObject *all_actors, *routes, *timers, *lifetimes, *effects, *open_dict;
     int converts_outputs;
     self->owned = Py_BuildValue("ON", arguments, named ? PyDict_Copy(named) : Py_NewRef(Py_None));
     if (!self->owned)
         return 0;
     if (!PyArg_ParseTupleAndKeywords(
-            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippOO!O!O!ppppO!", parameters, &self->context, &PyList_Type, &self->outputs,
+            arguments, named, "OO!O!OO!O!O!O!O!O!O!nnnippOO!O!O!ppppO!pO", parameters, &self->context, &PyList_Type, &self->outputs,
             &PyDict_Type, &self->quarantined, &self->get_decimal_context, handler_times_type, &self->command_times,
             handler_times_type, &self->query_times, &PyDict_Type, &self->log.classes, &PyTuple_Type, &all_actors,
             &PyDict_Type, &self->actors_numbers, &PyTuple_Type, &routes, &PyDict_Type, &self->route_numbers,
             &self->outputs_max, &self->message_bytes_max, &self->key_bytes_max, &self->send_depth_max, &self->is_watched,
             &self->log.covers_all_writes, &self->log.hook_runs, &PyDict_Type, &timers, &PyDict_Type, &lifetimes,
             &PyDict_Type, &effects, &converts_outputs, &self->log.freezes_buffers, &self->log.keeps_values,
-            &self->fails_lost_calls, table_type, &self->log.constants))
+            &self->fails_lost_calls, table_type, &self->log.constants, &self->log.keeps_graphs, &open_dict))
         return 0;
+    self->log.open_dict = Py_TYPE(open_dict) == shape_type ? (struct shape *)open_dict : NULL;
     PyTypeObject *context_base = PyType_GetSlot(Py_TYPE(self->context), Py_tp_base);
     if (!read_lifetime_calls(&self->lifetimes, lifetimes, Py_TYPE(self->context)))
         return 0;

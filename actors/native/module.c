@@ -8,6 +8,7 @@
  *   Transaction     machine/transaction.c             runs handlers, and commits or rolls back what they did
  *   send, ask, emit machine/context_calls.c           what a handler asks of its transaction
  *   Shape           transaction/                      the undo log, tracked containers, and declared types
+ *   write_heap, read_heap  heaps/                     actors that are graphs, as bytes
  *   ActorBase, Method, Index  plain/                  actors as plain classes
  *   Reader          indexes/reader.c                  the lookups of one plan
  *   Stopwatch       machine/recording/stopwatch.c               where the thread's time goes
@@ -44,6 +45,7 @@
 #include "client_request.h"
 #include "default_marks.h"
 #include "fix_layout.h"
+#include "heap.h"
 #include "in_place.h"
 #include "message_base.h"
 #include "plain.h"
@@ -110,6 +112,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
         add_fix_writing(module) && add_fix_splitting(module) && add_fix_reading(module) && add_fix_framing(module) &&
         add_random_bits(module) && add_finalizers(module) && add_slot_columns(module) && add_field_changes(module) &&
+        add_owners(module) && add_open_values(module) && add_placement(module) && add_heap_writer(module) && add_heap_reader(module) &&
         add_instance_dicts(module) && add_trial_rollback(module) && add_python_versions(module) && add_nested_values(module))
         return module;
     Py_XDECREF(module);

@@ -10,6 +10,7 @@ pickling.py      lets `pickle` find those classes
 mentions.py      finds the events and effects that an actor's code names
 relayed_events.py  and those that other code builds for it to emit
 constants.py     the records that an app's modules hold, and so no actor does
+app_shapes.py    the shapes and the names of an app's classes
 unsent.py        refuses code that builds a message and drops it
 missing_actor.py what `at` returns for an actor that has to be created explicitly
 migration_order.py  the order in which migrations run

@@ -566,6 +566,11 @@ class Rules:
     field_defaults_read = Rule(17)
     """A pydantic dataclass's `Field(default=...)` gives that default. Before, it was itself the default."""
 
+    graphs_kept = Rule(17)
+    """An object may have several places in an actor, at any depth, and an assignment to its `__class__`
+    is a part of the transaction. A build that was written for this version may have open places, and may
+    store subclasses (transaction/graph.h). Before, each of these failed the command or the import."""
+
 
 def __getattr__(name: str) -> int:
     """The version that introduced a rule, by its name in capitals: `CALLS_CHECKED` is 5."""

@@ -27,6 +27,7 @@ from ..errors import DefinitionError, UnreadableVersion
 from ..fields.aliases import without_alias
 from ..fields.required_fields import UNSET, blank_actor, required_fields
 from ..fields.text_keys import Key, TextKey, text_key_of, text_of_key
+from ..heaps.codec import Heaps, array_of, heaps_in, holds_heaps, is_heap
 from ..message import Command, box_of, is_message, message_id, message_names
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
@@ -85,9 +86,10 @@ class ActorType:
     cls: type
     key: type
     emits: dict[type, int]
-    decode: Decode
+    _decode_tree: Decode
     versions: Versions
     _decode_many: Callable[[bytes], list[Any]]
+    heaps: Heaps = attrs.field(repr=False)
     indexes: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
     """Each `DeclaredIndex` (indexes/indexes.py), by the names of its fields."""
     is_keyless: bool = attrs.field(default=False, repr=False)
@@ -147,8 +149,22 @@ class ActorType:
         """An actor in place of one whose state is lost."""
         return blank_actor(self.cls)
 
+    def encode(self, instance: object) -> bytes:
+        """The bytes of an actor, which also tell its shared objects from equal ones."""
+        return self.heaps.encode(instance)
+
+    def decode(self, body: bytes) -> Any:
+        """The inverse of `encode`."""
+        return self.heaps.read(body) if is_heap(body) else self._decode_tree(body)
+
+    def encode_state(self, instance: object) -> bytes:
+        """What `decode_states` reads as this one actor."""
+        return array_of([self.encode(instance)])
+
     def decode_states(self, version: int, payload: bytes | memoryview) -> list[Any]:
         """Decode a msgpack array of states. An older version is upcast, a newer one refused."""
+        if holds_heaps(payload):
+            return [self.heaps.read(body, version) for body in heaps_in(payload)]
         if version != self.versions.current:
             payload = self.versions.lift_bodies(version, bytes(payload))
         return self._decode_many(payload)  # type: ignore[arg-type]

@@ -181,6 +181,8 @@ class Description:
         if scalar := SCALARS.get(type(info)):
             return {scalar.name: None, **limits} if limits else scalar.name
         match info:
+            case msgspec.inspect.AnyType():
+                return "any"
             case msgspec.inspect.ListType():
                 return {"list": self.type(info.item_type), **limits}
             case msgspec.inspect.SetType():

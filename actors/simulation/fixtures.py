@@ -18,7 +18,7 @@ from ..machine.requests.system import DECODERS
 from ..post import Post
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ..protocol.time_bodies import Paced, decode, read_batch
-from ..schema.routes import NO_KEY, decode_key, encode_body
+from ..schema.routes import NO_KEY, decode_key
 from ..system_messages.system_requests import (
     SYSTEM,
     FinishEffect,
@@ -91,7 +91,7 @@ def starting_from(fixture: object, setup: Setup) -> Setup:
 
 def _actors_of(fold: Folded) -> dict[tuple[int, bytes], bytes]:
     return {
-        (type_id, key): encode_body(instance)
+        (type_id, key): fold.machine.app.actor_types[type_id].encode(instance)
         for type_id, instances in fold.machine.state.actors.items()
         for key, instance in instances.items()
     }

@@ -9,7 +9,6 @@ has been idle, so a poll that waits for a deadline is late by a share of that wa
 
 from ..machine.machine import Machine
 from ..machine_state.timers import Timer
-from ..schema.routes import encode_body
 
 WATCHED_ENTRIES = 4
 """The state is compared after this many entries."""
@@ -69,6 +68,8 @@ class IdleSchedules:
 
 def _state_of(machine: Machine) -> object:
     """All that a run can change. The digest covers events and posts."""
-    state = machine.state
-    actors = [encode_body(each) for table in state.actors.values() for each in table.values()]
+    state, types = machine.state, machine.app.actor_types
+    actors = [
+        types[id].encode(each) for id, table in state.actors.items() for each in table.values()
+    ]
     return actors, state.digest, state.timers.next_id, len(state.timers.by_id)

@@ -308,6 +308,9 @@ class Scenario(Folded):
         state, type_ = self.machine.state, self.app.actor_type(type(actor))
         instances, encoded = state.actors[type_.id], self.app.encode_key(type_.cls, key)
         state.actors_count += encoded not in instances
+        shape = self.app.shapes.classes[type_.cls]
+        if not type_.heaps.is_always and shape.needs_heap(actor):
+            shape.adopt_anew(actor)  # Only a graph is written as a heap.
         instances[encoded] = actor
         self._invariants = None
         self.restart()

@@ -16,7 +16,7 @@ from uuid import UUID
 
 from attrs import define
 
-from ..schema.routes import encode_body
+from ..codec.unfolding import encode_unfolded
 from .app_code import Code
 from .source import fields_of, is_record
 
@@ -86,7 +86,7 @@ class Surveyor:
 
     def describe(self, actor: object, pending: Sequence[str], now: datetime) -> Description:
         """`pending` names its timers and effects."""
-        content = type(actor), encode_body(actor), *pending
+        content = type(actor), encode_unfolded(actor), *pending
         known = self._known.get(content) or self._known.get((content, now))
         if known is None:
             if len(self._known) == REMEMBERED_MAX:
@@ -157,7 +157,7 @@ class Surveyor:
         self, items: Any, path: str, into: Description, outline: dict[str, None], depth: int
     ) -> None:
         is_mapping = hasattr(items, "keys")
-        ordered = sorted(items, key=encode_body) if hasattr(items, "isdisjoint") else items
+        ordered = sorted(items, key=encode_unfolded) if hasattr(items, "isdisjoint") else items
         for item in islice(ordered, max(0, len(items) - ITEMS_MAX), None):
             own: dict[str, None] = {}
             self._visit(item, f"{path}[]", into, own, depth)

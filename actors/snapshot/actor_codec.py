@@ -51,6 +51,8 @@ class ActorCodec:
         return tuple(field for field in fields if field.path in paths)
 
     def large(self, instance: Any) -> list[tuple[large_fields.LargeField, large_fields.Container]]:
-        """The large dicts and lists of this actor."""
+        """The large dicts and lists of this actor. A heap is written in one piece."""
+        if self.actor.heaps.is_needed(instance):
+            return []
         candidates = [(field, field.container(instance)) for field in self.splittable_fields]
         return [(field, container) for field, container in candidates if container is not None]

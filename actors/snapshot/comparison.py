@@ -112,13 +112,13 @@ def _digest(app: App, state: State, seed: int) -> bytes:
     return hasher.value()
 
 
-def table(state: State, group: Group) -> Table:
+def table(app: App, state: State, group: Group) -> Table:
     """The checksums of this group's subgroups. The order of actors does not matter."""
     with more_depth():
-        return _table(state, group)
+        return _table(app, state, group)
 
 
-def _table(state: State, group: Group) -> Table:
+def _table(app: App, state: State, group: Group) -> Table:
     result = Table()
     values = result.values
     shift = HASH_BITS - group.bits - GROUP_BITS
@@ -137,7 +137,7 @@ def _table(state: State, group: Group) -> Table:
             if (id, key) in state.quarantined:
                 continue
             try:
-                encoded = encode_body(instance)
+                encoded = app.actor_types[id].encode(instance)
             except MemoryError:
                 raise
             except Exception:  # noqa: BLE001 (a value that no snapshot can hold)

@@ -72,6 +72,8 @@ class Layout:
         plain_kinds = 0
         forms: dict[type, Form] = {}
         for member, _ in members(info):
+            if isinstance(member, inspect.AnyType):
+                continue  # Only a heap holds it.
             if _may_refuse(member):
                 self.decodes_surely = False
             if isinstance(member, inspect.LiteralType):

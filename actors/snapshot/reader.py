@@ -20,6 +20,7 @@ from ..app import App
 from ..codec.integers import decode_untyped
 from ..errors import ActorDoesNotFit, SnapshotRefused
 from ..fields.hooks import decoding_other_build
+from ..heaps.codec import heaps_in, holds_heaps
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT, decode_effect
 from ..machine_state.state import State
@@ -253,7 +254,9 @@ class Reader:
         codec = self._type(id)
         states_at = records.ACTORS.size + keys_bytes
         keys = records.decode_keys(payload[records.ACTORS.size : states_at])
-        if version == codec.version:
+        if holds_heaps(payload[states_at:]):
+            states = self._heaps(codec.actor, version, keys, payload[states_at:])
+        elif version == codec.version:
             flat = None if self.is_upgrade else codec.decode_flat(payload[states_at:])
             states = flat or self._decoded(codec, version, keys, payload[states_at:])
         else:
@@ -268,6 +271,21 @@ class Reader:
         if not len(keys) == count == len(instances) - before:
             raise ValueError(f"expected {count} actors")
         self.state.actors_count += count
+
+    def _heaps(
+        self, actor: ActorType, version: int, keys: list[bytes], payload: memoryview
+    ) -> list[Any]:
+        states: list[Any] = []
+        for key, body in zip(keys, heaps_in(payload), strict=True):
+            try:
+                states.append(actor.heaps.read(body, version))
+            except MemoryError:
+                raise
+            except Exception as error:
+                raise SnapshotRefused(
+                    f"its class {actor.name} cannot read the stored {named(actor, key)}: {error}"
+                ) from error
+        return states
 
     def _part(self, payload: memoryview) -> None:
         id, version, count, key_bytes, path_bytes, keys_bytes = records.PART.unpack_from(payload)

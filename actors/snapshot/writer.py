@@ -10,8 +10,10 @@ A quarantined actor that would not survive serialization is written as a new one
 `verify`: no handler will see it again, and only its quarantine matters.
 """
 
+import gc
 from collections.abc import Iterable, Iterator
 from functools import partial
+from itertools import groupby
 from typing import Any
 
 from attrs import Factory, define
@@ -19,6 +21,7 @@ from msgspec import UNSET
 
 from ..app import App
 from ..errors import StateNotEncodable
+from ..heaps.codec import array_of
 from ..limits import Limits
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.retained_events import RetainedEvents
@@ -37,6 +40,9 @@ from .batching import cut
 from .depth import more_depth
 from .format import Header, Kind
 from .table_runs import Run, runs
+
+HEAP_RECORD_BYTES = 256 * 1024
+"""A record of heaps ends with the one that takes it beyond this."""
 
 
 def empty(limits: Limits) -> State:
@@ -276,10 +282,56 @@ class Writer:
     # Actors
 
     def actors(self, actor_type: int) -> Iterator[bytes]:
-        """The records of one type, each followed by the parts of its actors."""
+        """The records of one type. Each has either trees or heaps."""
         actor, instances = self.app.actor_types[actor_type], self.state.actors[actor_type]
-        codec = ActorCodec(actor, self.heir.actor_types.get(actor_type) if self.heir else None)
         quarantined = {key for id, key in self.state.quarantined if id == actor.id}
+        if not actor.heaps.may_be_needed(instances):
+            yield from self._trees(actor, instances, quarantined)
+            return
+        heap_keys = [key for key, instance in instances.items() if actor.heaps.is_needed(instance)]
+        if not heap_keys:
+            yield from self._trees(actor, instances, quarantined)
+            return
+        for are_heaps, run in groupby(instances.items(), partial(_is_among, {*heap_keys})):
+            if are_heaps:
+                yield from self._heaps(actor, run, quarantined)
+            else:
+                yield from self._trees(actor, Table(run), quarantined)
+
+    def _heaps(
+        self, actor: ActorType, run: Iterable[tuple[bytes, Any]], quarantined: set[bytes]
+    ) -> Iterator[bytes]:
+        keys, bodies, size = list[bytes](), list[bytes](), 0
+        for key, instance in run:
+            if key in quarantined and not survives_serialization(ActorCodec(actor), instance):
+                instance = actor.blank()
+            keys.append(key)
+            bodies.append(self._heap(actor, key, instance))
+            size += len(bodies[-1])
+            if size >= HEAP_RECORD_BYTES:
+                yield _heap_record(actor, keys, bodies)
+                keys, bodies, size = [], [], 0
+                if self.verify and not gc.isenabled():
+                    gc.collect(0)  # The decoded copies may have cycles.
+        if keys:
+            yield _heap_record(actor, keys, bodies)
+
+    def _heap(self, actor: ActorType, key: bytes, instance: object) -> bytes:
+        try:
+            body = actor.heaps.write(instance)
+            if self.verify:
+                actor.heaps.check_round_trip(body)
+        except MemoryError:
+            raise
+        except Exception as error:
+            raise _not_encodable(f"{named(actor, key)}: {error}", (actor.id, key)) from error
+        return body
+
+    def _trees(
+        self, actor: ActorType, instances: Table[bytes, Any], quarantined: set[bytes]
+    ) -> Iterator[bytes]:
+        """Each record is followed by the parts of its actors."""
+        codec = ActorCodec(actor, self.heir.actor_types.get(actor.id) if self.heir else None)
 
         def encode(keys: list[bytes], states: list[Any]) -> Actors:
             return self._encode(codec, keys, states, quarantined)
@@ -410,12 +462,7 @@ class Writer:
                 problem = f"{actor.name}: {error}"
             else:
                 problem, culprit = self._shared()
-        return StateNotEncodable(
-            f"no snapshot can hold the state: {problem}; correct the handler that put it there, "
-            "and replace the value with a command",
-            culprit,
-            problem,
-        )
+        return _not_encodable(problem, culprit)
 
     def _shared(self) -> tuple[str, tuple[int, bytes]]:
         """Which two actors hold one object, and the second of them."""
@@ -423,10 +470,31 @@ class Writer:
         for id, instances in sorted(self.state.actors.items()):
             actor = self.app.actor_types[id]
             for key, instance in instances.items():
+                if actor.heaps.is_needed(instance):
+                    continue
                 problem = round_trip.shared(instance, named(actor, key), paths)
                 if problem is not None:
                     return problem, (id, key)
         raise AssertionError("a record does not survive serialization, but each value in it does")
+
+
+def _is_among(keys: set[bytes], item: tuple[bytes, object]) -> bool:
+    return item[0] in keys
+
+
+def _heap_record(actor: ActorType, keys: list[bytes], bodies: list[bytes]) -> bytes:
+    encoded_keys = encode_body(keys)
+    head = records.ACTORS.pack(actor.id, actor.version, len(keys), len(encoded_keys))
+    return records.record(Kind.ACTORS, head, encoded_keys, array_of(bodies))
+
+
+def _not_encodable(problem: str, culprit: tuple[int, bytes] | None) -> StateNotEncodable:
+    return StateNotEncodable(
+        f"no snapshot can hold the state: {problem}; correct the handler that put it there, "
+        "and replace the value with a command",
+        culprit,
+        problem,
+    )
 
 
 def named(actor: ActorType, key: bytes) -> str:
@@ -445,6 +513,9 @@ def serialization_problem(actor: ActorType, name: str, instance: Any) -> str | N
 def survives_serialization(codec: ActorCodec, instance: Any) -> bool:
     """Whether one actor survives serialization."""
     try:
+        if codec.actor.heaps.is_needed(instance):
+            codec.actor.heaps.check_round_trip(codec.actor.heaps.write(instance))
+            return True
         with more_depth():
             payload = encode_body([instance])
             decoded = codec.decode(codec.version, payload)

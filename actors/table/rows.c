@@ -1,6 +1,8 @@
 /* See rows.h. */
 #include "rows.h"
 
+#include "owners.h"
+
 #include <math.h>
 
 /* Fewer objects than ROWS_MIN stay in the CPU cache, and are faster than rows. */
@@ -14,7 +16,7 @@ static PyObject *pack(struct table *table, uint32_t position)
     const struct message_codec *codec = table->rows->codec;
     struct record *record = &table->items.records[position];
     PyObject *instance = object_in(record->value);
-    if (!instance || Py_TYPE(instance) != codec->type || Py_REFCNT(instance) != 1)
+    if (!instance || Py_TYPE(instance) != codec->type || Py_REFCNT(instance) != 1 || owner_number(instance) != owner_number(table))
         return NULL;
     union row_field *row = row_of(&table->items, record);
     uint64_t value = VALUE_IS_ROW;
@@ -73,6 +75,7 @@ static int unpack(struct table *table, struct record *record, PyObject *new_empt
     for (size_t at = 0; at < codec->count; at++)
         if (field_kind(record->value, at) == FIELD_OBJECT) /* `pack` will read its class */
             __builtin_prefetch(*field_address(instance, &codec->fields[at]) = row[at].object);
+    set_owner(instance, owner_number(table));
     record->value = (uintptr_t)instance;
     table->rows->count--;
     return 1;

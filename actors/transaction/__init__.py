@@ -13,6 +13,7 @@ savepoint.c        covers containers that are new in this transaction
 dict_iterators.c   lets loops over a dict continue after a rollback to a savepoint
 trial_rollback.c   a rollback without a machine, for the self-test
 shapes.py          an app's declared types, for C; shape.c is their class
+definitions.py     the kinds, flags and traits of a shape
 check_value.c      whether a snapshot can hold a written value
 conversion.py      gives a value its declared type, unless a later command could tell
 sent_values.py     refuses a message whose receiver would take an enum or a record for another
@@ -20,6 +21,17 @@ shared_objects.c   finds a mutable object in two places of an actor
 used_items.c       the items that a command has used, which guide that search
 hook_runs.py       runs validators and `__post_init__` on what has changed
 adopt_value.c      makes that value a part of the state
+
+An actor that shares objects, or holds undeclared ones, is a *graph*. Start at graph.h.
+
+owners.c           which actor holds an object
+open_shapes.py     the shapes of undeclared values
+open_values.c      logs the writes to plain objects, and visits their parts
+shallow_conversion.py  converts a container, and leaves its items what they are
+stored_keys.c      the order of sets, and keys whose hash may change
+placement.c        finds what could not stay what it is
+adopt_graph.c      makes a value a part of a graph
+graph_commit.c     the steps of a transaction that concern graphs
 
 machine/transaction.c runs handlers on top of these.
 """

@@ -3,10 +3,9 @@
  * It runs when no log is active. Values are passed as borrowed references, so a count of 1 means that only their place
  * refers to them. A shallow copy gives everything inside a second reference, so one rule copies at all depths.
  */
-#include "shape.h"
+#include "graph.h"
 
 #include "handler_calls.h"
-#include "tracked.h"
 
 int ignore_wrong_value(void)
 {
@@ -79,7 +78,7 @@ int adopt_entry(const struct shape *declared, PyObject *mapping, PyObject *key, 
 }
 
 /* The keys of a dict, Table or set. Keys that have to be converted are rare, so the container is then refilled. */
-static int adopt_keys(const struct shape *shape, PyObject *container, size_t depth)
+int adopt_keys(const struct shape *shape, PyObject *container, size_t depth)
 {
     PyObject *new_keys = PySequence_List(container), *new_adopted = new_keys ? PySequence_List(new_keys) : NULL;
     int done = new_adopted && (shape->kind == TABLE || adopt_listed_keys(shape->parts[0].shape, new_adopted, depth));
@@ -101,7 +100,7 @@ static int adopt_keys(const struct shape *shape, PyObject *container, size_t dep
 
 static PyObject *copy_object(const struct shape *shape, PyObject *object)
 {
-    PyObject *new_copy = PyType_GenericAlloc(shape->type, 0);
+    PyObject *new_copy = shape->traits & HAS_ENTRIES ? new_empty(shape->type) : PyType_GenericAlloc(shape->type, 0);
     for (Py_ssize_t at = 0; new_copy && at < shape->count; at++) {
         PyObject *value = get_field(object, &shape->parts[at]);
         if (value && !set_field(new_copy, &shape->parts[at], Py_NewRef(value)))
@@ -110,7 +109,7 @@ static PyObject *copy_object(const struct shape *shape, PyObject *object)
     return new_copy;
 }
 
-static PyObject *copy_of(const struct shape *shape, PyObject *value)
+PyObject *copy_of(const struct shape *shape, PyObject *value)
 {
     switch (shape->kind) {
     case LIST:
@@ -131,7 +130,7 @@ static PyObject *copy_of(const struct shape *shape, PyObject *value)
 /* A frozenset is always built again, to get the layout that decoding gives it. */
 static int adopt_frozenset(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
 {
-    PyObject *new_members = sorted_members(value);
+    PyObject *new_members = shape->traits & IS_UNDECLARED ? ordered_members(value) : sorted_members(value);
     int done = new_members && adopt_listed_keys(shape->parts[0].shape, new_members, depth) &&
                (*new_value = PyFrozenSet_New(new_members));
     Py_XDECREF(new_members);
@@ -168,7 +167,7 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
     return done;
 }
 
-static void set_tracked(const struct shape *shape, PyObject *container, int tracks)
+void set_tracked(const struct shape *shape, PyObject *container, int tracks)
 {
     if (shape->kind == TABLE)
         set_table_shape(container, tracks ? (struct shape *)shape : NULL);
@@ -213,31 +212,52 @@ static int is_adopted(const struct shape *shape, PyObject *object, size_t depth)
     return 1;
 }
 
+static int adopt_converted(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value)
+{
+    PyObject *new_converted = convert_value(declared, value);
+    if (!new_converted) /* it was written to an object that has left the state since */
+        return ignore_wrong_value();
+    if (new_converted == value) {
+        Py_DECREF(new_converted);
+        return 1;
+    }
+    const struct shape *shape = shape_for(declared, new_converted);
+    int done = 1;
+    if (shape && adoption.owner && has_identity(shape))
+        done = adopt_with_identity(shape, value, new_converted, depth, new_value);
+    else if (shape)
+        done = adopt_value(declared, new_converted, depth, new_value);
+    if (done && !*new_value)
+        *new_value = new_converted;
+    else
+        Py_DECREF(new_converted);
+    return done;
+}
+
+static int adopt_bare(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
+{
+    if (shape->kind != LEAF && !adopt_tuple(shape, value, depth + 1, new_value))
+        return 0;
+    keep_bare(*new_value ? *new_value : value);
+    return 1;
+}
+
 int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value)
 {
     *new_value = NULL;
     if (is_settled(declared, value) || declared->kind == ANYTHING || depth >= DEPTH_MAX)
         return 1;
     const struct shape *shape = shape_for(declared, value);
-    if (!shape) {
-        if (is_placeholder(value))
-            return 1;
-        PyObject *new_converted = convert_value(declared, value);
-        if (!new_converted) /* it was written to an object that has left the state since */
-            return ignore_wrong_value();
-        if (new_converted == value) {
-            Py_DECREF(new_converted);
-            return 1;
-        }
-        int done = !shape_for(declared, new_converted) || adopt_value(declared, new_converted, depth, new_value);
-        if (done && !*new_value)
-            *new_value = new_converted;
-        else
-            Py_DECREF(new_converted);
-        return done;
-    }
-    if (shape->kind == LEAF)
+    if (!shape)
+        return declared->open_shapes || is_placeholder(value) || adopt_converted(declared, value, depth, new_value);
+    if (shape->traits & STAYS_BARE)
+        return adopt_bare(shape, value, depth, new_value);
+    if (shape->kind == LEAF || (shape->traits & IS_UNDECLARED && !adoption.owner))
         return 1;
+    if (adoption.owner && has_identity(shape))
+        return adopt_with_identity(shape, value, value, depth, new_value);
+    if (shape->kind == METHOD)
+        return adopt_method(shape, value, depth + 1, new_value);
     if (shape->kind == TUPLE || shape->kind == SEQUENCE)
         return adopt_tuple(shape, value, depth + 1, new_value);
     if (shape->kind == FROZENSET)
@@ -260,7 +280,7 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
 static int track_value(const struct shape *declared, PyObject *value, int tracks, size_t depth)
 {
     const struct shape *shape = value && declared->flags & HAS_CONTAINERS ? shape_for(declared, value) : NULL;
-    return !shape || depth >= DEPTH_MAX || set_tracking(shape, value, tracks, depth + 1);
+    return !shape || shape->traits & IS_UNDECLARED || depth >= DEPTH_MAX || set_tracking(shape, value, tracks, depth + 1);
 }
 
 int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t depth)

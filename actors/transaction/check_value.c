@@ -3,7 +3,7 @@
  * The verdict is replicated state. It depends on the value alone, and on whether its containers are in the state, which
  * is deterministic. A tracked container of the right shape is not looked into: its writes were logged.
  */
-#include "shape.h"
+#include "graph.h"
 
 #include <math.h>
 
@@ -50,7 +50,7 @@ static int items_fit(const struct shape *shape, PyObject *container, size_t dept
 
 int fits_throughout(const struct shape *shape, PyObject *value, size_t depth)
 {
-    if (shape->function || shape->constraint || shape->kind == TABLE)
+    if (shape->function || shape->constraint || shape->kind == TABLE || shape->traits & IS_UNDECLARED)
         return 0;
     if (shape->kind != OBJECT)
         return items_fit(shape, value, depth);
@@ -162,6 +162,8 @@ static int meets_constraint(const struct check *check, const struct shape *shape
 
 int check_container(const struct check *check, const struct shape *shape, PyObject *container)
 {
+    if (check->placement)
+        return 1;
     /* Only a TypedDict can come to fail its validation while it is in the state. */
     if (shape->function && (Py_TYPE(container) != shape->tracked || shape->count > 2)) {
         PyObject *new_none = PyObject_Vectorcall(shape->function, &container, 1, NULL);
@@ -207,8 +209,37 @@ static int failed_at(struct check *check, const char *format, ...)
     return 0;
 }
 
+/* No code of the dict's class runs. `are_attributes`: it is the __dict__ of an object. */
+static int check_open_entries(struct check *check, const struct shape *shape, PyObject *dict, int are_attributes)
+{
+    PyObject *key, *value;
+    for (Py_ssize_t at = 0; PyDict_Next(dict, &at, &key, &value);) {
+        if (are_attributes && !PyUnicode_CheckExact(key)) {
+            PyErr_SetString(PyExc_TypeError, "the name of an attribute must be a str");
+            return 0;
+        }
+        if (!check_value(check, shape->parts[0].shape, key, 0) || !check_value(check, shape->parts[1].shape, value, 0))
+            return failed_at(check, are_attributes ? "O" : "(O)", key);
+    }
+    return 1;
+}
+
+static int check_open_object(struct check *check, const struct shape *shape, PyObject *object)
+{
+    for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++) {
+        PyObject *value = get_field(object, field);
+        if (value && !check_value(check, field->shape, value, 0))
+            return failed_at(check, "O", field->name);
+    }
+    if (shape->traits & HAS_ATTRIBUTES && !check_open_entries(check, shape->open_dict, attributes_of(object), 1))
+        return 0;
+    return !(shape->traits & HAS_ENTRIES) || check_open_entries(check, shape->open_dict, object, 0);
+}
+
 int check_object(struct check *check, const struct shape *shape, PyObject *object, size_t depth)
 {
+    if (shape->traits & IS_UNDECLARED)
+        return check_open_object(check, shape, object);
     for (Py_ssize_t at = 0; at < shape->count; at++) {
         const struct part *field = &shape->parts[at];
         PyObject *value = get_field(object, field);
@@ -248,15 +279,92 @@ static int check_items(struct check *check, const struct shape *shape, PyObject 
     return !PyErr_Occurred();
 }
 
-static int is_in_state(const struct shape *shape, PyObject *container)
+static int check_parts(struct check *check, const struct shape *shape, PyObject *value)
 {
-    return shape->kind == TABLE ? ((struct table *)container)->shape == shape : Py_TYPE(container) == shape->tracked;
+    if (shape->kind == OBJECT)
+        return check_object(check, shape, value, 0);
+    if (!check_container(check, shape, value))
+        return 0;
+    if (shape->kind == METHOD)
+        return check_value(check, shape->parts[0].shape, bound_object(value), 0);
+    if (shape->kind == DICT && shape->traits & IS_UNDECLARED)
+        return check_open_entries(check, shape, value, 0);
+    return check_items(check, shape, value, 0);
+}
+
+/* The path to such an object has a gap. */
+static int check_waiting(struct check *check)
+{
+    PyObject **waiting = &check->graph->waiting;
+    for (Py_ssize_t at = 0; *waiting && at < Py_SIZE(*waiting); at += 2)
+        if (!check_parts(check, (struct shape *)PyList_GET_ITEM(*waiting, at), PyList_GET_ITEM(*waiting, at + 1)))
+            return failed_at(check, "s", "..");
+    return 1;
+}
+
+static int leave_for_later(struct graph_check *graph, const struct shape *shape, PyObject *value)
+{
+    if (!graph->waiting)
+        graph->waiting = PyList_New(0);
+    return graph->waiting && PyList_Append(graph->waiting, (PyObject *)shape) == 0 && PyList_Append(graph->waiting, value) == 0;
+}
+
+/* Each object is entered once. The writes to one that a graph has are in the log. */
+static int check_with_identity(struct check *check, const struct shape *shape, PyObject *value)
+{
+    struct graph_check *graph = check->graph;
+    if (!check->is_whole && is_actors(owner_number(value)) && (shape->kind == OBJECT || has_shape(shape, value)))
+        return 1;
+    size_t count = graph->seen.count, nesting = graph->nesting;
+    if (!map_object(&graph->seen, value, 0, shape))
+        return 0;
+    if (graph->seen.count == count)
+        return 1;
+    if (graph->levels == RECURSION_MAX)
+        return leave_for_later(graph, shape, value);
+    graph->levels++;
+    graph->nesting = 0;
+    int is_valid = check_parts(check, shape, value);
+    if (graph->levels == 1) {
+        is_valid = is_valid && check_waiting(check);
+        Py_CLEAR(graph->waiting);
+    }
+    graph->levels--;
+    graph->nesting = nesting;
+    return is_valid;
+}
+
+static int check_in_graph(struct check *check, const struct shape *shape, PyObject *value)
+{
+    if (has_identity(shape))
+        return check_with_identity(check, shape, value);
+    if (check->graph->nesting == NESTING_MAX) {
+        PyErr_Format(PyExc_OverflowError, "tuples are nested more than %d levels deep: use lists or objects", NESTING_MAX);
+        return 0;
+    }
+    check->graph->nesting++;
+    int is_valid = check_parts(check, shape, value);
+    check->graph->nesting--;
+    return is_valid;
+}
+
+static int check_bare(PyObject *value)
+{
+    if (!PyDict_GET_SIZE(attributes_of(value)))
+        return 1;
+    PyErr_Format(PyExc_TypeError, "a %s is stored without attributes, and this one has some: keep them in another object",
+                 Py_TYPE(value)->tp_name);
+    return 0;
 }
 
 static int check_inside(struct check *check, const struct shape *shape, PyObject *value, size_t depth)
 {
+    if (shape->traits & STAYS_BARE && !check_bare(value))
+        return 0;
     if (shape->kind == LEAF)
         return 1;
+    if (check->graph && shape->flags & IS_RECURSIVE)
+        return check_in_graph(check, shape, value);
     if (++depth > DEPTH_MAX) {
         PyErr_Format(PyExc_OverflowError, "the state is nested more than %d levels deep, or holds itself", DEPTH_MAX);
         return 0;
@@ -265,7 +373,7 @@ static int check_inside(struct check *check, const struct shape *shape, PyObject
         check->height = depth;
     if (shape->kind == OBJECT)
         return check_object(check, shape, value, depth);
-    if (!check->is_whole && !(shape->flags & IS_RECURSIVE) && is_in_state(shape, value))
+    if (!check->is_whole && !(shape->flags & IS_RECURSIVE) && has_shape(shape, value))
         return 1;
     return check_container(check, shape, value) && check_items(check, shape, value, depth);
 }
@@ -274,6 +382,8 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
 {
     if (is_settled(declared, value) || declared->kind == ANYTHING)
         return 1;
+    if (check->placement)
+        return place_written(check->placement, declared, value);
     check->has_mutable |= declared->flags & IS_MUTABLE;
     const struct shape *shape = shape_for(declared, value);
     if (!shape && check->is_new && is_placeholder(value)) {
@@ -288,5 +398,17 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
         shape = shape_for(declared, new_value);
     int is_valid = (!shape || check_inside(check, shape, new_value, depth)) && meets_constraint(check, declared, new_value);
     Py_DECREF(new_value);
+    return is_valid;
+}
+
+int check_root(struct check *check, const struct shape *shape, PyObject *value)
+{
+    struct graph_check graph = {0};
+    int may_be_graph = shape->flags & HAS_UNDECLARED || owner_number(value) || (active_log && active_log->keeps_graphs);
+    check->graph = may_be_graph && shape->flags & NEEDS_OWNER ? &graph : NULL;
+    int is_valid = shape->kind == PLACE ? check_value(check, shape, value, 0) : check_object(check, shape, value, 0);
+    check->graph = NULL;
+    if (graph.seen.all)
+        free_objects(&graph.seen);
     return is_valid;
 }

@@ -3,7 +3,7 @@
  * Whoever gets hold of that dict, with `vars` for example, may change it in any way. So a copy of it is logged first,
  * and the commit checks the whole object. The same happens before an assignment to an attribute that is not a field.
  */
-#include "tracked.h"
+#include "graph.h"
 
 static int undo_exposure(struct change *change)
 {
@@ -35,7 +35,7 @@ static int log_exposure(PyObject *object)
 {
     struct undo_log *log = active_log;
     const struct shape *shape = log && log->covers_all_writes ? class_shape(log, Py_TYPE(object)) : NULL;
-    if (!shape)
+    if (!shape || shape->traits & IS_UNDECLARED)
         return 1;
     PyObject *new_dict = PyObject_GenericGetDict(object, NULL);
     int done = new_dict != NULL;
@@ -62,6 +62,8 @@ static PyObject *get_dict(PyObject *object, void *unused)
 
 static int set_dict(PyObject *object, PyObject *dict, void *unused)
 {
+    if (active_log && active_log->open_dict && owner_number(object) && owner_number(attributes_of(object)))
+        return replace_attributes(active_log, object, dict) ? 0 : -1;
     return log_exposure(object) ? PyObject_GenericSetDict(object, dict, unused) : -1;
 }
 
@@ -90,6 +92,8 @@ int check_exposed_dicts(struct undo_log *log)
 static int is_undeclared(struct undo_log *log, PyObject *object, PyObject *name)
 {
     const struct shape *shape = class_shape(log, Py_TYPE(object));
+    if (shape && shape->traits & IS_UNDECLARED)
+        return 0;
     for (Py_ssize_t at = 0; shape && at < shape->count; at++)
         if (shape->parts[at].name == name)
             return 0;

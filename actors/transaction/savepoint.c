@@ -7,7 +7,7 @@
  * But in `rows.append([other.call()])`, Python looks the method up before the call tracks `rows`, so the inner list
  * arrives past the log. Such a method holds a reference. A container with one is therefore visited again.
  */
-#include "tracked.h"
+#include "graph.h"
 #include "transaction_steps.h"
 
 enum { SMALL_MAX = 1024 };
@@ -39,13 +39,25 @@ static int stop_tracking(struct change *change)
 
 static int track(struct undo_log *log, PyObject *value, size_t depth);
 
+struct member_visit {
+    struct undo_log *log;
+    size_t depth;
+};
+
+/* A `visitproc`, since the order does not matter. */
+static int track_member(PyObject *member, void *context)
+{
+    const struct member_visit *visit = context;
+    return track(visit->log, member, visit->depth) ? 0 : -1;
+}
+
 static int track_all(struct undo_log *log, PyObject *items, size_t depth)
 {
     int done = 1;
     if (PyDict_Check(items)) {
         PyObject *key, *item;
         for (Py_ssize_t at = 0; done && PyDict_Next(items, &at, &key, &item);)
-            done = track(log, item, depth);
+            done = track(log, item, depth) && (!log->keeps_graphs || track(log, key, depth));
     } else if (PyList_Check(items) || PyTuple_Check(items)) {
         for (Py_ssize_t at = 0; done && at < Py_SIZE(items); at++)
             done = track(log, PyList_Check(items) ? PyList_GetItem(items, at) : PyTuple_GetItem(items, at), depth);
@@ -53,7 +65,9 @@ static int track_all(struct undo_log *log, PyObject *items, size_t depth)
         PyObject *new_items = PySequence_List(items);
         done = new_items && track_all(log, new_items, depth);
         Py_XDECREF(new_items);
-    } else if (!PyAnySet_Check(items)) {
+    } else if (PyAnySet_Check(items)) {
+        done = !log->open_dict || !PySet_Type.tp_traverse(items, track_member, &(struct member_visit){log, depth});
+    } else {
         const struct hash_table *table = items_of(items);
         for (uint32_t at = table->first; done && at < table->end; at++)
             done = track(log, object_in(table->records[at].value), depth);
@@ -68,11 +82,107 @@ static void hold(struct undo_log *log, PyObject *container, size_t tracked_at, P
     log->held[log->held_count++] = (struct held){container, tracked_at, references, PyObject_Size(container), 0};
 }
 
+/* Objects of graphs. The number PROVISIONAL says that one was visited. */
+
+static PyObject *too_deep; /* a list of values that `track_provisionally` has yet to visit, or NULL */
+
+static int end_provision(struct change *change)
+{
+    if (PyDict_Check(change->owner))
+        watch_dict(change->owner, 0);
+    forget_object(change->owner);
+    return 1;
+}
+
+static int undo_provision(struct change *change)
+{
+    ((struct undo_log *)change->at)->uncounted--;
+    return end_provision(change);
+}
+
+static int provide(struct undo_log *log, PyObject *object)
+{
+    static const struct change_kind provided = {.undo = undo_provision, .finish = end_provision};
+    if (!log_uncounted(log, &provided, object))
+        return 0;
+    if (PyDict_Check(object))
+        watch_dict(object, PROVISIONAL);
+    else
+        set_owner(object, PROVISIONAL);
+    return 1;
+}
+
+/* An OrderedDict changes its order where no watcher sees it. So each savepoint logs a copy of a new one. */
+static int restore_order(struct change *change)
+{
+    PyObject *new_none = PyObject_CallMethod(change->owner, "clear", NULL);
+    if (new_none)
+        Py_SETREF(new_none, PyObject_CallMethod(change->owner, "update", "(O)", change->old));
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+static int log_order(struct undo_log *log, PyObject *ordered, size_t depth)
+{
+    static const struct change_kind copied = {.undo = restore_order};
+    PyObject *new_items = PyMapping_Items(ordered);
+    struct change *change = new_items ? log_change(log, &copied, ordered) : NULL;
+    if (!change) {
+        Py_XDECREF(new_items);
+        return 0;
+    }
+    change->old = new_items;
+    return track_all(log, ordered, depth);
+}
+
+static int track_ordered(struct undo_log *log, PyObject *ordered, size_t depth)
+{
+    if (!log->new_orders)
+        log->new_orders = PyList_New(0);
+    for (Py_ssize_t at = 0; log->new_orders && at < Py_SIZE(log->new_orders); at++)
+        if (PyList_GET_ITEM(log->new_orders, at) == ordered)
+            return 1;
+    return log->new_orders && PyList_Append(log->new_orders, ordered) == 0 && log_order(log, ordered, depth);
+}
+
+static int track_object(struct undo_log *log, const struct shape *shape, PyObject *object, size_t depth)
+{
+    int may_recur = shape->flags & IS_RECURSIVE || depth == RECURSION_MAX;
+    if (log->keeps_graphs && may_recur && !provide(log, object))
+        return 0;
+    for (Py_ssize_t at = 0; at < shape->count; at++)
+        if (!track(log, get_field(object, &shape->parts[at]), depth))
+            return 0;
+    PyObject *attributes = shape->traits & HAS_ATTRIBUTES ? attributes_of(object) : NULL;
+    if (attributes && !owner_number(attributes) && !(provide(log, attributes) && track_all(log, attributes, depth)))
+        return 0;
+    return !(shape->traits & HAS_ENTRIES) || track_all(log, object, depth);
+}
+
+static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
+{
+    if (PyODict_CheckExact(value))
+        return track_ordered(log, value, depth);
+    if (PyFrozenSet_CheckExact(value))
+        return track_all(log, value, depth);
+    const struct shape *shape = open_shape_of(log->open_dict->parts[0].shape->open_shapes, value);
+    if (shape && shape->kind == METHOD)
+        return track(log, bound_object(value), depth);
+    return !shape || shape->kind != OBJECT || track_object(log, shape, value, depth);
+}
+
+/* Any value */
+
 static int track(struct undo_log *log, PyObject *value, size_t depth)
 {
     static const struct change_kind tracked = {.undo = stop_tracking, .finish = stop_tracking};
-    if (!value || kind_of(value))
+    if (!value || kind_of(value) || owner_number(value))
         return 1;
+    if (log->keeps_graphs && depth == RECURSION_MAX) {
+        if (!too_deep)
+            too_deep = PyList_New(0);
+        return too_deep && PyList_Append(too_deep, value) == 0;
+    }
     if (++depth > DEPTH_MAX) {
         PyErr_Format(PyExc_OverflowError, "the state is nested more than %d levels deep, or holds itself", DEPTH_MAX);
         return 0;
@@ -98,10 +208,30 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
         return 1;
     }
     shape = class_shape(log, Py_TYPE(value));
-    for (Py_ssize_t at = 0; shape && at < shape->count; at++)
-        if (!track(log, get_field(value, &shape->parts[at]), depth))
-            return 0;
-    return 1;
+    if (shape)
+        return track_object(log, shape, value, depth);
+    return !log->open_dict || track_undeclared(log, value, depth);
+}
+
+static int track_too_deep(struct undo_log *log, int done)
+{
+    for (Py_ssize_t at = 0; done && too_deep && at < Py_SIZE(too_deep); at++)
+        done = track(log, PyList_GET_ITEM(too_deep, at), 1);
+    Py_CLEAR(too_deep);
+    return done;
+}
+
+int track_provisionally(struct undo_log *log, PyObject *value) { return track_too_deep(log, track(log, value, 1)); }
+
+int watch_provisionally(struct undo_log *log, PyObject *dict) { return track_too_deep(log, provide(log, dict) && track_all(log, dict, 1)); }
+
+PyObject *new_logged_dict(void)
+{
+    PyObject *new_dict = PyDict_New();
+    for (struct shape **shape = provisional; new_dict && *shape; shape++)
+        if ((*shape)->type == &PyDict_Type)
+            set_class(new_dict, (*shape)->tracked);
+    return new_dict;
 }
 
 /* A large one is visited only if its length has changed without a logged write, so that a loop stays linear. */
@@ -128,14 +258,17 @@ static int revisit_held(struct undo_log *log)
 
 int track_new_containers(struct undo_log *log)
 {
-    if (log->held_count && !revisit_held(log))
-        return 0;
-    for (; log->covered < log->count; log->covered++) {
+    int done = !log->held_count || revisit_held(log);
+    Py_ssize_t orders = log->new_orders ? Py_SIZE(log->new_orders) : 0;
+    for (Py_ssize_t at = 0; done && at < orders; at++)
+        done = log_order(log, PyList_GET_ITEM(log->new_orders, at), 1);
+    while (done && log->covered < log->count) {
         const struct change *change = &log->changes[log->covered];
-        if (change->value && !track(log, change->value, 0))
-            return 0;
+        PyObject *value = change->value, *key = log->open_dict && change->is_pending ? change->key : NULL;
+        done = track(log, value, 0) && track(log, key, 1);
+        log->covered += done;
     }
-    return 1;
+    return too_deep ? track_too_deep(log, done) : done;
 }
 
 /* For the trial of a hook (hook_runs.py), which calls no handler. */

@@ -34,7 +34,7 @@ class _Order:
 
 def least(members: set[Any]) -> Any:
     """The first in sorted order of a set that is not empty. The caller must remove it."""
-    if len(members) <= SMALL_SET:
+    if len(members) <= SMALL_SET or _may_hold_objects(members):
         return set_order.least(members)
     try:
         order = _order_of(members)
@@ -45,6 +45,14 @@ def least(members: set[Any]) -> Any:
         if member in members and order.entered.get(member, member) is member:
             return member
         order.start += 1
+
+
+def _may_hold_objects(members: set[Any]) -> bool:
+    """Their order may change while they are in the set (codec/member_order.py)."""
+    return (
+        _native.runs_open_app()
+        and type(next(set[Any].__iter__(members))) not in set_order.SELF_ORDERED
+    )
 
 
 def _order_of(members: set[Any]) -> _Order:

@@ -4,9 +4,8 @@
  * copied, it takes no more memory, and local variables keep referring to it. Each shape has its own subclass, which
  * is how a container knows its declared type. To programs the subclass looks like its base, except under `type()`.
  */
-#include "shape.h"
+#include "graph.h"
 
-#include "tracked.h"
 #include "type_object.h"
 
 /* Tracked classes */
@@ -51,6 +50,8 @@ PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t coun
     PyObject *new_class = PyType_FromSpecWithBases(&spec, (PyObject *)shape->type);
     if (new_class && PyObject_SetAttrString(new_class, "__shape__", (PyObject *)shape) < 0)
         Py_CLEAR(new_class);
+    if (new_class)
+        forget_when_freed((PyTypeObject *)new_class);
     if (new_class && !add_methods(new_class, methods))
         Py_CLEAR(new_class);
     /* A loop that began before the class was replaced goes on through this slot, which is not inherited. */
@@ -67,7 +68,9 @@ void set_class(PyObject *container, PyTypeObject *type)
     if (PyDict_Check(container) && is_tracked(container))
         forget_key_order(container);
     else if (PySet_Check(container) && is_tracked(container))
-        forget_pop_order(container);
+        forget_set_orders(container);
+    if (owner_number(container) && is_tracked(container) && type->tp_getset != tracked_attributes)
+        forget_object(container);
     Py_SET_TYPE(container, type);
     if (PyType_GetFlags(before) & Py_TPFLAGS_HEAPTYPE)
         Py_DECREF((PyObject *)before);
@@ -78,6 +81,11 @@ void set_class(PyObject *container, PyTypeObject *type)
 struct shape *find_class_shape(struct undo_log *log, PyTypeObject *type)
 {
     struct shape *shape = (struct shape *)PyDict_GetItem(log->classes, (PyObject *)type);
+    if (!shape && log->open_dict) {
+        PyObject *open = PyDict_GetItem(log->open_dict->parts[0].shape->open_shapes, (PyObject *)type);
+        if (open && open != Py_None && ((struct shape *)open)->kind == OBJECT)
+            shape = (struct shape *)open;
+    }
     if (shape) {
         size_t at = (uintptr_t)type % CLASS_CACHE_SIZE;
         log->class_cache[at].type = type;
@@ -89,8 +97,11 @@ struct shape *find_class_shape(struct undo_log *log, PyTypeObject *type)
 struct shape *find_shape_for(const struct shape *declared, PyObject *value)
 {
     PyTypeObject *type = Py_TYPE(value);
-    for (Py_ssize_t at = 0; at < declared->count; at++) {
+    Py_ssize_t count = active_log && !active_log->keeps_graphs ? declared->declared_count : declared->count;
+    for (Py_ssize_t at = 0; at < count; at++) {
         struct shape *shape = declared->parts[at].shape;
+        if (shape->traits & IS_UNDECLARED && owner_number(value) == CONSTANT)
+            return NULL;
         if (shape->type != type && shape->tracked != type &&
             !(shape->tracked && is_tracked(value) && shape_of(value)->type == shape->type))
             continue;
@@ -98,6 +109,14 @@ struct shape *find_shape_for(const struct shape *declared, PyObject *value)
             return shape;
     }
     return NULL;
+}
+
+int is_declared_in(const struct shape *place, const struct shape *part)
+{
+    for (Py_ssize_t at = 0; at < place->declared_count; at++)
+        if (place->parts[at].shape == part)
+            return 1;
+    return 0;
 }
 
 int set_dict_field(PyObject *object, PyObject *name, PyObject *new_value)
@@ -142,6 +161,7 @@ static PyObject *shape_define(PyObject *object, PyObject *arguments)
         if (!read_part(&self->parts[self->count], PyTuple_GetItem(parts, self->count)))
             return NULL;
     }
+    self->declared_count = self->count;
     if (self->kind != LIST && self->kind != DICT && self->kind != SET && self->kind != DEQUE)
         Py_RETURN_NONE;
     self->tracked = (PyTypeObject *)(self->kind == LIST   ? new_list_class(self)
@@ -166,6 +186,31 @@ static PyObject *shape_constrain(PyObject *object, PyObject *constraint)
     Py_RETURN_NONE;
 }
 
+static PyObject *shape_extend(PyObject *object, PyObject *arguments, PyObject *named)
+{
+    static char *parameters[] = {"traits", "open_shapes", "open_dict", "declared_count", "guarded_field", NULL};
+    struct shape *self = (struct shape *)object;
+    PyObject *open_shapes = NULL, *open_dict = NULL;
+    unsigned int traits = 0;
+    Py_ssize_t declared_count = self->declared_count, guarded = -1;
+    if (!PyArg_ParseTupleAndKeywords(arguments, named, "|$IO!O!nn", parameters, &traits, &PyDict_Type, &open_shapes, shape_type,
+                                     &open_dict, &declared_count, &guarded))
+        return NULL;
+    if (declared_count < 0 || declared_count > self->count || guarded >= self->count)
+        return PyErr_Format(PyExc_ValueError, "the shape has no such part");
+    self->traits |= traits;
+    self->declared_count = declared_count;
+    if (guarded >= 0)
+        self->parts[guarded].is_guarded = 1;
+    if (open_shapes)
+        Py_XSETREF(self->open_shapes, Py_NewRef(open_shapes));
+    if (open_dict && open_dict != object)
+        Py_INCREF(open_dict);
+    if (open_dict)
+        self->open_dict = (struct shape *)open_dict;
+    Py_RETURN_NONE;
+}
+
 static int is_instance(const struct shape *self, PyObject *object)
 {
     if (self->kind == OBJECT && Py_TYPE(object) == self->type)
@@ -181,8 +226,7 @@ static PyObject *shape_check(PyObject *object, PyObject *arguments)
     PyObject *value;
     if (!PyArg_ParseTuple(arguments, "O|O!", &value, &PyList_Type, &check.path))
         return NULL;
-    int is_valid = self->kind == PLACE ? check_value(&check, self, value, 0)
-                                       : is_instance(self, value) && check_object(&check, self, value, 0);
+    int is_valid = (self->kind == PLACE || is_instance(self, value)) && check_root(&check, self, value);
     return is_valid ? PyLong_FromSize_t(check.height) : NULL;
 }
 
@@ -200,16 +244,74 @@ static PyObject *shape_has_exact_records(PyObject *object, PyObject *instance)
     return PyErr_Occurred() ? NULL : PyBool_FromLong(is_exact);
 }
 
+static int adopt_actor(const struct shape *shape, PyObject *instance, int is_graph)
+{
+    if (is_graph && !owner_number(instance))
+        return adopt_whole(shape, instance);
+    int done = 1;
+    adoption.owner = owner_number(instance);
+    for (Py_ssize_t at = 0; done && at < shape->count; at++)
+        done = adopt_field(instance, &shape->parts[at], 0);
+    return adoption.owner ? end_adoption(done && adopt_waiting()) : done;
+}
+
 PyObject *shape_adopt(PyObject *object, PyObject *instance)
 {
     struct shape *self = (struct shape *)object;
+    if (!is_instance(self, instance))
+        return NULL;
     struct undo_log *log = active_log;
-    int done = is_instance(self, instance);
     active_log = NULL;
-    for (Py_ssize_t at = 0; done && at < self->count; at++)
-        done = adopt_field(instance, &self->parts[at], 0);
+    int may_be_graph = log ? log->keeps_graphs : (self->flags & HAS_UNDECLARED) != 0;
+    int is_graph = may_be_graph && !owner_number(instance) ? begins_as_graph(self, instance) : 0;
+    int done = is_graph >= 0 && adopt_actor(self, instance, is_graph);
     active_log = log;
     return done ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *adopt_read(struct shape *self, PyObject *instance, int is_unshared)
+{
+    if (!is_instance(self, instance))
+        return NULL;
+    struct undo_log *log = active_log;
+    active_log = NULL;
+    adoption.is_loading = is_unshared;
+    int done = end_adoption(adopt_as_graph(self, instance));
+    active_log = log;
+    return done ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *shape_adopt_loaded(PyObject *object, PyObject *instance) { return adopt_read((struct shape *)object, instance, 1); }
+
+static PyObject *shape_adopt_anew(PyObject *object, PyObject *instance) { return adopt_read((struct shape *)object, instance, 0); }
+
+static PyObject *shape_check_graph(PyObject *object, PyObject *arguments)
+{
+    struct shape *self = (struct shape *)object;
+    struct graph_check graph = {0};
+    struct check check = {.is_whole = 1, .graph = &graph};
+    PyObject *instance;
+    if (!PyArg_ParseTuple(arguments, "OO!", &instance, &PyList_Type, &check.path))
+        return NULL;
+    int is_valid = is_instance(self, instance) && check_object(&check, self, instance, 0);
+    free_objects(&graph.seen);
+    return is_valid ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *shape_check_places(PyObject *object, PyObject *instance)
+{
+    if (!is_instance((struct shape *)object, instance))
+        return NULL;
+    PyObject *new_actors = Py_BuildValue("[(OOO)]", Py_TYPE(instance), object, instance);
+    int done = new_actors && check_places(new_actors);
+    Py_XDECREF(new_actors);
+    return done ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *shape_needs_heap(PyObject *object, PyObject *instance)
+{
+    int result = is_instance((struct shape *)object, instance) ? needs_heap((struct shape *)object, instance) : -1;
+    return result < 0 ? NULL : PyBool_FromLong(result);
 }
 
 static PyObject *shape_adopt_all(PyObject *object, PyObject *instances)
@@ -223,7 +325,7 @@ static PyObject *shape_adopt_all(PyObject *object, PyObject *instances)
         PyObject *instance = object_in(items->records[at].value), *new_done = NULL;
         if (!instance)
             continue;
-        if (is_instance((struct shape *)object, instance) && check_object(&check, (struct shape *)object, instance, 0)) {
+        if (is_instance((struct shape *)object, instance) && check_root(&check, (struct shape *)object, instance)) {
             new_done = shape_adopt(object, instance);
         } else if (ignore_wrong_value() && (new_done = key_object(&items->records[at].key)) &&
                    PyList_Append(new_wrong, new_done) < 0) {
@@ -236,6 +338,15 @@ static PyObject *shape_adopt_all(PyObject *object, PyObject *instances)
     return new_wrong;
 }
 
+/* A heap is tracked when it is read, and never lends its containers to another build. One without a number was not read. */
+static int track_actor(const struct shape *shape, PyObject *instance, int tracks)
+{
+    int is_heap = owner_number(instance) || shape->flags & HAS_UNDECLARED ? needs_heap(shape, instance) : 0;
+    if (!is_heap)
+        return set_tracking(shape, instance, tracks, 0);
+    return is_heap > 0 && (owner_number(instance) || adopt_whole(shape, instance));
+}
+
 static PyObject *shape_track(PyObject *object, PyObject *arguments)
 {
     struct shape *self = (struct shape *)object;
@@ -244,9 +355,9 @@ static PyObject *shape_track(PyObject *object, PyObject *arguments)
     if (!PyArg_ParseTuple(arguments, "O!p", table_type, &instances, &tracks))
         return NULL;
     const struct hash_table *items = items_of(instances);
-    for (uint32_t at = items->first; self->flags & HAS_CONTAINERS && at < items->end; at++) {
+    for (uint32_t at = items->first; self->flags & (HAS_CONTAINERS | HAS_UNDECLARED) && at < items->end; at++) {
         PyObject *instance = object_in(items->records[at].value);
-        if (instance && !(is_instance(self, instance) && set_tracking(self, instance, tracks, 0)))
+        if (instance && !(is_instance(self, instance) && track_actor(self, instance, tracks)))
             return NULL;
     }
     Py_RETURN_NONE;
@@ -258,6 +369,9 @@ static int shape_traverse(PyObject *object, visitproc visit, void *arg)
     Py_VISIT(Py_TYPE(object));
     Py_VISIT(self->owned);
     Py_VISIT(self->constraint);
+    Py_VISIT(self->open_shapes);
+    if (self->open_dict != self)
+        Py_VISIT((PyObject *)self->open_dict);
     Py_VISIT((PyObject *)self->tracked);
     return 0;
 }
@@ -271,6 +385,9 @@ static void shape_end(PyObject *object)
     free(self->parts);
     Py_XDECREF(self->owned);
     Py_XDECREF(self->constraint);
+    Py_XDECREF(self->open_shapes);
+    if (self->open_dict != self)
+        Py_XDECREF((PyObject *)self->open_dict);
     Py_XDECREF((PyObject *)self->tracked);
     end_instance(object);
 }
@@ -281,6 +398,12 @@ static PyMethodDef methods[] = {
      "tracked class, if it has one."},
     {"set_flags", shape_set_flags, METH_O, "What is known of everything inside."},
     {"constrain", shape_constrain, METH_O, "(function of a value and of whether a whole actor is checked): it may raise."},
+    {"extend", (PyCFunction)(void (*)(void))shape_extend, METH_VARARGS | METH_KEYWORDS, "What graphs need to know; see shape.h."},
+    {"check_graph", shape_check_graph, METH_VARARGS, "(actor, list for the path): check its values, and run no validator."},
+    {"check_places", shape_check_places, METH_O, "(actor): raise for a conflict in it."},
+    {"needs_heap", shape_needs_heap, METH_O, "(actor): whether it is more than a tree of declared types."},
+    {"adopt_loaded", shape_adopt_loaded, METH_O, "(actor): make what was read from a heap a graph."},
+    {"adopt_anew", shape_adopt_anew, METH_O, "(actor): the same, with copies of what anything else may refer to."},
     {"check", shape_check, METH_VARARGS, "(value[, list for the path]): its height; raises if no snapshot can hold it."},
     {"fits", shape_fits, METH_O, "Whether this object can surely be decoded; False if only decoding it can tell."},
     {"has_exact_records", shape_has_exact_records, METH_O, "Whether all records in this object surely have their declared classes."},

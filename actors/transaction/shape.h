@@ -19,7 +19,7 @@ enum { DEPTH_MAX = 1600 };
 #endif
 
 /* A PLACE is a field, an item or a key: its parts are the kinds of values that it may hold. */
-enum shape_kind { ANYTHING, PLACE, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPLE, SEQUENCE, OBJECT, DEQUE };
+enum shape_kind { ANYTHING, PLACE, LEAF, LIST, DICT, SET, FROZENSET, TABLE, TUPLE, SEQUENCE, OBJECT, DEQUE, METHOD };
 
 enum {
     IS_MUTABLE = 1,     /* it or something inside can change */
@@ -28,7 +28,19 @@ enum {
     HAS_RECORDS = 8,    /* it or something inside is an object or a TypedDict */
     HAS_OPEN_DICT = 16, /* it is an object, and an encoder writes whatever is in its __dict__ */
     IS_FROZEN = 32,     /* it is an object whose own fields cannot change */
+    HAS_UNDECLARED = 64, /* it or something inside may be of a class that its place does not name */
+    NEEDS_OWNER = 128,   /* an actor that holds it is always a graph (graph.h) */
     /* Each class of objects has one of the higher bits, which it may share with others: it or something inside is one. */
+};
+
+/* The traits of a shape say nothing of what is inside it. */
+enum {
+    IS_UNDECLARED = 1,  /* it is the shape of a class, for the values in open places */
+    HAS_ATTRIBUTES = 2, /* it is such an object, with a __dict__ */
+    HAS_ENTRIES = 4,    /* it is such an object, and derives from dict */
+    IS_CHANGELESS = 8,  /* it is such an object, and is frozen */
+    STAYS_BARE = 16,    /* it is such a value, with a __dict__ that is not stored */
+    IS_GUARDED = 32,    /* it may lie in a field that a record's hook or validator sees */
 };
 
 struct shape {
@@ -40,12 +52,17 @@ struct shape {
     PyTypeObject *tracked; /* the class of a list, dict or set while it is in the state */
     PyObject *function;    /* PLACE: converts a value, or raises. LEAF: the allowed values. Others: validates one */
     PyObject *constraint;  /* of a PLACE or a container: a StateCheck (fields/constraints.py), or NULL */
+    unsigned int traits;
+    PyObject *open_shapes;   /* of an open PLACE: the shapes by class, or NULL */
+    struct shape *open_dict; /* of an undeclared value: the shape of a dict in an open place, or NULL */
+    Py_ssize_t declared_count; /* of a PLACE: its parts after these are subclasses that it does not name */
     Py_ssize_t length_min, length_max, count;
     struct part {
         struct shape *shape;
         PyObject *name; /* of a field */
         size_t offset;  /* of its slot; 0: it is in the object's __dict__ */
         Py_ssize_t rank; /* see get_dict_field */
+        int is_guarded;  /* a hook or a validator of its record sees it */
     } *parts;
     PyObject *owned;                           /* everything above points into this */
     PyMethodDef methods[1]; /* the empty method table of `tracked`, by whose address it finds its shape */
@@ -117,12 +134,16 @@ static inline struct shape *class_shape(struct undo_log *log, PyTypeObject *type
 PyObject *shape_adopt(PyObject *shape, PyObject *instance);
 
 struct shape *find_shape_for(const struct shape *declared, PyObject *value);
+/* For a value in an open place. NULL, never with an exception: the place's function has to look at it. */
+struct shape *open_shape_of(PyObject *shapes, PyObject *value);
+/* Whether a place names this part of it. */
+int is_declared_in(const struct shape *place, const struct shape *part);
 
 /* The part of a place that describes this value; NULL: it has to be converted. */
 static inline struct shape *shape_for(const struct shape *declared, PyObject *value)
 {
     if (!declared->count)
-        return NULL;
+        return declared->open_shapes ? open_shape_of(declared->open_shapes, value) : NULL;
     struct shape *first = declared->parts[0].shape;
     return first->type == Py_TYPE(value) && !first->function ? first : find_shape_for(declared, value);
 }
@@ -158,6 +179,8 @@ int fits_throughout(const struct shape *shape, PyObject *value, size_t depth);
 int has_exact_records(const struct shape *shape, PyObject *value, size_t depth);
 /* What concerns a container as a whole, such as its length. */
 int check_container(const struct check *check, const struct shape *shape, PyObject *container);
+/* The same as `check_object`, or as `check_value` for a PLACE, for what may be a whole graph. */
+int check_root(struct check *check, const struct shape *shape, PyObject *value);
 /* The fields of an object, and its validators. */
 int check_object(struct check *check, const struct shape *shape, PyObject *object, size_t depth);
 int validate_object(struct check *check, const struct shape *shape, PyObject *object);
@@ -178,5 +201,10 @@ int adopt_field(PyObject *object, const struct part *field, size_t depth);
 int adopt_items(const struct shape *declared, PyObject *list, Py_ssize_t start, Py_ssize_t end, size_t depth);
 /* What a dict or a Table has under this key, if anything. */
 int adopt_entry(const struct shape *declared, PyObject *mapping, PyObject *key, size_t depth);
+/* The keys and values of a dict or a Table, or the members of a set. */
+int adopt_keys(const struct shape *shape, PyObject *container, size_t depth);
+/* A shallow copy of a container, or of an object's fields. */
+PyObject *copy_of(const struct shape *shape, PyObject *value);
+void set_tracked(const struct shape *shape, PyObject *container, int tracks);
 /* Track the containers in an object that was just decoded, or stop tracking those of one in the state. */
 int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t depth);

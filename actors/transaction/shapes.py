@@ -4,12 +4,12 @@ msgspec defines what a snapshot can hold. A shape lists the values that are know
 unchanged. Any other value is encoded and decoded, which converts it or says what is wrong with it.
 """
 
-from collections import Counter, defaultdict, deque
+from collections import deque
 from collections.abc import Iterable
 from decimal import Decimal
 from enum import IntEnum
-from functools import cache, lru_cache
-from sys import intern, maxsize
+from functools import cache, cached_property, lru_cache, partial
+from sys import intern
 from types import MemberDescriptorType, UnionType
 from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
 
@@ -19,6 +19,7 @@ from msgspec import inspect
 
 from .. import _native
 from .._native import Shape
+from ..codec import member_order
 from ..codec.containers import DequeType, MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import class_of_values, scalar_class
 from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
@@ -29,42 +30,60 @@ from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, m
 from ..fields.constructors import is_handwritten
 from ..fields.default_values import DefaultValue, defaults_of
 from ..fields.hooks import hook_of
+from ..fields.open_hints import NOTE, note_on
+from ..fields.subclasses import is_declared_subclass
+from ..graphs import conflicts
+from ..graphs.names import Names
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..table import Table, table_hint
 from . import tracked
 from .attributes import check_attributes, is_undeclared, watch_own_setter
 from .conversion import converter, has_own_behavior, takes_moments
-from .hook_runs import is_validated, may_be_validated_by_others, validator
-
-Kind = IntEnum(
-    "Kind", "ANYTHING PLACE LEAF LIST DICT SET FROZENSET TABLE TUPLE SEQUENCE OBJECT DEQUE", start=0
+from .definitions import (
+    CONTAINERS,
+    HAS_CONTAINERS,
+    HAS_OPEN_DICT,
+    HAS_RECORDS,
+    HAS_UNDECLARED,
+    IS_FROZEN,
+    IS_MUTABLE,
+    IS_RECURSIVE,
+    NEEDS_OWNER,
+    OPEN_FLAGS,
+    Kind,
+    Part,
+    Trait,
+    define,
 )
+from .hook_runs import is_validated, may_be_validated_by_others, validator
+from .open_shapes import OpenShapes
+from .shallow_conversion import shallow_first, target_for
+
 Reads = IntEnum("Reads", "NEVER ALWAYS WITH_HOOK_RUNS", start=0)
 """When the reads of a field are logged; see tracked_fields.c."""
-IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE, HAS_RECORDS, HAS_OPEN_DICT, IS_FROZEN = 1, 2, 4, 8, 16, 32
 CLASS_FLAGS = [1 << bit for bit in range(8, 32)]
-CONTAINERS: dict[type, Kind] = {
-    list: Kind.LIST,
-    dict: Kind.DICT,
-    set: Kind.SET,
-    Table: Kind.TABLE,
-    deque: Kind.DEQUE,
-    defaultdict: Kind.DICT,
-    Counter: Kind.DICT,
-}
 LIMITS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern")
-
-Part = tuple[Shape, str, type | None]
-"""What is inside of a shape; for a field also its name, and the class that has its slot."""
 
 
 class Shapes:
     """The shapes of some classes and of all that they hold. Equal types share one shape, so a
     container can move between two fields without being inspected."""
 
-    def __init__(self, classes: Iterable[type]) -> None:
+    def __init__(
+        self,
+        classes: Iterable[type],
+        names: Names | None = None,
+        *,
+        admits_subclasses: bool = False,
+    ) -> None:
+        """`names`: those of the App, if the classes are its actors."""
         self.classes: dict[type, Shape] = {}
-        self.has_constraints = False
+        self.has_constraints = self.has_open_places = self.has_undeclared_sets = False
+        self._names = names
+        self._admits_subclasses = admits_subclasses
+        if names is not None:
+            _prepare_graphs()
         self._known: dict[object, Shape] = {}
         self._converted: set[Shape] = set()
         """The shapes for which a default such as `[]` or `(0, 0)` needs conversion."""
@@ -72,11 +91,15 @@ class Shapes:
         self._flags: dict[Shape, int] = {}
         self._fields: dict[type, list[Part]] = {}
         self._class_flags: dict[type, int] = {}
+        self._keys: list[Shape] = []
+        """The places of the keys of dicts."""
         classes = list(classes)
         self._is_state = not any("__boxed__" in vars(cls) for cls in classes)
         for info in inspect.multi_type_info(classes):
             self._value(info)
         self._spread_flags()
+        if names is not None:
+            self._guard_fields()
 
     def __deepcopy__(self, _memo: object) -> Shapes:
         return self  # Old logs hold the error that a handler got from copying its context.
@@ -84,6 +107,29 @@ class Shapes:
     def is_recursive(self, cls: type) -> bool:
         """Whether its instances can be nested to any depth."""
         return bool(self._flags[self.classes[cls]] & IS_RECURSIVE)
+
+    @property
+    def names(self) -> Names:
+        """Those of the App."""
+        assert self._names is not None
+        return self._names
+
+    @cached_property
+    def open(self) -> OpenShapes:
+        """The shapes of undeclared values."""
+        return OpenShapes(self.names, self.classes)
+
+    def needs_owner(self, actor: type) -> bool:
+        """Whether its actors are always graphs (graph.h)."""
+        return bool(self._flags[self.classes[actor]] & NEEDS_OWNER)
+
+    def may_hold_undeclared(self, actor: type) -> bool:
+        """Whether it has an open place, or one that admits a subclass."""
+        return bool(self._flags[self.classes[actor]] & HAS_UNDECLARED)
+
+    def has_identity(self, cls: type) -> bool:
+        """Whether an instance of a declared class stays itself in all its places."""
+        return bool(self._flags[self.classes[cls]] & (IS_MUTABLE | IS_RECURSIVE))
 
     def may_decode_inexactly(self, actor: type) -> bool:
         """Whether a hook or a default may leave a value of another type in a decoded actor."""
@@ -97,6 +143,8 @@ class Shapes:
     def declares(self, cls: type, field: str, value: object) -> bool:
         """Whether the field gives this value back as an instance of its own class."""
         hint = get_type_hints(cls, include_extras=True)[field]
+        if hint is Any or note_on(hint):
+            return True
         try:
             return converter(hint, is_state=False)(value).__class__ is value.__class__
         except TypeError:
@@ -144,6 +192,10 @@ class Shapes:
 
     def track_fields(self) -> None:
         """Log writes to the fields of all these classes from now on, in the whole process."""
+        if self.has_open_places:
+            _ = self.names.inner_functions
+            for _, constant in self.names.constants.values():
+                self.open.keep_constant(constant)
         for cls, fields in self._fields.items():
             for declared, name, owner in fields:
                 reads = Reads.NEVER
@@ -164,9 +216,12 @@ class Shapes:
         key = Kind.PLACE, hint, is_field
         if key in self._known:
             return self._known[key]
+        choices = members(info)
+        if self._names is not None and isinstance(choices[0].info, inspect.AnyType):
+            return self._known.setdefault(key, self._open_place(info))
         declared = self._known[key] = Shape()
         holds, values = 0, list[Shape]()
-        choices = members(info)
+        containers: list[tuple[inspect.Type, Shape]] = []
         if any(constraints.tests for choice in choices for constraints in choice.constraints):
             declared.constrain(StateCheck(choices))
             self.has_constraints = True
@@ -183,13 +238,69 @@ class Shapes:
                     values.append(self._define(Shape(), Kind.LEAF, kind, holds=1, function=allowed))
             else:
                 values.append(self._value(member, choice))
-        parts: list[Part] = [(value, "", None) for value in values]
+                containers.append((member, values[-1]))
+        subclasses = self._subclasses(choices)
+        parts: list[Part] = [(value, "", None) for value in (*values, *subclasses)]
         moment = MOMENT if takes_moments(hint) else None
         takes_floats = holds & KINDS[float] and not holds & KINDS[int]
         convert = converter(
             hint, self._is_state, is_field=is_field, makes_floats=bool(takes_floats)
         )
-        return self._define(declared, Kind.PLACE, moment, parts, holds, convert)
+        if self._names is not None:
+            found = (
+                target_for(each, is_field, partial(self._holds_objects, shape))
+                for each, shape in containers
+            )
+            convert = shallow_first(convert, [*filter(None, found)], self._keeps_graphs)
+        self._define(declared, Kind.PLACE, moment, parts, holds, convert)
+        if subclasses:
+            declared.extend(declared_count=len(values))
+            self._flags[declared] |= HAS_UNDECLARED | NEEDS_OWNER
+        return declared
+
+    def _keeps_graphs(self) -> bool:
+        return self.has_open_places or RUNNING_ENTRY.rules.graphs_kept
+
+    def _holds_objects(self, container: Shape) -> bool:
+        flags = IS_MUTABLE | IS_RECURSIVE | HAS_UNDECLARED
+        return any(self._flags[part] & flags for part in self._inside[container])
+
+    def _open_place(self, info: inspect.Type) -> Shape:
+        note, place = note_on(info), self.open.place
+        if note is not None and note.classes:
+            place = self.open.new_place()
+            place.constrain(note)
+        return self._opened(place)
+
+    def _opened(self, shape: Shape) -> Shape:
+        """Note a shape that open_shapes.py has made."""
+        self.has_open_places = True
+        self._inside[shape], self._flags[shape] = [], OPEN_FLAGS
+        return shape
+
+    def _subclasses(self, choices: list[Member]) -> list[Shape]:
+        """The shapes of the app's subclasses of a place's records, which it does not name itself."""
+        if not self._admits_subclasses:
+            return []
+        records = [each.info for each in choices if type(each.info) is inspect.DataclassType]
+        named = [get_origin(info.cls) or info.cls for info in records]
+        found = dict.fromkeys(each for cls in named for each in self.names.subclasses(cls))
+        shapes = (
+            self._subclass(cls)
+            for cls in found
+            if cls not in named and "__actor__" not in vars(cls)
+        )
+        return [*filter(None, shapes)]
+
+    def _subclass(self, cls: type) -> Shape | None:
+        if cls in self.classes:
+            return self.classes[cls]
+        if is_declared_subclass(cls):
+            self.has_undeclared_sets |= "__holds_sets__" in vars(cls)
+            return self._value(inspect.type_info(cls))
+        shape = self.open[cls]
+        self.has_undeclared_sets |= shape is not None
+        return shape and self._opened(shape)
 
     def _value(self, info: inspect.Type, choice: Member | None = None) -> Shape:
         is_container = class_of_values(info) in CONTAINERS
@@ -205,7 +316,10 @@ class Shapes:
         if isinstance(info, inspect.DataclassType):
             cls = get_origin(info.cls) or info.cls
             self.classes[cls] = shape
+            self._declare(cls)
             return self._record(shape, cls, info)
+        if isinstance(info, inspect.EnumType | NamedTupleType):
+            self._declare(info.cls)
         if cls := info.cls if isinstance(info, inspect.EnumType) else scalar_class(info):
             # `holds` says here whether equal values are indistinguishable.
             return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
@@ -219,6 +333,10 @@ class Shapes:
         collection = info.collection if isinstance(info, DequeType | MappingType) else None
         check = collection.check if collection and collection.is_state else None
         return self._define(shape, kind, cls, parts, function=check, lengths=lengths)
+
+    def _declare(self, cls: type) -> None:
+        if self._names is not None:
+            self._names.declare(cls)
 
     def _record(self, shape: Shape, cls: type, info: inspect.DataclassType) -> Shape:
         flag = CLASS_FLAGS[len(self._class_flags) % len(CLASS_FLAGS)]
@@ -272,7 +390,9 @@ class Shapes:
         lengths: tuple[int, int | None] = (0, None),
     ) -> Shape:
         parts = tuple(parts)
-        _define(shape, kind, cls, parts, holds, function, lengths)
+        define(shape, kind, cls, parts, holds, function, lengths)
+        if kind is Kind.DICT:
+            self._keys.append(parts[0][0])
         self._inside[shape] = [part for part, _, _ in parts]
         self._flags[shape] = IS_MUTABLE | HAS_CONTAINERS if cls in CONTAINERS else 0
         return shape
@@ -284,10 +404,33 @@ class Shapes:
             shape: flags | (IS_RECURSIVE if shape in below[shape] else 0)
             for shape, flags in self._flags.items()
         }
+        if self._names is not None:
+            recursive = (shape for shape, flags in own.items() if flags & IS_RECURSIVE)
+            mutable_keys = (
+                key for key in self._keys if any(own[each] & IS_MUTABLE for each in below[key])
+            )
+            for shape in (*recursive, *mutable_keys):
+                own[shape] |= NEEDS_OWNER
         for shape, others in below.items():
             for other in (shape, *others):
                 self._flags[shape] |= own[other] & ~(HAS_OPEN_DICT | IS_FROZEN)
             shape.set_flags(self._flags[shape])
+
+    def _guard_fields(self) -> None:
+        """Mark what a record's hook has to see. That of an actor is passed on each way into it."""
+        for cls, fields in self._fields.items():
+            for number, (place, name, _) in enumerate(fields):
+                is_seen = is_validated(cls, name) or may_be_validated_by_others(cls)
+                if "__actor__" in vars(cls) or not (is_seen and self._flags[place] & IS_MUTABLE):
+                    continue
+                self.classes[cls].extend(guarded_field=number)
+                inside = {place, *self._below(place)}
+                if any(
+                    self._flags[each] == OPEN_FLAGS and not self._inside[each] for each in inside
+                ):
+                    inside.add(self.open.dict)  # It stands for all undeclared values.
+                for shape in inside:
+                    shape.extend(traits=Trait.IS_GUARDED)
 
     def _below(self, shape: Shape) -> set[Shape]:
         reached, waiting = set[Shape](), [shape]
@@ -296,24 +439,6 @@ class Shapes:
             reached |= new
             waiting += new
         return reached
-
-
-def _define(
-    shape: Shape,
-    kind: Kind,
-    cls: type | None,
-    parts: tuple[Part, ...] = (),
-    holds: int = 0,
-    function: object = None,
-    lengths: tuple[int, int | None] = (0, None),
-) -> Shape:
-    least, most = lengths
-    defined = shape.define(
-        kind, holds, cls, function, least, maxsize if most is None else most, parts
-    )
-    if defined is not None and cls is not None:
-        tracked.complete(defined, cls)
-    return shape
 
 
 @lru_cache(CLASSES_MAX)
@@ -329,9 +454,19 @@ def message_shape(cls: type) -> Shape | None:
 def prepare_process() -> None:
     """What all transactions of a process share."""
     tracked.intercept_libraries()
-    anything: Part = _define(Shape(), Kind.ANYTHING, None, holds=sum(KINDS.values())), "", None
+    _prepare_graphs()
+
+
+@cache
+def _prepare_graphs() -> None:
+    """A heap may be read before any transaction runs."""
+    _native.prepare_graphs(member_order.ordered)
+    _native.describe_conflicts_with(conflicts.error_for)
+    anything: Part = Shape(), "", None
+    define(anything[0], Kind.ANYTHING, None, holds=sum(KINDS.values()))
     for cls, kind in CONTAINERS.items():
-        _native.set_provisional_shape(_define(Shape(), kind, cls, (anything, anything)))
+        define(shape := Shape(), kind, cls, (anything, anything))
+        _native.set_provisional_shape(shape)
 
 
 def _container(info: inspect.Type) -> tuple[Kind, type, tuple[inspect.Type, ...]]:
@@ -388,6 +523,10 @@ def _limits(info: inspect.Type) -> dict[str, Any]:
 
 def hint_of(info: inspect.Type) -> Any:
     """The type hint that msgspec describes in this way."""
+    if note := note_on(info):
+        return Annotated[Any, msgspec.Meta(extra={NOTE: note})]
+    if isinstance(info, inspect.AnyType):
+        return Any
     if isinstance(info, inspect.CustomType) and info.cls in DATES:
         return info.cls
     if isinstance(info, inspect.Metadata) and (own := constraints_in(info)):

@@ -1,4 +1,5 @@
-/* Fails a command that leaves one mutable object in two places of an actor, of which a snapshot would make two objects.
+/* Finds a mutable object that a command leaves in two places of a tree. The actor then becomes a graph (graph.h). Under
+ * cluster version 16, whose snapshots would make two objects of it, the command fails.
  *
  * The verdict is replicated state, and depends on the actors alone. Reference counts, which differ between replicas, only
  * save work:
@@ -13,7 +14,7 @@
  *
  * All values are borrowed from the state or the log. No code of the app runs, except to compare the keys that it has used.
  */
-#include "tracked.h"
+#include "graph.h"
 #include "transaction_steps.h"
 #include "used_items.h"
 
@@ -131,8 +132,8 @@ static enum form_of_value form_of(struct walk *walk, PyObject *value)
     if (flags & (Py_TPFLAGS_LIST_SUBCLASS | Py_TPFLAGS_DICT_SUBCLASS))
         return CONTAINER;
     const struct shape *record = class_shape(&walk->transaction->log, Py_TYPE(value));
-    if (record)
-        return record->flags & IS_MUTABLE ? RECORD : SCALAR;
+    if (record) /* no tree holds an undeclared object */
+        return record->flags & IS_MUTABLE && !(record->traits & IS_UNDECLARED) ? RECORD : SCALAR;
     int is_container = PySet_Check(value) || PyObject_TypeCheck(value, table_type) || PyObject_TypeCheck(value, deque_type);
     return is_container ? CONTAINER : SCALAR;
 }
@@ -327,7 +328,7 @@ static int can_change(struct walk *walk, PyObject *value)
     enum form_of_value form = form_of(walk, value);
     if (form == SCALAR || form == CONTAINER)
         return form == CONTAINER;
-    if (form == RECORD && !(record_shape(walk, value)->flags & IS_FROZEN))
+    if (form == RECORD && (walk->transaction->log.keeps_graphs || !(record_shape(walk, value)->flags & IS_FROZEN)))
         return 1;
     return visit_parts(walk, value, form, can_change);
 }
@@ -583,7 +584,9 @@ static int search_in_rounds(struct walk *walk)
     enum round_result result;
     while ((result = search_actors(walk)) == READ_IN_PART && is_undecided(walk))
         walk->end_items = Py_MAX(END_ITEMS_FIRST, walk->end_items * END_ITEMS_GROWTH);
-    if (result == STOPPED && !PyErr_Occurred())
+    if (result == STOPPED && !PyErr_Occurred() && walk->transaction->log.keeps_graphs)
+        walk->transaction->log.has_graphs = 1;
+    else if (result == STOPPED && !PyErr_Occurred())
         fail_at_first_pair(walk);
     return !PyErr_Occurred();
 }

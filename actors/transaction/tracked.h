@@ -29,6 +29,12 @@ PyObject *new_dict_class(struct shape *shape);
 void forget_key_order(PyObject *dict);
 /* Put the value of `key` under `replacement`, as the newest item. */
 int move_key_to_end(PyObject *dict, PyObject *key, PyObject *replacement);
+/* Add a key outside of the log, and keep the dict's key order. */
+int append_entry(PyObject *dict, PyObject *key, PyObject *value);
+/* A watched dict (open_values.c) is about to change. */
+int log_dict_event(struct undo_log *log, PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value);
+/* The shape of the dict or the open set to which this change has added a key; else NULL. */
+const struct shape *shape_gaining_key(const struct undo_log *log, const struct change *change);
 /* Whether it is a dict in which a commit has nothing to do. */
 int has_only_settled_entries(const struct shape *shape, PyObject *container);
 /* The dicts whose keys the changes from `mark` on have added or removed, by address. NULL: there are none, or an
@@ -46,7 +52,12 @@ PyObject *new_set_class(struct shape *shape);
 /* As PySet_Add, which must not be used for a tracked set, but 0 is a failure. */
 int add_member(PyObject *set, PyObject *member);
 /* The set is no longer tracked. */
-void forget_pop_order(PyObject *set);
+void forget_set_orders(PyObject *set);
+extern const struct change_kind member_added;
+/* Give a set the shape of an open place, and these members, which it has, as its order. */
+int start_order(const struct shape *shape, PyObject *set, PyObject *members);
+/* The same with the order of `original`, which may be the set itself. */
+int keep_order_of(const struct shape *shape, PyObject *set, PyObject *original);
 int add_pop_orders(PyObject *module);
 
 /* tracked_deque.c */
@@ -78,6 +89,12 @@ int add_instance_dicts(PyObject *module);
 extern PyTypeObject *deque_type;
 /* Track the containers that have entered the state in this transaction, so that a rollback to here covers them. */
 int track_new_containers(struct undo_log *log);
+/* The same for one value, at once. */
+int track_provisionally(struct undo_log *log, PyObject *value);
+/* The same for a dict that is to become the __dict__ of an object. */
+int watch_provisionally(struct undo_log *log, PyObject *dict);
+/* An empty dict that logs its writes, and checks none. */
+PyObject *new_logged_dict(void);
 int add_savepoint_functions(PyObject *module);
 
 /* trial_rollback.c */

@@ -6,6 +6,7 @@ import heapq
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
 from functools import cache
+from itertools import chain
 from types import BuiltinFunctionType
 from typing import Any, Self, cast
 
@@ -14,6 +15,7 @@ from ..codec import set_order
 from . import set_pop
 from .tracked_collections import Counts, DefaultDict, Deque, reduced
 
+_in_any_order = set[Any].__iter__
 HEAP_FUNCTIONS = ("heappush", "heappop", "heapreplace", "heappushpop", "heapify")
 
 
@@ -65,29 +67,36 @@ class _Set(set[Any]):
     def pop(self) -> Any:
         if not self:
             raise KeyError("pop from an empty set")
-        self.discard(member := set_pop.least(self))
+        order = _native.known_order(self)
+        member = order.popitem()[0] if isinstance(order, dict) else set_pop.least(self)
+        self.discard(member)
         return member
 
     def clear(self) -> None:
         self.difference_update(self)
 
     def update(self, *others: Iterable[Any]) -> None:
-        for member in set[Any]().union(*others):
+        for member in _members_of(others):
             self.add(member)
 
     def difference_update(self, *others: Iterable[Any]) -> None:
-        for member in set[Any]().union(*others):
+        for member in _in_any_order(set[Any]().union(*others)):
             self.discard(member)
 
     def intersection_update(self, *others: Iterable[Any]) -> None:
         self.difference_update(self - self.intersection(*others))
 
     def symmetric_difference_update(self, other: Iterable[Any], /) -> None:
-        for member in set(other):
+        for member in _members_of([other]):
             (self.discard if member in self else self.add)(member)
 
     def __repr__(self) -> str:
         return f"{{{', '.join(map(repr, self))}}}" if self else "set()"
+
+
+def _members_of(others: Iterable[Iterable[Any]]) -> Iterable[Any]:
+    """Each once. A set in an open place keeps the order in which they come."""
+    return dict.fromkeys(chain(*others)) if _native.runs_open_app() else set[Any]().union(*others)
 
 
 def _in_place(method: Callable[[Any, Any], None]) -> Callable[[Any, Any], Any]:

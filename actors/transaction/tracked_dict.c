@@ -6,7 +6,7 @@
  * O(n). A key order is not state: replicas need not agree on which dicts have one. tracked.py adds the methods that are
  * not performance-critical.
  */
-#include "tracked.h"
+#include "graph.h"
 #include "used_items.h"
 
 #define FAST(function) ((PyCFunction)(void (*)(void))(function))
@@ -14,6 +14,9 @@
 enum { SMALL_MAX = 16, SPARSE_POSITIONS = 64 };
 /* In place of the rank of a deleted key. */
 enum { IN_KEY_ORDER = -1, WAS_LAST = -2 };
+
+/* A dict that is not tracked is watched, and is a part of an undeclared object. */
+static const struct shape *dict_shape(const struct undo_log *log, PyObject *dict) { return is_tracked(dict) ? shape_of(dict) : log->open_dict; }
 
 /* Key orders */
 
@@ -51,6 +54,14 @@ int move_key_to_end(PyObject *dict, PyObject *key, PyObject *replacement)
                          : !PyErr_Occurred();
     Py_XDECREF(new_value);
     return done;
+}
+
+int append_entry(PyObject *dict, PyObject *key, PyObject *value)
+{
+    if (PyDict_SetItem(dict, key, value) < 0)
+        return 0;
+    PyObject *keys = key_order_of(dict);
+    return !keys || PyList_Append(keys, key) == 0;
 }
 
 /* Fill the dict again, in the order of the last occurrences of its keys. */
@@ -105,13 +116,8 @@ static int start_key_order(struct undo_log *log, PyObject *dict)
     PyObject *new_keys = PyDict_Keys(dict);
     if (!new_keys)
         return 0;
-    log->uncounted++;
-    struct change *change = log_change(log, &started, dict);
+    struct change *change = log_uncounted(log, &started, dict);
     find_key_order(dict, &key);
-    if (change)
-        change->at = (Py_ssize_t)log;
-    else
-        log->uncounted--;
     if (change && hash_table_append(&key_orders, &key, (uintptr_t)new_keys))
         return 1;
     Py_DECREF(new_keys);
@@ -125,6 +131,8 @@ static int limit_key_order(struct change *change)
     if (!keys || Py_SIZE(keys) <= 2 * PyDict_Size(dict) + SMALL_MAX)
         return 1;
     forget_key_order(dict);
+    if (!is_tracked(dict)) /* a subclass may iterate in another order */
+        return 1;
     PyObject *new_copy = PyDict_Copy(dict);
     if (new_copy)
         PyDict_Clear(dict);
@@ -147,8 +155,14 @@ static int undo_write(struct change *change)
 
 static int check_entry(struct check *check, struct change *change)
 {
-    const struct shape *shape = shape_of(change->owner);
+    if (!is_tracked(change->owner) && !is_actors(owner_number(change->owner)))
+        return 1; /* it is new, and is checked with the write that has stored its object */
+    const struct shape *shape = dict_shape(check->log, change->owner);
     PyObject *value = change->key ? PyDict_GetItemWithError(change->owner, change->key) : NULL;
+    if (value && PyDict_CheckExact(change->owner) && !PyUnicode_CheckExact(change->key)) {
+        PyErr_SetNone(PyExc_TypeError); /* it names no attribute, which the check of the whole actor reports */
+        return 0;
+    }
     if (value && !(check_value(check, value_place(shape, change->key), value, 0) &&
                    (!change->added || check_value(check, shape->parts[0].shape, change->key, 0))))
         return 0;
@@ -178,7 +192,8 @@ static int replace_key(PyObject *dict, PyObject *key, PyObject *replacement)
 
 static int adopt_written(struct undo_log *log, struct change *change)
 {
-    (void)log;
+    if (adoption.owner) /* the keys are adopted last */
+        return !change->key || adopt_entry(value_place(dict_shape(log, change->owner), change->key), change->owner, change->key, 0);
     if (!change->key || !is_tracked(change->owner))
         return 1;
     const struct shape *shape = shape_of(change->owner);
@@ -230,6 +245,13 @@ PyObject *dicts_rearranged_since(const struct undo_log *log, size_t mark)
     return new_dicts;
 }
 
+const struct shape *shape_gaining_key(const struct undo_log *log, const struct change *change)
+{
+    if (change->kind == &written)
+        return dict_shape(log, change->owner);
+    return change->kind == &member_added && shape_of(change->owner)->traits & IS_UNDECLARED ? shape_of(change->owner) : NULL;
+}
+
 int has_only_settled_entries(const struct shape *shape, PyObject *container)
 {
     PyObject *key, *value;
@@ -240,16 +262,11 @@ int has_only_settled_entries(const struct shape *shape, PyObject *container)
 }
 
 /* `old` is the key's value, or NULL if it has none. */
-static int write_entry(PyObject *dict, PyObject *key, PyObject *old, PyObject *value)
+static inline int log_entry(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *old, PyObject *value)
 {
-    struct undo_log *log = active_log;
-    if (!log) {
-        forget_key_order(dict);
-        return PyDict_SetItem(dict, key, value) == 0;
-    }
-    if (old == value)
-        return 1;
-    const struct shape *shape = shape_of(dict);
+    const struct shape *shape = dict_shape(log, dict);
+    if (!old && may_change_as_key(log, shape->parts[0].shape, key) && !watch_new_key(log, key))
+        return 0;
     struct change *change = log_change(log, &written, dict);
     if (!change)
         return 0;
@@ -259,10 +276,21 @@ static int write_entry(PyObject *dict, PyObject *key, PyObject *old, PyObject *v
     if (!is_settled(value_place(shape, key), value) || shape->constraint ||
         (!old && (!is_settled(shape->parts[0].shape, key) || is_limited(shape))))
         set_pending(change, value);
-    if (PyDict_SetItem(dict, key, value) < 0)
+    return 1;
+}
+
+static int write_entry(PyObject *dict, PyObject *key, PyObject *old, PyObject *value)
+{
+    struct undo_log *log = active_log;
+    if (!log) {
+        forget_key_order(dict);
+        return PyDict_SetItem(dict, key, value) == 0;
+    }
+    if (old == value)
+        return 1;
+    if (!log_entry(log, dict, key, old, value))
         return 0;
-    PyObject *keys = old ? NULL : key_order_of(dict);
-    return !keys || PyList_Append(keys, key) == 0;
+    return old ? PyDict_SetItem(dict, key, value) == 0 : append_entry(dict, key, value);
 }
 
 static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value, Py_ssize_t rank)
@@ -273,19 +301,14 @@ static int log_deletion(struct undo_log *log, PyObject *dict, PyObject *key, PyO
         change->old = Py_NewRef(value);
         change->at = rank;
         change->removed = (Py_ssize_t)log;
-        change->is_pending = is_limited(shape_of(dict));
+        change->is_pending = is_limited(dict_shape(log, dict));
     }
     return change != NULL;
 }
 
 /* The key is in the dict, with this value. */
-static int delete_entry(PyObject *dict, PyObject *key, PyObject *value)
+static int log_removal(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
 {
-    struct undo_log *log = active_log;
-    if (!log) {
-        forget_key_order(dict);
-        return PyDict_DelItem(dict, key) == 0;
-    }
     if (!key_order_of(dict)) {
         PyObject *stored, *its_value;
         Py_ssize_t position = 0, is_small = PyDict_Size(dict) <= SMALL_MAX;
@@ -293,12 +316,69 @@ static int delete_entry(PyObject *dict, PyObject *key, PyObject *value)
              is_small && PyDict_Next(dict, &position, &stored, &its_value) && position < SPARSE_POSITIONS; rank++) {
             int is_equal = its_value == value ? PyObject_RichCompareBool(stored, key, Py_EQ) : 0;
             if (is_equal)
-                return is_equal > 0 && log_deletion(log, dict, stored, value, rank) && PyDict_DelItem(dict, key) == 0;
+                return is_equal > 0 && log_deletion(log, dict, stored, value, rank);
         }
         if (!start_key_order(log, dict))
             return 0;
     }
-    return log_deletion(log, dict, key, value, IN_KEY_ORDER) && PyDict_DelItem(dict, key) == 0;
+    return log_deletion(log, dict, key, value, IN_KEY_ORDER);
+}
+
+static int delete_entry(PyObject *dict, PyObject *key, PyObject *value)
+{
+    if (!active_log)
+        forget_key_order(dict);
+    return (!active_log || log_removal(active_log, dict, key, value)) && PyDict_DelItem(dict, key) == 0;
+}
+
+/* Watched dicts */
+
+static int log_addition(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
+{
+    if (!log_entry(log, dict, key, NULL, value))
+        return 0;
+    PyObject *keys = key_order_of(dict);
+    return !keys || PyList_Append(keys, key) == 0;
+}
+
+static int log_clearing(struct undo_log *log, PyObject *dict)
+{
+    PyObject *new_items = PyDict_Items(dict);
+    int done = new_items != NULL;
+    for (Py_ssize_t at = done ? Py_SIZE(new_items) - 1 : -1; done && at >= 0; at--) {
+        PyObject *item = PyList_GET_ITEM(new_items, at);
+        done = log_deletion(log, dict, PyTuple_GET_ITEM(item, 0), PyTuple_GET_ITEM(item, 1), WAS_LAST);
+    }
+    Py_XDECREF(new_items);
+    return done;
+}
+
+/* The entry is missed only if the app's `__hash__` or `__eq__` gives another result than a moment ago. */
+static int log_replacement(struct undo_log *log, PyObject *dict, PyObject *key, PyObject *value)
+{
+    PyObject *old = PyDict_GetItemWithError(dict, key);
+    if (!old)
+        return !PyErr_Occurred() || ignore_wrong_value();
+    return value ? old == value || log_entry(log, dict, key, old, value) : log_removal(log, dict, key, old);
+}
+
+int log_dict_event(struct undo_log *log, PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value)
+{
+    switch (event) {
+    case PyDict_EVENT_ADDED:
+        return log_addition(log, dict, key, value);
+    case PyDict_EVENT_CLEARED:
+        return log_clearing(log, dict);
+    case PyDict_EVENT_CLONED: {
+        PyObject *source = key;
+        for (Py_ssize_t at = 0; PyDict_Next(source, &at, &key, &value);)
+            if (!log_addition(log, dict, key, value))
+                return 0;
+        return 1;
+    }
+    default:
+        return log_replacement(log, dict, key, event == PyDict_EVENT_MODIFIED ? value : NULL);
+    }
 }
 
 /* Methods */

@@ -38,6 +38,9 @@ static int check_field(struct check *check, struct change *change)
     const struct shape *shape = class_shape(check->log, Py_TYPE(change->owner));
     const struct part *field = shape ? find_field(shape, field_of_change(change)) : NULL;
     PyObject *value = field ? get_field(change->owner, field) : NULL;
+    /* An undeclared object may lack a slot, and a new one is checked with the write that stores it. */
+    if (field && shape->traits & IS_UNDECLARED)
+        return !value || !is_actors(owner_number(change->owner)) || check_value(check, field->shape, value, 0);
     if (field && !value) {
         PyErr_Format(PyExc_TypeError, "the field %U is missing", field->name);
         return 0;
@@ -140,7 +143,7 @@ static inline __attribute__((always_inline)) struct change *log_write(struct und
     if (!is_repeated && (change = log_change(log, &field_written, object))) {
         change->key = Py_XNewRef(field->name);
         change->at = (Py_ssize_t)field->offset;
-        change->old = Py_NewRef(old);
+        change->old = Py_XNewRef(old);
     }
     return change;
 }
@@ -152,6 +155,12 @@ int write_counter(struct undo_log *log, PyObject *object, size_t offset, int64_t
     return new_count && set_field(object, &field, new_count);
 }
 
+static int is_stored_undeclared(struct undo_log *log, PyObject *object)
+{
+    const struct shape *shape = owner_number(object) ? class_shape(log, Py_TYPE(object)) : NULL;
+    return shape && shape->traits & IS_UNDECLARED;
+}
+
 static inline __attribute__((always_inline)) int write_field(PyObject *object, const struct part *field, PyObject *old,
                                                              PyObject *value)
 {
@@ -160,8 +169,8 @@ static inline __attribute__((always_inline)) int write_field(PyObject *object, c
         PyErr_SetString(PyExc_AttributeError, "the field is not set");
         return -1;
     }
-    /* A field that is not set belongs to an object under construction, or was deleted, which is logged. */
-    if (log && old && old != value) {
+    /* A declared field that is not set belongs to an object under construction, or was deleted, which is logged. */
+    if (log && old != value && (old || is_stored_undeclared(log, object))) {
         int is_scalar = value && kind_of(value);
         struct change *change = log_write(log, object, field, old, is_scalar);
         if (!change)

@@ -263,6 +263,14 @@ static PyObject *list_pop(PyObject *self, PyObject *const *arguments, Py_ssize_t
     return new_item;
 }
 
+/* A list frees its memory past `tp_free`. */
+static void list_end(PyObject *self)
+{
+    PyObject_GC_UnTrack(self);
+    set_class(self, &PyList_Type);
+    PyList_Type.tp_dealloc(self);
+}
+
 PyObject *new_list_class(struct shape *shape)
 {
     static const PyMethodDef methods[] = {
@@ -272,14 +280,15 @@ PyObject *new_list_class(struct shape *shape)
         {"pop", FAST(list_pop), METH_FASTCALL, NULL},
         {NULL, NULL, 0, NULL},
     };
-    PyType_Slot slots[8] = {
+    PyType_Slot slots[9] = {
+        {Py_tp_dealloc, list_end},
         {Py_mp_subscript, list_subscript},
         {Py_mp_ass_subscript, list_assign},
         {Py_sq_ass_item, list_assign_item},
         {Py_sq_inplace_concat, list_concatenate},
     };
     plain_subscript = (binaryfunc)PyType_GetSlot(&PyList_Type, Py_mp_subscript);
-    return new_tracked_class(shape, slots, 4, methods);
+    return new_tracked_class(shape, slots, 5, methods);
 }
 
 /* heapq. The items must end up where CPython's functions put them. */

@@ -1,5 +1,13 @@
-/* A set in the state. `add` and `discard` are logged here, and tracked.py builds the other methods from them. */
-#include "tracked.h"
+/* A set in the state. `add` and `discard` are logged here, and tracked.py builds the other methods from them.
+ *
+ * Its note (owners.h) gives the order of its members. That of a declared set is a sorted list, which only saves sorting it
+ * again, and is dropped with the next change. That of a set in an open place is state: a dict with the members in the order in
+ * which they were added. The dict logs its own writes, so a rollback restores that order.
+ */
+#include "graph.h"
+
+/* A smaller set is sorted for each loop. */
+enum { SORTED_KEPT_MIN = 8 };
 
 /* By the address of a set: (the members that have entered it since its last `pop`, its order in set_pop.py). */
 static PyObject *pop_orders;
@@ -21,12 +29,78 @@ static void update_pop_order(PyObject *set, PyObject *member)
     PyErr_Restore(type, value, traceback);
 }
 
-void forget_pop_order(PyObject *set) { update_pop_order(set, NULL); }
+void forget_set_orders(PyObject *set)
+{
+    update_pop_order(set, NULL);
+    set_note(set, NULL);
+}
+
+/* The order of insertion, or NULL. */
+static PyObject *insertions_of(PyObject *set)
+{
+    PyObject *note = note_of(set);
+    return note && PyDict_Check(note) ? note : NULL;
+}
+
+static void forget_sorted(PyObject *set)
+{
+    PyObject *note = note_of(set);
+    if (note && PyList_Check(note))
+        set_note(set, NULL);
+}
 
 int add_member(PyObject *set, PyObject *member)
 {
     update_pop_order(set, member);
+    forget_sorted(set);
     return PySet_Add(set, member) == 0;
+}
+
+/* As PySet_Discard. */
+static int discard_member(PyObject *set, PyObject *member)
+{
+    forget_sorted(set);
+    return PySet_Discard(set, member);
+}
+
+int start_order(const struct shape *shape, PyObject *set, PyObject *members)
+{
+    PyObject *new_order = new_logged_dict();
+    for (Py_ssize_t at = 0; new_order && at < Py_SIZE(members); at++)
+        if (PyDict_SetItem(new_order, PyList_GET_ITEM(members, at), Py_None) < 0)
+            Py_CLEAR(new_order);
+    if (!new_order)
+        return 0;
+    set_class(set, shape->tracked);
+    return set_note(set, new_order);
+}
+
+int keep_order_of(const struct shape *shape, PyObject *set, PyObject *original)
+{
+    if (has_shape(shape, set) && insertions_of(set))
+        return 1;
+    PyObject *new_members = ordered_members(original);
+    int done = new_members && start_order(shape, set, new_members);
+    Py_XDECREF(new_members);
+    return done;
+}
+
+static PyObject *known_order(PyObject *Py_UNUSED(module), PyObject *set)
+{
+    PyObject *note = PySet_Check(set) ? note_of(set) : NULL;
+    int is_stale = note && PyList_Check(note) && Py_SIZE(note) != PySet_GET_SIZE(set); /* after a write past the log */
+    return Py_NewRef(note && !is_stale ? note : Py_None);
+}
+
+/* A snapshot reads each set once, and a provisional set may be written to past the log. */
+static PyObject *keep_sorted(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *set, *members;
+    if (!PyArg_ParseTuple(arguments, "O!O!", &PySet_Type, &set, &PyList_Type, &members))
+        return NULL;
+    const struct shape *place = active_log && is_tracked(set) ? shape_of(set)->parts[0].shape : NULL;
+    int is_kept = place && place->kind == PLACE && !(place->flags & IS_MUTABLE) && Py_SIZE(members) >= SORTED_KEPT_MIN;
+    return !is_kept || set_note(set, Py_NewRef(members)) ? Py_NewRef(Py_None) : NULL;
 }
 
 /* A set has no method that returns its own member for an equal value. A probe has that value's hash, so a lookup compares
@@ -59,11 +133,16 @@ int add_pop_orders(PyObject *module)
 {
     static PyType_Slot parts[] = {{Py_tp_hash, probe_hash}, {Py_tp_richcompare, probe_compare}, {Py_tp_dealloc, probe_end}, {0, NULL}};
     static PyType_Spec spec = {"leftfold.actors._native.Probe", sizeof(struct probe), 0, Py_TPFLAGS_DEFAULT, parts};
+    static PyMethodDef functions[] = {
+        {"known_order", known_order, METH_O, "(set): a list or a dict of its members in their order, or None."},
+        {"keep_sorted", keep_sorted, METH_VARARGS, "(set, sorted list): `known_order` may return it until the set changes."},
+        {NULL, NULL, 0, NULL},
+    };
     return (probe_type = (PyTypeObject *)PyType_FromSpec(&spec)) && (pop_orders = PyDict_New()) &&
-           PyModule_AddObjectRef(module, "POP_ORDERS", pop_orders) == 0;
+           PyModule_AddObjectRef(module, "POP_ORDERS", pop_orders) == 0 && PyModule_AddFunctions(module, functions) == 0;
 }
 
-static int undo_addition(struct change *change) { return PySet_Discard(change->owner, change->key) >= 0; }
+static int undo_addition(struct change *change) { return discard_member(change->owner, change->key) >= 0; }
 static int undo_removal(struct change *change) { return add_member(change->owner, change->key); }
 
 static int check_member(struct check *check, struct change *change)
@@ -78,14 +157,16 @@ static int adopt_member(struct undo_log *log, struct change *change)
 {
     (void)log;
     PyObject *set = change->owner, *new_member = NULL;
+    if (insertions_of(set)) /* its members are adopted last */
+        return 1;
     int done = !change->added || !is_tracked(set) || adopt_key(shape_of(set)->parts[0].shape, change->key, 0, &new_member);
-    int was_present = new_member ? PySet_Discard(set, change->key) : 0;
+    int was_present = new_member ? discard_member(set, change->key) : 0;
     done = done && was_present >= 0 && (!was_present || add_member(set, new_member));
     Py_XDECREF(new_member);
     return done;
 }
 
-static const struct change_kind added = {.undo = undo_addition, .check = check_member, .adopt = adopt_member};
+const struct change_kind member_added = {.undo = undo_addition, .check = check_member, .adopt = adopt_member};
 static const struct change_kind removed = {.undo = undo_removal, .check = check_member, .adopt = adopt_member};
 
 static PyObject *set_add(PyObject *self, PyObject *member)
@@ -93,14 +174,21 @@ static PyObject *set_add(PyObject *self, PyObject *member)
     int is_present = PySet_Contains(self, member);
     if (!is_present && active_log) {
         const struct shape *shape = shape_of(self);
-        struct change *change = log_change(active_log, &added, self);
+        if (may_change_as_key(active_log, shape->parts[0].shape, member) && !watch_new_key(active_log, member))
+            return NULL;
+        struct change *change = log_change(active_log, &member_added, self);
         if (!change)
             return NULL;
         change->key = Py_NewRef(member);
         change->added = 1;
         change->is_pending = !is_settled(shape->parts[0].shape, member) || is_limited(shape);
     }
-    return is_present >= 0 && (is_present || add_member(self, member)) ? Py_NewRef(Py_None) : NULL;
+    if (is_present)
+        return is_present > 0 ? Py_NewRef(Py_None) : NULL;
+    PyObject *order = insertions_of(self);
+    if (order && PyObject_SetItem(order, member, Py_None) < 0)
+        return NULL;
+    return add_member(self, member) ? Py_NewRef(Py_None) : NULL;
 }
 
 /* Whether every value of this place that equals this one is the same in all respects. 1.0 equals 1, for example. */
@@ -139,7 +227,8 @@ static PyObject *probed_member(PyObject *set, PyObject *value)
 /* The same for any member. */
 static PyObject *stored_member(PyObject *set, PyObject *value)
 {
-    if (is_canonical(shape_of(set)->parts[0].shape, value))
+    const struct shape *place = shape_of(set)->parts[0].shape;
+    if (Py_TYPE(value)->tp_hash == PyBaseObject_Type.tp_hash || (!place->open_shapes && is_canonical(place, value)))
         return Py_NewRef(value);
     PyObject *new_found = probed_member(set, value);
     if (new_found)
@@ -167,7 +256,20 @@ static PyObject *set_discard(PyObject *self, PyObject *value)
         change->key = new_member;
         change->is_pending = is_limited(shape_of(self));
     }
-    return is_present >= 0 && PySet_Discard(self, value) >= 0 ? Py_NewRef(Py_None) : NULL;
+    PyObject *order = is_present > 0 ? insertions_of(self) : NULL;
+    int is_listed = order ? PyDict_Contains(order, value) : 0; /* `pop` takes it out of the order first */
+    if (is_listed < 0 || (is_listed && PyObject_DelItem(order, value) < 0))
+        return NULL;
+    return is_present >= 0 && (!is_present || discard_member(self, value) >= 0) ? Py_NewRef(Py_None) : NULL;
+}
+
+/* Otherwise the note would keep a cycle through a member alive. */
+static int set_traverse(PyObject *self, visitproc visit, void *arg)
+{
+    PyObject *note = note_of(self);
+    Py_VISIT(note);
+    Py_VISIT(Py_TYPE(self));
+    return PySet_Type.tp_traverse(self, visit, arg);
 }
 
 PyObject *new_set_class(struct shape *shape)
@@ -178,5 +280,8 @@ PyObject *new_set_class(struct shape *shape)
         {NULL, NULL, 0, NULL},
     };
     PyType_Slot slots[4] = {{0, NULL}};
-    return new_tracked_class(shape, slots, 0, methods);
+    PyObject *new_class = new_tracked_class(shape, slots, 0, methods);
+    if (new_class)
+        ((PyTypeObject *)new_class)->tp_traverse = set_traverse;
+    return new_class;
 }

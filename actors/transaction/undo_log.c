@@ -1,5 +1,5 @@
 /* See undo_log.h. */
-#include "shape.h"
+#include "graph.h"
 
 #include "invariant.h"
 
@@ -16,12 +16,18 @@ static int savepoints_are_sound(const struct undo_log *log)
     return log->held_count <= HELD_MAX && log->covered <= log->count;
 }
 
+static int refuse_count(void)
+{
+    PyErr_Format(PyExc_OverflowError, "one command makes at most %d changes: split the work with timers", CHANGES_MAX);
+    return 0;
+}
+
+int check_count(const struct undo_log *log) { return log->count <= CHANGES_MAX + log->uncounted || refuse_count(); }
+
 int grow_log(struct undo_log *log)
 {
-    if (log->count >= CHANGES_MAX + log->uncounted) {
-        PyErr_Format(PyExc_OverflowError, "one command makes at most %d changes: split the work with timers", CHANGES_MAX);
-        return 0;
-    }
+    if (log->count >= CHANGES_MAX + log->uncounted && !log->is_unlimited)
+        return refuse_count();
     if (log->count < log->capacity)
         return 1;
     size_t capacity = log->capacity ? 2 * log->capacity : CAPACITY_FIRST;
@@ -33,6 +39,17 @@ int grow_log(struct undo_log *log)
     log->changes = changes;
     log->capacity = capacity;
     return 1;
+}
+
+struct change *log_uncounted(struct undo_log *log, const struct change_kind *kind, PyObject *owner)
+{
+    log->uncounted++;
+    struct change *change = log_change(log, kind, owner);
+    if (change)
+        change->at = (Py_ssize_t)log;
+    else
+        log->uncounted--;
+    return change;
 }
 
 static inline void release(struct change *change)
@@ -47,6 +64,8 @@ static void reset(struct undo_log *log)
 {
     log->count = log->floor = log->covered = log->uncounted = log->indexed = log->held_count = 0;
     log->has_shifts = log->has_unindexed = log->has_touched = log->has_mutable = log->has_exposed = 0;
+    log->has_new_class = log->renumbers = 0;
+    Py_CLEAR(log->new_orders);
     if (log->capacity > CAPACITY_KEPT) {
         free(log->changes);
         log->changes = NULL;
@@ -101,20 +120,33 @@ int check_changes(struct undo_log *log, size_t *height)
 {
     /* A hook may write too. Its writes are checked, and do not run the hooks again. */
     size_t written = log->count;
-    for (size_t at = 0; at < log->count; at++) {
+    struct graph_check graph = {0};
+    int is_valid = 1;
+    for (size_t at = 0; is_valid && at < log->count; at++) {
         if (!log->changes[at].is_pending)
             continue;
         struct change change = log->changes[at]; /* the log may move */
-        struct check check = {.log = log, .validates = at < written};
+        struct check check = {.log = log, .validates = at < written, .graph = log->keeps_graphs ? &graph : NULL};
         INVARIANT(change.kind->check && change.kind->adopt);
-        int is_valid = change.kind->check(&check, &change);
+        is_valid = change.kind->check(&check, &change);
         log->changes[at].is_pending = change.is_pending;
         *height += check.height;
         log->has_mutable |= check.has_mutable || !is_valid; /* the later changes stay unchecked */
-        if (!is_valid)
-            return 0;
     }
-    return 1;
+    if (graph.seen.all)
+        free_objects(&graph.seen);
+    return is_valid;
+}
+
+static int adopt_change(struct undo_log *log, struct change *change)
+{
+    if (Py_REFCNT(change->owner) == 1) /* an owner to which only the log refers has left the state */
+        return 1;
+    if (!log->has_graphs)
+        return change->kind->adopt(log, change);
+    /* Any other owner is new, or its actor is adopted as a whole. */
+    adoption.owner = owner_number(change->owner);
+    return !is_actors(adoption.owner) || log->renumbers || (change->kind->adopt(log, change) && adopt_waiting());
 }
 
 int commit_changes(struct undo_log *log)
@@ -142,8 +174,7 @@ int commit_changes(struct undo_log *log)
         struct change *change = &log->changes[at];
         if (change->is_pending) {
             pending--;
-            /* An owner to which only the log refers has left the state. */
-            done = done && (Py_REFCNT(change->owner) == 1 || change->kind->adopt(log, change));
+            done = done && adopt_change(log, change);
             release(change);
         }
     }

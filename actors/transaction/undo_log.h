@@ -7,7 +7,7 @@
  * Functions that return int return 0 with a Python exception set.
  */
 #pragma once
-#include "objects.h"
+#include "owners.h"
 
 /* A transaction that writes more often than this fails. It is replicated state: a change is a new rule. */
 enum { CHANGES_MAX = 20000000, CLASS_CACHE_SIZE = 31, HELD_MAX = 16 };
@@ -23,6 +23,8 @@ struct check {
     int is_whole;    /* whether it also looks into containers that were in the state already */
     int is_new;      /* whether its actor is being created, so that an unset field is expected, and needs no message */
     int has_mutable; /* whether it has met a place for mutable values */
+    struct graph_check *graph;   /* NULL: objects have one place each (graph.h) */
+    struct placement *placement; /* if it is set, the values that were written only go to `place_written` */
     size_t height;   /* the deepest level that it has reached */
     PyObject *path;  /* a list that receives the path to an invalid value, innermost step first; or NULL */
 };
@@ -64,6 +66,13 @@ struct undo_log {
     int covers_all_writes;       /* the rule `all_writes_undone` */
     int freezes_buffers;         /* the rule `indexed_buffers_frozen` */
     int keeps_values;            /* the rule `values_unchanged` */
+    int keeps_graphs;            /* the rule `graphs_kept` */
+    int has_graphs;              /* a touched actor is a graph, or becomes one (graph.h) */
+    int has_new_class;           /* an object may have got another class */
+    int renumbers;               /* the commit adopts all touched actors anew */
+    int is_unlimited;            /* the write that is being logged cannot be refused */
+    struct shape *open_dict;     /* that of a dict in an open place; NULL if the app has no such place */
+    PyObject *new_orders;        /* a list of the OrderedDicts that have entered the state, or NULL (savepoint.c) */
     int has_mutable;             /* something mutable may have been written; known after `check_changes` */
     int has_exposed;             /* a handler has got hold of an object's __dict__ */
     int has_touched;             /* `hook_runs` has work for the commit */
@@ -91,6 +100,8 @@ struct undo_log {
 extern THREAD_LOCAL struct undo_log *active_log;
 
 int grow_log(struct undo_log *log);
+/* Fail if the writes that could not be refused have passed the limit. */
+int check_count(const struct undo_log *log);
 
 /* A new change, with a reference to its owner. It is valid until Python code runs. NULL: an exception is set. */
 static inline struct change *log_change(struct undo_log *log, const struct change_kind *kind, PyObject *owner)
@@ -108,6 +119,8 @@ static inline void set_pending(struct change *change, PyObject *value)
     change->value = Py_XNewRef(value);
 }
 
+/* The same for a change that other replicas may not make. Its `at` is the log, whose `uncounted` its undo must lower. */
+struct change *log_uncounted(struct undo_log *log, const struct change_kind *kind, PyObject *owner);
 /* Call `function(argument)` at a rollback, and with `also_at_commit` at a commit too. */
 int log_callback(struct undo_log *log, PyObject *function, PyObject *argument, int also_at_commit);
 /* Undo the changes from `mark` on. No exception may be set. After a failure the state is unusable. */

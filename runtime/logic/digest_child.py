@@ -54,7 +54,7 @@ class DigestChild:
             if group is None:
                 result = machine.comparable_digest()
             else:
-                parts = table(machine.state, group)
+                parts = table(machine.app, machine.state, group)
                 values = parts.values.tobytes()
                 result = blake2b(values).digest()
                 written = _encode((values, parts.actors, parts.has_all))

@@ -31,6 +31,7 @@ from typing import Any
 from attrs import Factory, define, field
 
 from ...actors.errors import ActorsError
+from ...actors.machine.dropped_cycles import DroppedCycles
 from ...actors.machine.machine import Machine
 from ...actors.machine.quarantines import QuarantineRecord
 from ...actors.machine.recording.activities import Activity
@@ -158,6 +159,7 @@ class Logic:
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
     uncollected_bytes: int = field(default=0, init=False)
     collected_ns: int = field(default=0, init=False)
+    cycles: DroppedCycles = field(factory=DroppedCycles, init=False)
     replaying: bool = field(default=True, init=False)
     reports: OperatorReports = field(init=False)
     jobs: JobDriver = field(init=False)
@@ -670,9 +672,10 @@ class Logic:
             self.collected_ns = monotonic_ns()
 
     def _collect_young(self) -> None:
-        """The oldest generation is never collected, since that would scan the whole state."""
+        """The oldest generation is left to `cycles`, since collecting it scans the whole state."""
         with self._timed(Activity.GARBAGE):
             self.machine.collect_garbage(1)
+            self.cycles.collect_if_due(self.machine)
         self.uncollected_bytes, self.collected_ns = 0, monotonic_ns()
 
     def _write(self, producer: Producer, run: bytes | bytearray) -> None:

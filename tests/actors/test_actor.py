@@ -31,8 +31,6 @@ GOOD = "\n    @handler\n    def add(self, command: Add, context: Context) -> Sum
 
 REFUSED = {
     "no default": ("class A:\n    x: int" + GOOD, "needs a default"),
-    "set": ("class A:\n    x: set[float] = set()" + GOOD, "no reliable order"),
-    "nested set": ("class A:\n    x: Part | None = None" + GOOD, "Part.seen: sets are kept sorted"),
     "unannotated": ("class A:\n    x = 0" + GOOD, "x has no annotation"),
     "list": ("class A:\n    x = []" + GOOD, "x has no annotation"),
     "converter": ("class A:\n    x: int = attrs.field(default=1, converter=int)" + GOOD, "convert"),

@@ -182,8 +182,8 @@ def test_keys_nesting_and_arguments_warn_after_half_and_fail_with_a_remedy(
             fold.ask(*call(2 * half + 2))
 
 
-def test_a_state_that_grows_deeper_warns_soon_after_half():
-    page, step = Folded(app, strict=False).at(Page, "a"), _native.DEPTH_MAX // 40
+def test_under_version_16_a_state_that_grows_deeper_warns_soon_after_half():
+    page, step = Folded(app, strict=False, rules=16).at(Page, "a"), _native.DEPTH_MAX // 40
     with without_warnings():
         for _ in range(19):
             page.lengthen(step)

@@ -219,7 +219,6 @@ def test_a_value_of_the_wrong_type_is_detected_as_in_a_dict():
     [
         (state, Table, Table(), r"write Table\[K, V\]"),
         (state, Table[float, int], Table(), "str, bytes or int"),
-        (state, Table[str, set[float]], Table(), "no reliable order"),
         (state, Table[str, int], {}, r"write `= Table\(\)`"),
         (message(id=1), list[Table[str, int]], [], "in a message, use a dict"),
     ],

@@ -17,6 +17,7 @@ import msgspec
 from ...actors.codec.integers import encode, encode_64_bits, read_extension
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.set_order import in_order
+from ...actors.codec.unfolding import unfolded
 from ...actors.codec.unions import TAG, UNTOUCHED, tag_of, tagged
 from ...actors.protocol.entry_rules import RUNNING_ENTRY
 from ...actors.simulation.source import fields_of, is_record
@@ -66,7 +67,7 @@ def children(value: Any) -> Iterator[tuple[str, Any]]:
     """The fields or items of a value, with their labels."""
     if is_record(value.__class__):
         names = (attribute.name for attribute in fields_of(value.__class__))
-        fields = ((name, getattr(value, name, ABSENT)) for name in names)
+        fields = ((name, unfolded(getattr(value, name, ABSENT))) for name in names)
         return chain([(TAG, tag)], fields) if (tag := tag_of(value.__class__)) else fields
     if isinstance(value, Mapping):
         mapping = cast(Mapping[Any, Any], value)
@@ -123,6 +124,7 @@ def value_at(value: Any, path: Iterable[str]) -> Any:
 
 def fingerprint(value: object) -> bytes:
     """Bytes that are equal for equal state; empty for ABSENT."""
+    value = unfolded(value)
     return marking_sets(value) if RUNNING_ENTRY.sorts_sets else _encoded(value)
 
 

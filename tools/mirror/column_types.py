@@ -23,6 +23,7 @@ from msgspec import inspect as info
 from ...actors.codec.field_types import scalar_class
 from ...actors.codec.json_values import DEPTH_MAX, STATE, encode_json, to_plain
 from ...actors.codec.records import field_names, is_open, is_record
+from ...actors.codec.unfolding import unfolded
 from ...actors.codec.unions import tag_of
 from ..sql.declared_types import common_type, simplified
 
@@ -174,6 +175,8 @@ def _is_as_in_messages(kind: info.Type, outer: tuple[type, ...] = ()) -> bool:
         case info.DataclassType(cls=cls, fields=fields):
             if get_origin(cls) or cls in outer or not is_record(cls) or is_open(cls) or tag_of(cls):
                 return False
+            if cls.__subclasses__():  # Their instances have more fields.
+                return False
             is_whole = len(fields) == len(field_names(cls))
             return is_whole and all(_is_as_in_messages(each.type, (*outer, cls)) for each in fields)
         case info.CollectionType():
@@ -184,11 +187,16 @@ def _is_as_in_messages(kind: info.Type, outer: tuple[type, ...] = ()) -> bool:
             return scalar_class(kind) in SCALARS.keys() - {bytes, float}
 
 
+def _is_of_subclass(value: object, kind: info.DataclassType) -> bool:
+    cls = get_origin(kind.cls) or kind.cls
+    return type(value) is not cls and isinstance(value, cls)
+
+
 def _plain(kind: info.Type, value: object) -> object:
     """A record gets only the fields of `kind`, since its dicts have tables of their own."""
     kind = simplified(kind)
-    if value is None or not isinstance(kind, info.DataclassType):
-        return to_plain(value, STATE)
+    if value is None or not isinstance(kind, info.DataclassType) or _is_of_subclass(value, kind):
+        return to_plain(unfolded(value, kind), STATE)
     return {each.name: _plain(each.type, getattr(value, each.name, None)) for each in kind.fields}
 
 

@@ -23,6 +23,7 @@ from ...actors.codec.containers import NamedTupleType
 from ...actors.codec.field_types import scalar_class
 from ...actors.codec.json_values import STATE, encode_json
 from ...actors.codec.set_order import in_order
+from ...actors.codec.unfolding import unfolded
 from ...actors.fields.constraints import all_members
 from ...actors.table import Table
 from .declared_types import JSON, attribute, common_type, simplified
@@ -183,7 +184,10 @@ class Converter:
                 pass
         self.check_unsorted(label.rpartition(".")[2], label)
         return json_strings(
-            [None if value is None else encode_json(value, STATE) for value in values]
+            [
+                None if value is None else encode_json(unfolded(value, kind), STATE)
+                for value in values
+            ]
         )
 
     def check_unsorted(self, name: str, label: str) -> None:

@@ -16,6 +16,7 @@ from ...app_modules.class_scope import own_annotations
 from ...codec.field_types import SCALARS
 from ...codec.records import field_names, is_record
 from ...fields.default_values import defaults_of
+from ...fields.open_hints import is_any
 from ...transaction.conversion import check_unchanged, converter, has_own_behavior
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
@@ -62,6 +63,8 @@ def _check_defaults(cls: type) -> None:
         if is_made_later or is_plain or has_own_behavior(default):
             continue
         hint = get_type_hints(cls, include_extras=True)[field.name]
+        if is_any(hint):
+            continue  # It is stored as what it is.
         try:
             stored = converter(hint, is_state=False)(default)
         except TypeError:

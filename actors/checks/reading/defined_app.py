@@ -1,6 +1,5 @@
 """What the checks see of an App. They run while it is created, so they cannot import its class."""
 
-from functools import cached_property
 from typing import Protocol
 
 from ...schema.routes import ActorType, Route
@@ -18,5 +17,5 @@ class DefinedApp(Protocol):
     results: dict[tuple[int, int], Route]
     web: tuple[type, ...]
 
-    @cached_property
+    @property
     def shapes(self) -> Shapes: ...

@@ -23,7 +23,7 @@ from ...codec.set_order import in_order
 from ...errors import StrictViolation
 from ...indexes.sortable import is_nan
 from ...machine_state.state import State
-from ...schema.routes import ActorType, encode_body
+from ...schema.routes import ActorType
 from ...snapshot.layouts import Layout
 from ...snapshot.round_trip import class_of, parts_of, shared
 from ...table import Table
@@ -37,7 +37,7 @@ def encoded(actor: ActorType, key: bytes, instance: Any) -> bytes:
     if instance is None:
         return b""
     try:
-        return encode_body(instance)
+        return actor.encode(instance)
     except Exception as error:
         raise StrictViolation(f"{actor.name} {key!r} cannot be encoded: {error}") from error
 
@@ -66,6 +66,9 @@ def check_committed(
 
 def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     """Check that an actor survives serialization unchanged."""
+    if actor.heaps.is_needed(instance):
+        _check_heap(actor, key, instance)
+        return
     layout = _layout_of(actor.cls)
     has_exact_types = _native.fits_in_place(layout.place, instance)
     if has_exact_types and layout.decodes_surely:
@@ -81,6 +84,17 @@ def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
     _compare(instance, decoded, where)
     if aliasing := shared(instance, where, {}):
         raise StrictViolation(aliasing)
+
+
+def _check_heap(actor: ActorType, key: bytes, instance: Any) -> None:
+    body = encoded(actor, key, instance)
+    try:
+        actor.heaps.check_places(instance)
+        actor.heaps.check_round_trip(body)
+    except Exception as error:
+        raise StrictViolation(
+            f"{actor.name} {key!r} would not survive a restart: {error}"
+        ) from error
 
 
 def check_decodes(app: App, id: int, body: bytes, original: Any = None) -> None:

@@ -57,6 +57,8 @@ def inspect(app: App, state: State, name: str, key: bytes, bytes_max: int) -> An
     for location, held in ActorCodec(actor).large(instance):
         # Detected without walking a million items, which would stall every client.
         return _too_large(f"{actor.name} {shown!r} holds {len(held)} items in {location.path}")
+    if actor.heaps.is_needed(instance) and actor.heaps.has_more_values(instance, bytes_max // 2):
+        return _too_large(f"{actor.name} {shown!r} holds more than {bytes_max // 2} values")
     body = msgspec.json.encode(describe(actor, key, state))
     if len(body) > bytes_max:
         return _too_large(f"{actor.name} {shown!r} has {len(body)} bytes as JSON")

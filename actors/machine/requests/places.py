@@ -13,18 +13,24 @@ from typing import Annotated, Any, Literal, NamedTuple, Union, cast, get_args, g
 import msgspec
 from msgspec import inspect
 
+from ..._native import has_owner, is_plain_object
 from ...codec.containers import NamedTupleType
 from ...codec.field_types import BY_INFO, class_of_values, scalar_class
 from ...codec.integers import decode_untyped, decoder, encode
 from ...codec.json_input import alternatives, type_info
 from ...codec.json_values import STATE, to_plain
 from ...codec.records import is_frozen, is_record
+from ...codec.shown_values import read_shown
+from ...codec.unfolding import OPEN, unfolded
 from ...codec.unions import DATES
+from ...fields.constraints import all_members
 from ...fields.hooks import DataOrigin, decoding_from
 from ...schema.extreme_numbers import PLAIN, is_extreme_for
 from ...schema.schema import LIMITS
 from ...system_messages.operator_requests import Step
 from ...table import Table, table_hint
+from . import open_places
+from .open_places import Attribute
 
 MISSING: Any = object()
 """The value of a key that its dict lacks."""
@@ -55,6 +61,8 @@ class Place(NamedTuple):
     @property
     def is_writable(self) -> bool:
         """If not, its holder has to be replaced as a whole."""
+        if type(self.label) is Attribute:
+            return True
         cls = self.holder.__class__
         return not is_frozen(cls) if is_record(cls) else not issubclass(cls, tuple)
 
@@ -62,7 +70,15 @@ class Place(NamedTuple):
         """A value for it, with the fields that hooks compute."""
         decode = decoder(list_hint_of(self.type))
         (value,) = decoding_from(DataOrigin.CLIENT, decode, encoded)
+        if open_places.is_open(self.type):
+            return read_shown(value)
+        if any(mark in encoded for mark in open_places.MARKS) and _has_open_places(self.type):
+            raise ValueError("set each undeclared value that has a `$class` by its own path")
         return value
+
+
+def _has_open_places(info: inspect.Type) -> bool:
+    return any(isinstance(member.info, inspect.AnyType) for member in all_members(info))
 
 
 class ScalarField(NamedTuple):
@@ -88,6 +104,8 @@ def scalar_fields(cls: type) -> dict[str, ScalarField]:
 
 def read(holder: Any, label: Any) -> Any:
     """A field or an item, or MISSING. A defaultdict stays as it is."""
+    if type(label) is Attribute:
+        return open_places.attributes(holder)[label]
     if _is_record(holder.__class__):
         return getattr(holder, label)
     return (
@@ -97,7 +115,9 @@ def read(holder: Any, label: Any) -> Any:
 
 def write(holder: Any, label: Any, value: Any) -> None:
     """Set a field or an item; MISSING removes the item."""
-    if _is_record(holder.__class__):
+    if type(label) is Attribute:
+        open_places.set_attribute(holder, label, value)
+    elif _is_record(holder.__class__):
         setattr(holder, label, value)
     elif value is MISSING:
         del holder[label]
@@ -109,7 +129,13 @@ def digest_of(value: object) -> bytes:
     """Equal on all replicas, as the snapshot of the value is."""
     if type(value) in PLAIN and not value:
         return _digest_of_blank(value)
-    return b"" if value is MISSING else blake2b(encode([value]), digest_size=16).digest()
+    if value is MISSING:
+        return b""
+    try:
+        encoded = encode([unfolded(value)])
+    except TypeError:  # It is undeclared, and has no parts.
+        encoded = encode([unfolded(value, OPEN)])
+    return blake2b(encoded, digest_size=16).digest()
 
 
 @lru_cache(typed=True)
@@ -138,15 +164,32 @@ def follow(actor: object, path: Sequence[Step]) -> list[Place]:
 
 def member_for(value: object, info: inspect.Type) -> inspect.Type:
     """The alternative of a union that this value belongs to, if the value has parts."""
+    if open_places.is_open(info) and _is_declared_record(value):
+        return type_info(type(value))
+    if open_places.is_open(info) and open_places.has_parts(value):
+        return OPEN
     for member in alternatives(info):
         if isinstance(member, inspect.DictType) and isinstance(value, dict | Table):
             return member
         has_parts = inspect.DataclassType | inspect.ListType | inspect.VarTupleType
         if isinstance(member, has_parts | inspect.TupleType):
             cls = class_of_values(member)
-            if isinstance(value, get_origin(cls) or cls):
-                return member
+            cls = get_origin(cls) or cls
+            if isinstance(value, cls):
+                is_subclass = _is_record(cls) and type(value) is not cls and has_owner(value)
+                return member_for(value, OPEN) if is_subclass else member
     raise NoSuchPlace("does not exist" if value is MISSING else "can only be set as a whole")
+
+
+def _is_declared_record(value: object) -> bool:
+    """One with slots is treated as a plain object, and the commit checks what it gets."""
+    cls = type(value)
+    return (
+        has_owner(value)
+        and _is_record(cls)
+        and cls.__dictoffset__ != 0
+        and not is_plain_object(value)
+    )
 
 
 def field_types(member: inspect.Type) -> dict[str, inspect.Type] | None:
@@ -157,6 +200,11 @@ def field_types(member: inspect.Type) -> dict[str, inspect.Type] | None:
 
 def step_into(value: Any, member: inspect.Type, step: Step) -> Place:
     """One part of a value of this type."""
+    if member is OPEN:
+        try:
+            return Place(value, open_places.label_for(step, value), OPEN)
+        except LookupError as error:
+            raise NoSuchPlace(str(error)) from None
     if (fields := field_types(member)) is not None:
         if not isinstance(step, str) or step not in fields:
             raise NoSuchPlace(f"has no such field; it has {', '.join(fields) or 'none'}")
@@ -208,6 +256,8 @@ def hint_of(info: inspect.Type) -> Any:
         return cast(Any, Table)[get_args(table)]
     if isinstance(info, inspect.Metadata):
         return hint_of(info.type)
+    if isinstance(info, inspect.AnyType):
+        return Any
     if isinstance(info, inspect.UnionType):
         return cast(Any, Union)[tuple(map(hint_of, info.types))]
     if isinstance(info, inspect.LiteralType):

@@ -29,7 +29,9 @@ from ...codec.json_input import (
 )
 from ...codec.parser_limits import describe_with_limit, too_deep, with_digit_limit
 from ...codec.records import is_record
+from ...codec.shown_values import read_shown
 from ...codec.state_json import to_state
+from ...codec.unfolding import OPEN, holds_objects
 from ...codec.unknown_fields import unknown_field
 from ...errors import Rejected
 from ...fields.arguments import built_from_plain
@@ -45,7 +47,7 @@ from ...system_messages import operator_requests as requests
 from ...system_messages.operator_requests import Step
 from ..answers import Answer
 from ..execution import Executor
-from . import places
+from . import open_places, places
 from .cell_values import cell_readings
 from .operator_commands import FORBIDDEN_BY_THE_APP, OperatorCommands
 from .places import MISSING, NoSuchPlace, Place
@@ -230,6 +232,12 @@ def _readings(text: str, info: inspect.Type) -> Iterator[tuple[object, bool]]:
 
 
 def _value_of(text: str, info: inspect.Type, name: str) -> Any:
+    """That of an open place is still the JSON that shows it."""
+    if open_places.is_open(info):
+        try:
+            return open_places.typed_value(text)
+        except (ValueError, RecursionError) as error:
+            raise Rejected(f"{name}: {error}") from None
     return first_fitting(_readings(text, info), info, name)
 
 
@@ -367,7 +375,12 @@ def split_place(text: str) -> tuple[list[str], str | None]:
     return labels, rest[1:] if rest else None
 
 
-def _step_for(label: str, member: inspect.Type) -> Step:
+def _step_for(label: str, value: object, member: inspect.Type) -> Step:
+    if member is OPEN:
+        try:
+            return open_places.step_for(label, value)
+        except (ValueError, TypeError) as error:
+            raise NoSuchPlace(f"has no such key: {error}") from None
     if (fields := places.field_types(member)) is not None:
         is_position = label.isdecimal() and isinstance(member, inspect.TupleType)
         return [*fields][int(label)] if is_position and int(label) < len(fields) else label
@@ -421,7 +434,8 @@ class Edits:
         path, found = self.find(labels)
         value = _value_of(value_text, found[-1].type, places.path_text(path))
         self.put(path, found, value)
-        self.rows.append(change_row(path, found[-1], value))
+        is_shown = open_places.is_open(found[-1].type)
+        self.rows.append(change_row(path, found[-1], read_shown(value) if is_shown else value))
 
     def put(self, path: list[Step], found: list[Place], value: object) -> None:
         """A place inside an immutable value changes that whole value."""
@@ -429,6 +443,10 @@ class Edits:
         depth = max((at for at, place in enumerate(found) if place.is_writable), default=0) + 1
         outer, whole = found[depth - 1], tuple(path[:depth])
         before = self.changes[whole].value if whole in self.changes else None
+        if depth < len(path) and holds_objects(outer.value):
+            raise Rejected(
+                f"{places.path_text(whole)} cannot change, and holds shared or undeclared objects: use a command"
+            )
         if depth < len(path):
             inside = [0, *(place.label for place in found[depth:])]
             encoded = _spliced(before or encode([outer.value]), inside, encode([value])[1:])
@@ -445,7 +463,8 @@ class Edits:
         labels, value_text = split_place(text)
         path, found = self.find(labels)
         place = found[-1]
-        if value_text is not None or is_record(place.holder.__class__) or not place.is_writable:
+        is_field = is_record(place.holder.__class__) or type(place.label) is open_places.Attribute
+        if value_text is not None or is_field or not place.is_writable:
             raise Rejected(f"{text} is not an item of a dict or a list, so it cannot be removed")
         if place.value is MISSING:
             raise Rejected(f"{places.path_text(path)} does not exist")
@@ -482,7 +501,7 @@ class Edits:
         for label in labels:
             try:
                 member = places.member_for(value, info)
-                step = _step_for(label, member)
+                step = _step_for(label, value, member)
                 found.append(place := places.step_into(value, member, step))
             except NoSuchPlace as error:
                 holder = places.path_text(path) or self.name

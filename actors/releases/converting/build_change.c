@@ -3,6 +3,7 @@
  *
  * The other functions here serve preparation.py, which converts a few actors at a time.
  */
+#include "graph.h"
 #include "table.h"
 #include "transaction.h"
 
@@ -275,6 +276,37 @@ static void count_inside(const struct shape *shape, PyObject *value, Py_ssize_t 
         count_in_place(shape->parts[1].shape, object_in(items_of(value)->records[at].value), left, depth);
 }
 
+/* In a graph, each object counts once. */
+struct counting {
+    Py_ssize_t left;
+    struct object_map seen;
+    PyObject *waiting; /* shapes and values, alternating */
+};
+
+static int count_part(void *context, const struct shape *place, PyObject *value, const struct part *Py_UNUSED(field))
+{
+    struct counting *self = context;
+    const struct shape *shape = kind_of(value) ? NULL : shape_for(place, value);
+    if (shape && shape->kind != LEAF && !find_object(&self->seen, value, 0, NULL)) {
+        if (!map_object(&self->seen, value, 0, NULL))
+            return 0;
+        if (PyList_Append(self->waiting, (PyObject *)shape) < 0 || PyList_Append(self->waiting, value) < 0)
+            return 0;
+    }
+    return --self->left > 0;
+}
+
+static Py_ssize_t left_after_graph(const struct shape *shape, PyObject *instance, Py_ssize_t enough)
+{
+    struct counting self = {.left = enough, .waiting = PyList_New(0)};
+    int goes_on = self.waiting && visit_parts_of(shape, instance, count_part, &self);
+    for (Py_ssize_t at = 0; goes_on && at < Py_SIZE(self.waiting); at += 2)
+        goes_on = visit_parts_of((struct shape *)PyList_GET_ITEM(self.waiting, at), PyList_GET_ITEM(self.waiting, at + 1), count_part, &self);
+    free_objects(&self.seen);
+    Py_XDECREF(self.waiting);
+    return self.left;
+}
+
 static PyObject *count_values(PyObject *module, PyObject *arguments)
 {
     (void)module;
@@ -286,7 +318,10 @@ static PyObject *count_values(PyObject *module, PyObject *arguments)
     if (shape->kind != OBJECT || Py_TYPE(instance) != shape->type)
         return PyErr_Format(PyExc_TypeError, "an object of another class");
     Py_ssize_t left = enough;
-    count_inside(shape, instance, &left, 0);
+    if (owner_number(instance))
+        left = left_after_graph(shape, instance, enough);
+    else
+        count_inside(shape, instance, &left, 0);
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(left > 0 ? enough - left : enough);
 }
 

@@ -28,6 +28,7 @@ from ...codec.containers import is_named_tuple
 from ...codec.integers import encode
 from ...codec.records import field_names, is_record
 from ...codec.set_order import in_order, sort_key
+from ...codec.unfolding import holds_objects
 from ...errors import BuildRefused, ContextMisuse
 from ...fields.hooks import state_decoder
 from ...machine_state.timers import Timer
@@ -137,7 +138,14 @@ class FormerState:
                     f"a migration asks `former` for {new.name}.{name}, which this release keeps, so "
                     "there is no copy of its old value: read it from the actor, before you change it"
                 )
-            return self._copy(getattr(stored if is_converted else actor, name))
+            value = getattr(stored if is_converted else actor, name)
+            if holds_objects(value):
+                self._refuse(
+                    f"a migration asks `former` for the field {name} of {named(new, key)}, which "
+                    "holds shared or undeclared objects: keep the field in this release and read it "
+                    "from the actor, or convert it with an upcaster"
+                )
+            return self._copy(value)
 
         return FormerFields(read)
 

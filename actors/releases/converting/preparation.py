@@ -89,6 +89,7 @@ class Copy:
     - The findings of `checker` are only about keys in `instances`.
     """
 
+    old: ActorType
     new: ActorType
     source: Instances
     """The live actors of the active build."""
@@ -201,7 +202,7 @@ class Copy:
             batch = self.checker.examine(batch)
             if self.checker.converts:
                 return batch
-        if self.plans is not None:
+        if self.plans is not None and not self.old.heaps.is_needed_in(batch):
             return _native.convert_instances(batch, self.plans, moves)
         return self.recode(batch) if batch else batch
 
@@ -299,6 +300,7 @@ class Preparation:
             kept = build_change.still_valid(kept, before, after, self.state, self._rules)
             empty = indexes.build(after, nothing, self._rules)
             self.copies[id] = Copy(
+                before,
                 after,
                 self.state.actors[id],
                 old.shapes.classes[before.cls],

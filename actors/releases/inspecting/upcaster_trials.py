@@ -114,9 +114,10 @@ def impure_upcasters(
 
     `stored_actors` returns a few actors of a type, for an upcaster that rejects made-up values.
     """
-    for table, id, was, now in upcast_classes(old, new):
-        problem = _kept_state(was, now) or _varying_result(old, was, now)
-        if not problem and (trial := _cache_trial(was, now)):
+    for table, id, was, now in _all_upcast_classes(old, new):
+        is_tried = not _gets_objects(new, table, id, was)
+        problem = _kept_state(was, now) or (_varying_result(old, was, now) if is_tried else "")
+        if is_tried and not problem and (trial := _cache_trial(was, now)):
             trial.compare(
                 _record(old, was, 0, 0), _replaced(_record(old, was, 1, 0), OTHER_SCALARS)
             )
@@ -272,7 +273,17 @@ def classes_of(app: App) -> Iterator[tuple[str, int, Versions]]:
 
 
 def upcast_classes(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:
-    """The classes that the new build upcasts: each one's table, id, old description and upcasters."""
+    """The classes that the new build upcasts: each one's table, id, old description and upcasters.
+    No made-up value stands for a real object, so those whose upcasters get such are left out."""
+    found = _all_upcast_classes(old, new)
+    return (each for each in found if not _gets_objects(new, *each[:3]))
+
+
+def _gets_objects(new: App, table: str, id: str, was: Schema) -> bool:
+    return table == "actors" and new.actor_types[int(id)].heaps.takes_all_of(was["version"])
+
+
+def _all_upcast_classes(old: Schema, new: App) -> Iterator[tuple[str, str, Schema, Versions]]:
     versions = {
         "actors": {id: actor.versions for id, actor in new.actor_types.items()},
         "messages": {id: message_versions(cls) for id, cls in new.messages.items()},

@@ -21,6 +21,7 @@ load_check.py       what loading changes in one object
 value_changes.py    compares the object with what its decoder was given
 class_traits.py     what can make a class load differently, though its schema is the same
 actor_check.py      applies class_change.py and load_check.py to actors
+heap_check.py       judges an actor by its objects, where no schema describes them
 findings.py         what it has found in them
 unique_values.py    the unique indexes that they would break
 key_check.py        applies class_change.py to their keys

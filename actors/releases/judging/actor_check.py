@@ -23,6 +23,7 @@ from ..converting.rewritten_fields import RewrittenFields
 from .class_change import DECODER_HARMS, ClassChange
 from .declarations import Problem
 from .findings import Findings
+from .heap_check import HeapCheck
 from .inventory import Harm
 from .key_check import KeyCheck
 from .load_check import Examples, LoadCheck
@@ -41,6 +42,7 @@ class ActorCheck:
     """None unless a migration follows."""
     loading: LoadCheck | None
     """None before cluster version 11, where an actor that cannot be read also ends the check."""
+    heaps: HeapCheck
     findings: Findings = Factory(Findings)
     examples: Examples = Factory(Examples)
     """The examples from the actor that was last found to have each problem."""
@@ -48,7 +50,8 @@ class ActorCheck:
     @property
     def converts(self) -> bool:
         """Whether `examine` returns actors of the new class."""
-        return self.old.version != self.new.version or bool(self.change.renames) or self._compares
+        is_changed = self.old.version != self.new.version or bool(self.change.renames)
+        return is_changed or self._compares or self.heaps.is_needed
 
     @property
     def _compares(self) -> bool:
@@ -83,7 +86,9 @@ class ActorCheck:
             if self.keys is not None:
                 self.findings.add(key, self.keys.problems_of(key))
             try:
-                if self.new.version > self.old.version:
+                if self.heaps.takes(instance):
+                    result = self._read_heap(key, instance, unchanged)
+                elif self.new.version > self.old.version:
                     result = self._upcast(key, instance, unchanged)
                 else:
                     result = self._read(key, instance)
@@ -100,15 +105,27 @@ class ActorCheck:
         if self.converts and RUNNING_ENTRY.rules.hooks_keep_writes:
             adoption.adopt_decoded(self.new_app, self.new, passed)
         for key in unchanged:
-            self.findings.add_hash(key, passed[key])
+            self.findings.add_hash(key, passed[key], self.new)
         return passed
 
     def _note_unreadable(self, key: bytes, instance: object, reason: str) -> None:
         with suppress(TypeError, ValueError, OverflowError):  # That may be what has failed.
-            problems = self.change.problems(decode_any(encode(instance)))
+            is_tree = not self.heaps.takes(instance)
+            problems = self.change.problems(decode_any(encode(instance))) if is_tree else ()
             self.findings.add(key, (each for each in problems if each.harm not in DECODER_HARMS))
         self.findings.add(key, [self.unreadable])
         self.examples[self.unreadable] = reason
+
+    def _read_heap(self, key: bytes, instance: object, unchanged: list[bytes]) -> object:
+        result = self.heaps.examine(instance)
+        self.findings.add(key, result.problems)
+        if self.rewritten is not None:
+            self.findings.rewritten.add(key, result.rewritten)
+        if self.new.version < self.old.version:
+            self.findings.add_hash(key, instance, self.old)
+        elif self.new.version > self.old.version and result.is_unchanged:
+            unchanged.append(key)
+        return result.converted if self.converts else instance
 
     def _upcast(self, key: bytes, instance: object, unchanged: list[bytes]) -> object:
         body = encode(instance)
@@ -133,7 +150,7 @@ class ActorCheck:
         fields = {name: getattr(instance, name) for name in names}
         problems = self.change.problems(decode_any(encode(fields)))
         if self.new.version < self.old.version:
-            self.findings.add_hash(key, instance)
+            self.findings.add_hash(key, instance, self.old)
         is_harmed = not all(problem.is_loss for problem in problems)
         is_readable = not any(problem.harm in DECODER_HARMS for problem in problems)
         if not self.converts or (is_harmed and not (self._compares and is_readable)):

@@ -7,6 +7,7 @@ from attrs import Factory, define
 
 from ... import _native
 from ...codec.integers import encode
+from ...schema.routes import ActorType
 from ..converting.findings import Holders, Instances
 from .declarations import Problem
 
@@ -40,9 +41,12 @@ class Findings:
         """Record the problems of an actor."""
         self.holders.add(key, problems)
 
-    def add_hash(self, key: bytes, instance: object) -> None:
+    def add_hash(self, key: bytes, instance: object, actor: ActorType) -> None:
         """Include an actor in the fingerprint."""
-        encoded = _native.with_sorted_sets(encode, (key, instance))
+        if actor.heaps.is_needed(instance):
+            encoded = encode((key, actor.encode(instance)))
+        else:
+            encoded = _native.with_sorted_sets(encode, (key, instance))
         self.hashes[key] = int.from_bytes(blake2b(encoded, digest_size=HASH_BYTES).digest())
         self.fingerprint ^= self.hashes[key]
 

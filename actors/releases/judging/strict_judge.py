@@ -25,11 +25,12 @@ from ..judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
 from ..report import Drop, ReleaseReport, counted
 from .actor_check import ActorCheck
 from .build_pair import BuildPair
-from .declarations import DRAWN, GONE, REQUIRED, Problem, removal_of
+from .declarations import DRAWN, GONE, REQUIRED, Declarations, Problem, removal_of
 from .drops import drops_of_actors, drops_of_messages
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
 from .former_events import FormerEvents
+from .heap_check import HeapCheck
 from .inventory import (
     DROPPED_RESULTS,
     EFFECTS,
@@ -103,11 +104,14 @@ class StrictJudge:
             before = self.old.actor_types[id]
             after = self.new.actor_types[id]
             keys = KeyCheck.between(before, after, by_name=builds.compares_values)
-            if id in builds.changed["actor"] or keys or builds.may_load_differently("actor", id):
+            declared = Declarations.of(builds.removed, after.versions, before.version)
+            heaps = HeapCheck(before, after, declared, builds.new_classes.schema)
+            is_changed = id in builds.changed["actor"] or keys or heaps.is_needed
+            if is_changed or builds.may_load_differently("actor", id):
                 change = builds.actor_change(id)
                 rewritten = RewrittenFields(change.root.new.body) if self.pending else None
                 loading = LoadCheck(change, self._is_rollback) if builds.compares_values else None
-                check = ActorCheck(before, after, self.new, change, keys, rewritten, loading)
+                check = ActorCheck(before, after, self.new, change, keys, rewritten, loading, heaps)
                 if change.risks or check.converts or keys:
                     checks[id] = check
         return checks

@@ -141,6 +141,7 @@ class Shelf(Actor[str]):
     @command
     def share(self) -> None:
         self.notes = [self.note, self.note]
+        raise Rejected(TEXT)
 
     @command
     def break_a_hook(self) -> None:

@@ -232,7 +232,9 @@ def test_the_diverged_actor_is_found_among_many() -> None:
     Replica.offset = 0
     group, steps = Group(), 0
     while True:
-        ours, theirs = (comparison.table(fold.machine.state, group) for fold in pair)
+        ours, theirs = (
+            comparison.table(fold.machine.app, fold.machine.state, group) for fold in pair
+        )
         [bucket] = [at for at, value in enumerate(ours.values) if value != theirs.values[at]]
         assert bucket != REST
         keys = [key for at, _, key in ours.actors if at == bucket]
@@ -250,7 +252,9 @@ def test_diverged_sessions_are_not_attributed_to_an_actor() -> None:
     pair[0].ask("a", Add(1))
     pair[1].ask("a", Add(1))
     pair[1].machine.state.sessions.open(b"x" * 16, 0)
-    ours, theirs = (comparison.table(fold.machine.state, Group()).values for fold in pair)
+    ours, theirs = (
+        comparison.table(fold.machine.app, fold.machine.state, Group()).values for fold in pair
+    )
 
     assert ours[REST] != theirs[REST] and ours[1:] == theirs[1:]
 

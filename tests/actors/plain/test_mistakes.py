@@ -16,7 +16,7 @@ from leftfold import (
     Folded,
     command,
     effect,
-    state,
+    event,
     timer,
 )
 
@@ -105,10 +105,10 @@ class Row(NamedTuple, Generic[T]):
     item: T
 
 
-def test_every_field_of_a_generic_class_is_refused_as_generic():
+def test_every_field_of_a_generic_event_is_refused_as_generic():
     with pytest.raises(DefinitionError) as refused:
 
-        @state
+        @event
         class Pile(Generic[T]):
             top: T
             rest: list[T]
@@ -131,11 +131,6 @@ def test_every_field_of_a_generic_class_is_refused_as_generic():
     ],
 )
 def test_an_unsupported_type_is_refused_when_the_class_is_defined(hint, remedy):
-    with pytest.raises(DefinitionError, match=rf"Shelf\.content: {remedy}"):
-
-        class Shelf(Actor[str]):
-            content: hint | None = None
-
     with pytest.raises(DefinitionError, match=rf"Clerk\.put\.content: {remedy}"):
 
         class Clerk(Actor[str]):

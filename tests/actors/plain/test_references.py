@@ -94,15 +94,6 @@ def test_a_command_on_a_deleted_actor_fails(reopens):
     assert fold.at(Purse, "other").close() == 3
 
 
-@dataclass
-class Square:
-    side: int = 0
-
-    @cached_property
-    def area(self) -> int:
-        return self.side**2
-
-
 class Mixin:
     __slots__ = ("__dict__",)
 
@@ -113,11 +104,6 @@ def test_state_outside_of_fields_is_refused():
         class Cached(Actor[str]):
             @cached_property
             def twice(self) -> int: ...
-
-    with pytest.raises(DefinitionError, match=r"Square\.area: .* use @property"):
-
-        class Shapes(Actor[str]):
-            squares: list[Square] = []  # noqa: RUF012
 
     with pytest.raises(DefinitionError, match=r"Mixin .* remove `__dict__`"):
 
@@ -132,20 +118,3 @@ class Owner(Actor[str]):
 def test_a_field_for_an_actor_is_refused():
     with pytest.raises(DefinitionError, match=r"Owner\.purses: .* store its key.* Purse\.at"):
         App(actors=[Owner, Purse])
-
-
-@dataclass
-class Doubled:
-    count: int = 0
-
-    def __post_init__(self) -> None:
-        self.twice = 2 * self.count
-
-
-class Counter(Actor[str]):
-    doubled: Doubled = Doubled()
-
-
-def test_a_refused_default_says_what_is_wrong_inside():
-    with pytest.raises(DefinitionError, match=r"Doubled\.twice is not a field"):
-        App(actors=[Counter])

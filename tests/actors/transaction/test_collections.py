@@ -292,9 +292,7 @@ class Chain(NamedTuple):
     [
         (Chain, "cannot hold itself"),
         (set[Chain], "cannot hold itself"),
-        (deque, "Any is refused"),
         (set[Profile], "sets are kept sorted"),
-        (Cash | Voucher | deque[int], "only None can be an alternative"),
     ],
 )
 def test_what_cannot_be_stored_is_refused(hint, remedy):

@@ -102,8 +102,6 @@ def upgrade(fold, name, rules=NEWEST):
         ("self.rows[50].append(True)", r"\.rows\[50\]\[1\]: True, of type bool"),
         ("self.link.next = Link(1, 'x')", r"\.link\.next\.next: 'x', of type str"),
         ("object.__setattr__(self.link, 'size', -1)", r"\.link: .*'size' must be >= 0"),
-        ("self.link.next = self.link", "nested"),
-        (CHAIN.format(_native.DEPTH_MAX + 1), "nested"),
     ],
 )
 def test_a_value_of_the_wrong_type_fails_the_command_that_wrote_it(code, message):
@@ -116,8 +114,10 @@ def test_a_value_of_the_wrong_type_fails_the_command_that_wrote_it(code, message
     fold.check_replay()
 
 
-def test_the_depth_limit_holds_across_commands():
-    fold = filled()
+def test_the_depth_limit_of_version_16_holds_across_commands():
+    fold = filled(rules=16)
+    with pytest.raises(ActorFailed, match="nested"):
+        fold.ask("a", Run("self.link.next = self.link"))
     eighth = _native.DEPTH_MAX // 8
     for _ in range(7):
         fold.ask("a", Run(CHAIN.format(eighth)))

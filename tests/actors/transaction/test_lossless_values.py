@@ -60,15 +60,19 @@ class Book(Actor[str]):
         return Counter("aab")
 
 
-class Player(Actor[str]):
-    items: dict[str, int] = Counter()
+with code_of_a_log(16):
 
-    @command
-    def give(self) -> None:
-        self.items.update({"gold": 5})
+    class Player(Actor[str]):
+        items: dict[str, int] = Counter()
+
+        @command
+        def give(self) -> None:
+            self.items.update({"gold": 5})
 
 
 app = App(actors=[Book])
+with code_of_a_log(16):  # Later ones keep a subclass.
+    former_app = App(actors=[Book])
 LOSSY = [
     (
         "self.orders.append(LimitOrder(1, limit=5))",
@@ -88,12 +92,12 @@ assert OrderedDict and defaultdict  # The code in strings uses them.
 @pytest.mark.parametrize(("code", "message"), LOSSY)
 def test_a_value_that_would_lose_its_class_fails_the_command(code, message):
     with pytest.raises(ActorFailed, match=f"A111 .*{message}"):
-        Folded(app).at(Book, "b").run(code)
+        Folded(former_app, rules=16).at(Book, "b").run(code)
 
 
 @pytest.mark.parametrize("code", [code for code, _ in LOSSY])
 def test_version_6_converts_it(code):
-    fold = Folded(app, rules=6)
+    fold = Folded(former_app, rules=6)
     fold.at(Book, "b").run(code)
     fold.check_replay()
 
@@ -108,7 +112,7 @@ def test_an_upgrade_from_version_5_converts_it():
 
 
 def test_so_does_a_default_in_the_code_of_a_log():
-    with code_of_a_log():
+    with code_of_a_log(16):
         app = App(actors=[Player])
     with pytest.raises(ActorFailed, match=r"items: Counter\(.* would be stored as a dict"):
         Folded(app).at(Player, "ann").give()

@@ -82,8 +82,8 @@ app = App(actors=[Shop])
 in_c_and_python = pytest.mark.parametrize("strict", [False, True])
 
 
-def filled(size, strict=False):
-    fold = Folded(app, strict=strict)
+def filled(size, strict=False, **options):
+    fold = Folded(app, strict=strict, **options)
     for key in ("s", "other"):
         fold.at(Shop, key).fill(size)
     return fold
@@ -151,8 +151,8 @@ def test_the_count_grows_if_the_handler_reads_half_of_each_actor():
         ("self.table[0] = self.by_id[39] = self.orders[20]", r"orders\[20\] and .by_id\[39\]"),
     ],
 )
-def test_the_first_two_places_are_named(code, places, strict):
-    shop = filled(40, strict).at(Shop, "s")
+def test_version_16_names_the_first_two_places(code, places, strict):
+    shop = filled(40, strict, rules=16).at(Shop, "s")
     if places is None:
         shop.run(code)
     else:
@@ -171,8 +171,8 @@ def has_object_twice(actor):
     return len({*map(id, objects)}) < len(objects)
 
 
-def test_random_writes_fail_exactly_if_an_actor_has_an_object_twice():
-    rng, fold, outcomes = random.Random(1), filled(12), []
+def test_under_version_16_random_writes_fail_exactly_if_an_actor_has_an_object_twice():
+    rng, fold, outcomes = random.Random(1), filled(12, rules=16), []
     for _ in range(400):
         lines = []
         for _ in range(rng.randint(1, 3)):

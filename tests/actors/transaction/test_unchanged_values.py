@@ -3,6 +3,7 @@
 
 import html
 import inspect
+import re
 from collections import deque
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
@@ -31,6 +32,7 @@ from leftfold import (
     timer,
 )
 from leftfold.actors.fields.arguments import built_from_json
+from leftfold.actors.protocol.rules import NEWEST
 from leftfold.runtime.client.codec import call
 
 
@@ -208,7 +210,8 @@ CHANGING = [
 @in_c_and_python
 @pytest.mark.parametrize(("code", "error"), CHANGING)
 def test_a_value_that_would_change_fails_its_command(code, error, strict):
-    fold, shop = filled(strict=strict)
+    is_shared = re.search("are one |Shop 'other", error)  # Later versions keep those.
+    fold, shop = filled(strict=strict, rules=16 if is_shared else NEWEST)
     before = repr(fold.actor(Shop, "s"))
     with pytest.raises(ActorFailed, match=error):
         shop.run(code)
@@ -251,7 +254,7 @@ def test_any_other_is_stored_as_a_restore_would_give_it(code, strict):
 def test_the_error_has_the_line(strict):
     line = inspect.getsourcelines(Shop.sell.function)[1] + 5
     with pytest.raises(ActorFailed, match=rf"store a copy \(at test_unchanged_values.py:{line}\)"):
-        Folded(app, strict=strict).at(Shop, "s").sell(Order(1), True)
+        Folded(app, strict=strict, rules=16).at(Shop, "s").sell(Order(1), True)
 
 
 @in_c_and_python

@@ -10,6 +10,7 @@ from itertools import islice
 from typing import Any, NamedTuple
 
 from ....actors.codec.integers import encode
+from ....actors.codec.unfolding import encode_unfolded, unfolded
 from ....actors.machine.machine import Machine
 from ....actors.table import Table
 
@@ -50,7 +51,7 @@ def digests_of(
 
     def digest(instance: object) -> bytes:
         try:
-            return blake2b(encode(instance), digest_size=DIGEST_BYTES, salt=salt).digest()
+            return blake2b(encode_unfolded(instance), digest_size=DIGEST_BYTES, salt=salt).digest()
         except Exception:  # noqa: BLE001 (a value that no snapshot can hold)
             return UNKNOWN
 
@@ -81,7 +82,7 @@ def digest_of_all(machine: Machine) -> bytes | None:
         remaining = iter(instances.values())
         while batch := [*islice(remaining, BATCH_ACTORS)]:
             try:
-                digest.update(encode(batch))
+                digest.update(encode([*map(unfolded, batch)]))
             except Exception:  # noqa: BLE001 (a value that no snapshot can hold)
                 return None
     return digest.digest()

@@ -13,7 +13,7 @@ import msgspec
 from attrs import define, field
 
 from ....actors import App
-from ....actors.codec.integers import encode
+from ....actors.codec.unfolding import encode_unfolded
 from ....actors.machine_state.state import State
 from ....actors.releases.predicting.rollback_conditions import Condition
 from ....actors.releases.report import Drop
@@ -104,7 +104,7 @@ def encodings_of(state: State, types: Iterable[int]) -> Encodings:
 
 def _encoding(instance: object) -> bytes:
     try:
-        return encode(instance)
+        return encode_unfolded(instance)
     except Exception:  # noqa: BLE001 (a value that no snapshot can hold)
         return UNKNOWN
 

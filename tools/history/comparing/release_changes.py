@@ -25,6 +25,7 @@ from ....actors.codec.former_names import former_names_of
 from ....actors.codec.integers import decode_untyped, encode
 from ....actors.codec.json_values import STATE, to_plain
 from ....actors.codec.records import field_names
+from ....actors.codec.unfolding import unfolded
 from ....actors.schema.routes import ActorType
 from ....runtime.errors import OperatorError
 from ....runtime.replica.identity import load_identity
@@ -135,7 +136,7 @@ def _plain(encoded: bytes | msgspec.Raw | None) -> Any:
 
 
 def _as_plain(value: object) -> Any:
-    return _plain(encode([value]))[0]
+    return _plain(encode([unfolded(value)]))[0]
 
 
 @cache

@@ -118,10 +118,6 @@ REFUSED = {
     "`cents` in Paid is '0'": case(
         "@event\nclass Paid:\n    cents: int = '0'  # here", handler="self.context.emit(Paid())"
     ),
-    "Account.counts is a defaultdict": case(
-        member="counts: dict[str, int] = defaultdict(int)  # here"
-    ),
-    "Account.counts is a Counter": case(member="counts: dict[str, int] = Counter()  # here"),
     r"Profile.email has an index\(\)": case(
         f"@state\nclass Profile:\n    {UNIQUE}  # here", "profiles: list[Profile] = []"
     ),
@@ -347,15 +343,7 @@ def test_the_remedy_for_a_constant_can_be_released(release):
     ("source", "remedy"),
     [
         (case(member="keys: Final = []"), "write ClassVar for a constant"),
-        (
-            case(
-                "from dataclasses import InitVar\n@dataclass\nclass Line:\n    n: InitVar[int] = 0",
-                "line: Line | None = None",
-            ),
-            "take that value in a class method",
-        ),
-        (case("class Size(Enum):\n    S = 1, 2", "size: Size = Size.S"), "look up the rest"),
-        (case(member="n: int | None | Decimal | str = 0"), "wrap the alternatives"),
+        (case(member="@command\ndef put(self, n: int | Decimal | str) -> None: ..."), "wrap the"),
         (case(base="Actor[Literal['main']]"), "A Literal.* use an enum of strings"),
     ],
 )

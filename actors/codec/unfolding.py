@@ -1,0 +1,345 @@
+"""Shows a part of a graph as a tree, so that whatever reads trees can read it, and ends.
+
+Each object is shown once, at the place nearest to the root. The other forms are:
+
+    {"$ref": "bids.orders[7]"}               another place of an object
+    {"$class": "Order", "left": 5}           an object whose class its place does not name
+    {"$class": "set", "$items": [1, 2]}      an undeclared container that JSON lacks; a dict has pairs
+    {"$class": "Decimal", "$value": "1.50"}  an undeclared value that JSON lacks
+    {"$name": "by_price"}                    a class or a function
+
+A key of the app's that begins with `$` gets a second one. An object that lies too deep is moved to the
+root's `$objects`, so a long chain is flat. No code of the app runs. shown_values.py reads these forms.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+import json
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Iterable, Iterator
+from enum import Enum
+from functools import lru_cache
+from itertools import repeat
+from math import isfinite
+from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType
+from typing import Any, NamedTuple, cast, get_origin
+
+from attrs import Factory, define
+from msgspec import inspect
+
+from .. import _native
+from ..table import Table, table_hint
+from . import member_order
+from .containers import TypedDictType
+from .field_types import SCALARS
+from .integers import encode
+from .records import field_names, is_frozen, is_record
+from .shown_values import CLASS, ITEMS, VALUE, text_of_leaf
+from .unions import TAG, expanded, tag_of
+
+REF, NAME, OBJECTS = "$ref", "$name", "$objects"
+DEPTH_MAX = 24
+"""Each level may take three in JSON, whose readers stop at a hundred."""
+OPEN = inspect.AnyType()
+JSON_SCALARS = frozenset((type(None), bool, int, str))
+DECLARED_SCALARS = frozenset(row.cls for row in SCALARS.values())
+MUTABLE = (list, dict, set, deque, Table)
+CONTAINERS = (list, tuple, set, frozenset, deque, dict, defaultdict, Counter, OrderedDict)
+Info = inspect.Type | None
+"""The declared type of a place; None if it is unknown."""
+
+
+class Spot(NamedTuple):
+    """Where a value is shown."""
+
+    holder: Any
+    """The dict or the list in the result."""
+    label: Any
+    step: object
+    """How a path names it: an attribute's name, or a key or an index in a list."""
+    outer: Spot | None
+    depth: int
+
+    def path(self) -> str:
+        """As an operator writes it. That of the root is empty."""
+        steps, spot = list[str](), self
+        while spot.outer is not None:
+            step, spot = spot.step, spot.outer
+            steps.append(f".{step}" if type(step) is str else f"[{_key_text(*cast(Any, step))}]")
+        return "".join(reversed(steps)).removeprefix(".")
+
+
+def _key_text(key: object) -> str:
+    return json.dumps(
+        key if type(key) in JSON_SCALARS else text_of_leaf(key) or "...", ensure_ascii=False
+    )
+
+
+def unfolded(value: Any, info: Info = None) -> Any:
+    """The value itself, if it is a tree of declared types or of JSON's."""
+    is_open = info is not None and isinstance(expanded(info), inspect.AnyType)
+    if type(value) in JSON_SCALARS or not (is_open or _may_be_in_graph(value)):
+        return value
+    unfolding = Unfolding()
+    result = unfolding.of(value, info)
+    return result if unfolding.has_marks and (is_open or unfolding.has_met_graph) else value
+
+
+def _may_be_in_graph(value: object) -> bool:
+    """What has no identity has no owner, although it may hold something that has."""
+    if not _native.count_owned() or _native.has_owner(value):
+        return _native.has_owner(value)
+    cls = type(value)
+    return issubclass(cls, tuple | frozenset) or (
+        is_record(cls) and "__actor__" not in vars(cls) and is_frozen(cls)
+    )
+
+
+def encode_unfolded(value: Any) -> bytes:
+    """For comparing and showing. That of an actor is a map of its fields, even if it is a heap."""
+    return encode(unfolded(value))
+
+
+def holds_objects(value: Any) -> bool:
+    """Whether it has an object in two places, or one of a class that its place does not name."""
+    unfolding = Unfolding()
+    if _may_be_in_graph(value):
+        unfolding.of(value, None)
+    return unfolding.has_objects and unfolding.has_met_graph
+
+
+@define
+class Unfolding:
+    """One breadth-first walk."""
+
+    has_marks: bool = False
+    has_objects: bool = False
+    has_met_graph: bool = False
+    _waiting: deque[tuple[Any, Info, Spot]] = Factory(lambda: deque[tuple[Any, Info, Spot]]())
+    _homes: dict[int, tuple[Spot, object]] = Factory(dict[int, tuple[Spot, object]])
+    _moved: dict[str, Any] = Factory(dict[str, Any])
+    _objects: Spot | None = None
+
+    def of(self, root: Any, info: Info) -> Any:
+        """The tree that shows a value."""
+        top = Spot([None], 0, "", None, 0)
+        self._objects = Spot(None, None, OBJECTS, top, 0)
+        self._waiting.append((root, info, top))
+        while self._waiting:
+            value, info, spot = self._waiting.popleft()
+            spot.holder[spot.label] = self._shown(value, info, spot)
+        (result,) = top.holder
+        if not self._moved:
+            return result
+        return {
+            **(cast(Any, result) if type(result) is dict else {ITEMS: result}),
+            OBJECTS: self._moved,
+        }
+
+    def _shown(self, value: Any, info: Info, spot: Spot) -> Any:
+        if _native.has_owner(value) or isinstance(value, MUTABLE):
+            self.has_met_graph |= _native.has_owner(value)
+            if home := self._homes.get(id(value)):
+                self.has_marks = self.has_objects = True
+                return {REF: home[0].path()}
+            if spot.depth > DEPTH_MAX:
+                return self._move(value, info)
+            self._homes[id(value)] = spot, value
+        if _native.is_undeclared_container(value):
+            info = OPEN
+        member = _member_for(value, info)
+        if isinstance(member, inspect.AnyType):
+            return self._undeclared(value, spot)
+        return self._declared(value, member, spot)
+
+    def _move(self, value: Any, info: Info) -> Any:
+        self.has_marks = True
+        label = str(len(self._moved) + 1)
+        spot = Spot(self._moved, label, label, self._objects, 1)
+        self._moved[label] = None
+        self._waiting.appendleft((value, info, spot))
+        return {REF: spot.path()}
+
+    def _put(
+        self, holder: Any, label: Any, step: object, value: Any, info: Info, outer: Spot
+    ) -> None:
+        holder[label] = value
+        if type(value) not in JSON_SCALARS:
+            self._waiting.append((value, info, Spot(holder, label, step, outer, outer.depth + 1)))
+
+    def _items(self, items: Iterable[Any], infos: Iterable[Info], spot: Spot) -> list[Any]:
+        shown = list(items)
+        for at, (item, info) in enumerate(zip(shown, infos, strict=False)):
+            self._put(shown, at, [at], item, info, spot)
+        return shown
+
+    # Declared values
+
+    def _declared(self, value: Any, member: Info, spot: Spot) -> Any:
+        cls = value.__class__
+        if isinstance(value, dict | Table):
+            return self._declared_mapping(value, member, spot)
+        if isinstance(value, list | tuple | deque | set | frozenset):
+            items: Any = (
+                member_order.ordered(value) if isinstance(value, set | frozenset) else value
+            )  # pyright: ignore
+            infos = getattr(member, "item_types", None) or repeat(
+                getattr(member, "item_type", None)
+            )
+            return self._items(items, infos, spot)
+        if cls in DECLARED_SCALARS or isinstance(value, Enum):
+            return value
+        fields = (
+            _field_types(cls) if is_record(cls) and not _native.is_plain_object(value) else None
+        )
+        if fields is None:
+            return self._undeclared(value, spot)
+        is_named = member is None or (get_origin(member.cls) or member.cls) is cls  # pyright: ignore
+        shown: dict[str, Any] = {TAG: tag} if (tag := tag_of(cls)) and is_named else {}
+        if not is_named:
+            shown = self._marked(cls, is_object=True)
+        for name, info in fields.items():
+            self._put(
+                shown,
+                name,
+                name,
+                _native.unlogged(lambda n: getattr(value, n, None), name),
+                info,
+                spot,
+            )
+        return shown
+
+    def _declared_mapping(self, mapping: Any, member: Info, spot: Spot) -> Any:
+        fields = (
+            {f.name: f.type for f in member.fields} if isinstance(member, TypedDictType) else {}
+        )
+        key_type, value_type = (
+            getattr(member, "key_type", None),
+            getattr(member, "value_type", None),
+        )
+        is_open = key_type is not None and isinstance(expanded(key_type), inspect.AnyType)
+        if is_open or any(_native.has_owner(key) for key in mapping):
+            return self._entries(mapping.items(), value_type, spot)
+        shown: dict[Any, Any] = {}
+        for key, item in mapping.items():
+            self._put(shown, key, [key], item, fields.get(key, value_type), spot)
+        return shown
+
+    # Undeclared values
+
+    def _marked(self, cls: type, *, is_object: bool = False) -> dict[str, Any]:
+        self.has_marks = True
+        self.has_objects |= is_object
+        return {CLASS: cls.__qualname__}
+
+    def _undeclared(self, value: Any, spot: Spot) -> Any:
+        cls = value.__class__
+        if cls in JSON_SCALARS or (cls is float and isfinite(value)):
+            return value
+        if cls is list:
+            return self._items(value, repeat(OPEN), spot)
+        if cls is dict:
+            return self._entries(value.items(), OPEN, spot)
+        if cls in CONTAINERS:
+            return self._container(value, spot)
+        if isinstance(value, type | FunctionType | BuiltinFunctionType | MethodType):
+            self.has_marks = self.has_objects = True
+            return {NAME: value.__qualname__}
+        if (text := text_of_leaf(value)) is not None:
+            return self._marked(cls, is_object=isinstance(value, Enum)) | {VALUE: text}
+        shown = self._marked(cls, is_object=True)
+        for name, attribute in _attributes(value):
+            self._put(shown, _escaped(name), name, attribute, OPEN, spot)
+        if isinstance(value, dict):
+            shown[ITEMS] = self._pairs(dict.items(value), OPEN, spot)  # pyright: ignore
+        elif isinstance(value, tuple) and not hasattr(cls, "_fields"):
+            shown[ITEMS] = self._items(tuple.__iter__(value), repeat(OPEN), spot)  # pyright: ignore
+        return shown
+
+    def _container(self, value: Any, spot: Spot) -> Any:
+        shown = self._marked(value.__class__)
+        if isinstance(value, dict):
+            shown[ITEMS] = self._pairs(value.items(), OPEN, spot)  # pyright: ignore
+        else:
+            is_sorted = type(value) in (set, frozenset)
+            shown[ITEMS] = self._items(
+                member_order.ordered(value) if is_sorted else value, repeat(OPEN), spot
+            )
+        if getattr(value, "maxlen", None) is not None:
+            shown["maxlen"] = value.maxlen  # pyright: ignore
+        if factory := getattr(value, "default_factory", None):
+            shown["default_factory"] = {NAME: factory.__qualname__}
+        return shown
+
+    def _entries(self, items: Any, info: Info, spot: Spot) -> Any:
+        if not all(type(key) is str for key, _ in items):
+            return self._marked(dict) | {ITEMS: self._pairs(items, info, spot)}
+        shown: dict[str, Any] = {}
+        for key, item in items:
+            self.has_marks |= key.startswith("$")
+            self._put(shown, _escaped(key), [key], item, info, spot)
+        return shown
+
+    def _pairs(self, items: Iterable[tuple[Any, Any]], info: Info, spot: Spot) -> list[Any]:
+        pairs = [[None, None] for _ in items]
+        for at, (pair, (key, item)) in enumerate(zip(pairs, items, strict=True)):
+            is_plain = type(key) in JSON_SCALARS or text_of_leaf(key) is not None
+            self._put(pair, 0, f"$keys[{at}]", key, OPEN, spot)
+            self._put(pair, 1, [key] if is_plain else f"$values[{at}]", item, info, spot)
+        return pairs
+
+
+def _escaped(key: str) -> str:
+    return f"${key}" if key.startswith("$") else key
+
+
+def _member_for(value: Any, info: Info) -> Info:
+    """The alternative of a declared type that a value belongs to."""
+    if info is None:
+        return None
+    info = expanded(info)
+    if hint := table_hint(info):
+        return inspect.type_info(hint)
+    if not isinstance(info, inspect.UnionType):
+        return info
+    members = [_member_for(value, each) for each in info.types]
+    if is_record(value.__class__):
+        records = [each for each in members if type(each) is inspect.DataclassType]
+        return next(
+            (each for each in records if each.cls is value.__class__),
+            records[0] if records else None,
+        )
+    kinds = (
+        (inspect.DictType, TypedDictType)
+        if isinstance(value, dict | Table)
+        else (inspect.CollectionType, inspect.TupleType)
+    )
+    return next((each for each in members if isinstance(each, kinds)), None)
+
+
+@lru_cache(1_024)
+def _field_types(cls: type) -> dict[str, inspect.Type] | None:
+    try:
+        info: Any = inspect.type_info(cls)
+    except TypeError, NameError:
+        return None
+    types = {field.name: field.type for field in info.fields}
+    return {name: types[name] for name in field_names(cls)}
+
+
+def _attributes(value: Any) -> Iterator[tuple[str, object]]:
+    cls = type(value)
+    if isinstance(value, tuple):
+        yield from zip(getattr(cls, "_fields", ()), tuple.__iter__(value), strict=False)  # pyright: ignore
+    for base in reversed(cls.__mro__[:-1]):
+        for name, slot in vars(base).items():
+            is_slot = type(slot) is MemberDescriptorType or name in vars(base).get(
+                "__watched_slots__", ()
+            )
+            if is_slot and not name.startswith(("__pydantic_fields_set", "__dict__")):
+                try:
+                    yield name, slot.__get__(value, cls)
+                except AttributeError:
+                    continue
+    yield from _native.attributes_of(value).items()

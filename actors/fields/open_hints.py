@@ -1,0 +1,288 @@
+"""The annotations of the state that no encoder could follow. Each makes its place *open*: what is there is
+stored as what it is (graphs/). annotations.py replaces such a hint with `Any`, and a note of its classes.
+
+A record is open as a whole if its fields do not say all that it holds. It is then a plain class: its
+annotations are not checked, and its `__post_init__` runs only once.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+import dataclasses
+import enum
+import inspect
+import sys
+from collections import Counter, OrderedDict, defaultdict
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from types import NoneType, UnionType
+from typing import Annotated, Any, Literal, TypeVar, cast, get_args, get_origin
+
+import attrs
+import msgspec
+from attrs import frozen
+
+from ..codec.containers import COLLECTIONS, is_collection, is_named_tuple, is_typed_dict
+from ..codec.field_types import FIELD_TYPES
+from ..codec.records import HOOKS, field_names, is_frozen, is_record, slots_of
+from ..codec.unions import is_tagged_union
+from ..graphs.kinds import is_model, why_not_plain
+from ..graphs.leaves import leaf_of
+from .aliases import alias_in
+
+NOTE = "undeclared"
+BARE = (list, dict, set, frozenset, tuple, *COLLECTIONS)
+DECLARED = {row.cls: row for row in FIELD_TYPES}
+WITH_BEHAVIOR = (defaultdict, Counter, OrderedDict)
+"""A default of one of these classes makes a field of type `dict` open."""
+HintsOf = Callable[[type], Iterator[Any]]
+"""Yields the types of a class's fields."""
+
+
+@frozen
+class Undeclared:
+    """The note on an open place."""
+
+    classes: tuple[type, ...] = ()
+    """Its value must be an instance of one of these, if there are any."""
+    text: str = attrs.field(default="", eq=False)
+    """The annotation, for errors."""
+
+    def __call__(self, value: object, _is_whole: bool) -> None:
+        """As the constraint of a shape."""
+        if not isinstance(value, self.classes):
+            raise TypeError(f"a {value.__class__.__qualname__} is no {self.text}")
+
+
+def open_hint(*alternatives: Any) -> Any:
+    """What stands for a union of these."""
+    classes = [cls for hint in alternatives for cls in _classes_of(hint)]
+    is_checked = object not in classes
+    text = " | ".join(dict.fromkeys(cls.__name__.replace("NoneType", "None") for cls in classes))
+    note = Undeclared(tuple(dict.fromkeys(classes)) if is_checked else (), text)
+    return Annotated[Any, msgspec.Meta(extra={NOTE: note})]
+
+
+def note_on(info: object) -> Undeclared | None:
+    """Of a hint that `open_hint` has made, or of msgspec's description of one."""
+    notes = get_args(info)[1:] if get_origin(info) is Annotated else (info,)
+    extras = (getattr(note, "extra", None) for note in notes)
+    return next(
+        (extra[NOTE] for extra in extras if isinstance(extra, dict) and NOTE in extra), None
+    )  # pyright: ignore
+
+
+def is_any(hint: Any) -> bool:
+    """Whether a rewritten hint is that of an open place."""
+    return hint is Any or (get_origin(hint) is Annotated and get_args(hint)[0] is Any)
+
+
+def _classes_of(hint: Any) -> Iterator[type]:
+    """`object` stands for whatever `isinstance` cannot tell."""
+    cls = get_origin(hint) or hint
+    if note := note_on(hint):
+        yield from note.classes or (object,)
+    elif cls is Annotated:
+        yield from _classes_of(get_args(hint)[0])
+    elif cls is UnionType or is_tagged_union(hint):
+        for member in getattr(hint, "alternatives", None) or get_args(hint):
+            yield from _classes_of(member)
+    elif cls is Literal:
+        yield from map(type, get_args(hint))
+    elif is_collection(cls):
+        yield cls.cls
+    elif cls is None or cls is float:
+        yield from (NoneType,) if cls is None else (float, int)
+    elif is_typed_dict(cls):
+        yield dict
+    else:
+        is_testable = (
+            isinstance(cls, type) and cls is not Any and not getattr(cls, "_is_protocol", False)
+        )
+        yield cast(type, cls if is_testable else object)
+
+
+# Which hints are open
+
+
+def is_open(hint: Any, hints_of: HintsOf) -> bool:
+    """Whether a place of this type in the state is open. Its arguments may still be, if it is not."""
+    cls = get_origin(hint) or hint
+    if isinstance(hint, TypeVar) or hint is object:
+        return True
+    if not isinstance(cls, type) or cls in (Annotated, Any, UnionType, NoneType):
+        return False
+    if cls in (set, frozenset):
+        return not get_args(hint) or not _is_declared_member(get_args(hint)[0], hints_of)
+    if cls in DECLARED or is_tagged_union(cls) or is_collection(cls):
+        return False
+    if is_model(cls) or is_record(cls):
+        is_generic = cls is not hint and not attrs.has(cls)
+        return not hasattr(cls, "__actor__") and (is_generic or is_open_record(cls, hints_of))
+    if is_named_tuple(cls) or is_typed_dict(cls):
+        return cls is not hint
+    if issubclass(cls, enum.Enum):
+        return is_refused_by_msgspec(cls)
+    return _is_custom(hint) and _may_be_stored(cls)
+
+
+def is_open_key(hint: Any) -> bool:
+    """Whether a dict's keys of this type are stored as what they are, although values would not be."""
+    cls = get_origin(hint) or hint
+    if cls in (tuple, UnionType):
+        return any(map(is_open_key, get_args(hint)))
+    return cls is frozenset or (isinstance(cls, type) and is_record(cls) and not attrs.has(cls))
+
+
+def has_behavior_of_its_own(cls: Any, name: str, hint: Any, sample: Callable[[], Any]) -> bool:
+    """Whether a field of type `dict` has a default such as a defaultdict, which a dict would not keep.
+    A factory runs only if it names such a class."""
+    if (get_origin(hint) or hint) is not dict or not is_record(cls):
+        return False
+    field = attrs.fields_dict(cls)[name] if attrs.has(cls) else cls.__dataclass_fields__[name]
+    maker = getattr(field.default, "factory", None) or getattr(field, "default_factory", None)
+    maker = getattr(maker, "original", getattr(maker, "func", maker))
+    named = getattr(getattr(maker, "__code__", None), "co_names", ())
+    if any(each.__name__ in named for each in WITH_BEHAVIOR):
+        return isinstance(sample(), WITH_BEHAVIOR)
+    return isinstance(maker, WITH_BEHAVIOR) or any(
+        (get_origin(maker) or maker) is each for each in WITH_BEHAVIOR
+    )
+
+
+def is_refused_by_msgspec(hint: Any) -> bool:
+    """As a union of two kinds of arrays is, or an enum whose values are tuples."""
+    try:
+        msgspec.inspect.type_info(hint)
+    except TypeError:
+        return True
+    return False
+
+
+def _is_custom(hint: Any) -> bool:
+    try:
+        return isinstance(msgspec.inspect.type_info(hint), msgspec.inspect.CustomType)
+    except TypeError:
+        return False
+
+
+def _may_be_stored(cls: type) -> bool:
+    """Whether its instances, or those of its subclasses, can be."""
+    package = cls.__module__.partition(".")[0]
+    if cls is type or inspect.isabstract(cls) or cls.__module__ == "collections.abc":
+        return True
+    if package.startswith(("leftfold", "pydantic", "msgspec")) and not is_model(cls):
+        return False
+    if leaf_of(cls):
+        return True
+    is_standard = package in sys.stdlib_module_names
+    return not why_not_plain(cls) and (not is_standard or package in ("collections", "types"))
+
+
+def _is_declared_member(hint: Any, hints_of: HintsOf) -> bool:
+    """Whether a set of this type can be kept sorted (field_rules.py refuses what this overlooks)."""
+    cls = get_origin(hint) or hint
+    if cls is Annotated:
+        return _is_declared_member(get_args(hint)[0], hints_of)
+    if cls in (tuple, UnionType):
+        parts = [part for part in get_args(hint) if part is not ...]
+        return hint is not tuple and all(_is_declared_member(part, hints_of) for part in parts)
+    if hint is Any or is_open(hint, hints_of):
+        return False
+    if isinstance(cls, type) and is_record(cls):
+        is_value = is_frozen(cls) and cls.__eq__ is not object.__eq__
+        others = (each for each in hints_of(cls) if not any(map(is_record, _classes_in(each))))
+        return is_value and all(_is_declared_member(each, hints_of) for each in others)
+    row = DECLARED.get(cls) if isinstance(cls, type) else None
+    return (
+        row is None or row.can_be_member or (row.group in ("array", "map") and cls is not frozenset)
+    )
+
+
+# Which records are
+
+
+def is_open_record(cls: type, hints_of: HintsOf) -> bool:
+    """It is if it holds one that is, since a message may need the annotation that names that one."""
+    return any(_has_own_reason(each, hints_of) for each in _records_from(cls, hints_of))
+
+
+def _has_own_reason(cls: type, hints_of: HintsOf) -> bool:
+    if is_model(cls) or _keeps_more_than_fields(cls):
+        return True
+    if not runs_checks(cls):
+        return False
+    hints = (hint for each in _records_from(cls, hints_of) for hint in hints_of(each))
+    return any(_is_open_without_records(part) for hint in hints for part in _parts_of(hint))
+
+
+def _keeps_more_than_fields(cls: Any) -> bool:
+    members = [member for base in cls.__mro__ for member in vars(base).values()]
+    if any(isinstance(member, cached_property) for member in members):
+        return True
+    if attrs.has(cls):
+        return False
+    fields = cls.__dataclass_fields__.values()
+    if any(field._field_type is cast(Any, dataclasses)._FIELD_INITVAR for field in fields):
+        return True
+    makers = (getattr(cls, name, None) for name in ("__init__", *HOOKS))
+    codes = (getattr(getattr(each, "written", each), "__code__", None) for each in makers)
+    in_dict = other_attributes(cls).difference(slots_of(cls))  # A hook may compute a slot.
+    return not in_dict.isdisjoint(name for code in codes if code for name in code.co_names)
+
+
+def other_attributes(cls: type) -> set[str]:
+    """Those that the methods of a record assign, and that are neither fields nor properties."""
+    assigned = {
+        name for base in cls.__mro__ for name in vars(base).get("__static_attributes__", ())
+    }
+    others = assigned.difference(field_names(cls))
+    return {name for name in others if not isinstance(getattr(cls, name, None), property)}
+
+
+def runs_checks(cls: type) -> bool:
+    """Whether a record has a hook or a validator, which a commit runs again."""
+    has_validator = attrs.has(cls) and any(field.validator for field in attrs.fields(cls))
+    return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
+
+
+def _is_open_without_records(hint: Any) -> bool:
+    if hint is Any or hint in BARE or isinstance(hint, TypeVar) or hint is object:
+        return True
+    cls = get_origin(hint) or hint
+    if not isinstance(cls, type) or is_record(cls) or cls in (set, frozenset):
+        return False
+    return is_open(hint, lambda _: iter(()))
+
+
+def _records_from(cls: type, hints_of: HintsOf) -> Iterator[type]:
+    """The class, and the records and models that its fields lead to."""
+    found = [cls]
+    for each in found:  # It grows.
+        yield each
+        for hint in () if is_model(each) else hints_of(each):
+            inner = (part for part in _classes_in(hint) if is_record(part) or is_model(part))
+            found += [part for part in dict.fromkeys(inner) if part not in found]
+
+
+def _classes_in(hint: Any) -> Iterator[type]:
+    classes = (get_origin(part) or part for part in _parts_of(hint))
+    return (cls for cls in classes if isinstance(cls, type))
+
+
+def _parts_of(hint: Any, aliases: tuple[Any, ...] = ()) -> Iterator[Any]:
+    """The hint and those inside it."""
+    yield hint
+    parts = get_args(hint)
+    if get_origin(hint) is Annotated:
+        parts = parts[:1]
+    elif get_origin(hint) is Literal:
+        parts = ()
+    elif is_tagged_union(hint):
+        parts = hint.alternatives
+    elif is_collection(hint):
+        parts = (hint.plain,)
+    elif (alias := alias_in(hint)) is not None:
+        parts, aliases = (*parts, Any if alias in aliases else alias.__value__), (*aliases, alias)
+    for part in parts:
+        yield from _parts_of(part, aliases)

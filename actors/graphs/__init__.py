@@ -1,0 +1,11 @@
+"""What an actor may hold besides its declared types. Such a value is stored as what it is.
+
+kinds.py        which classes can be stored, and what their instances consist of
+leaves.py       the values that cannot change, and how each is written
+names.py        the names by which a build's classes, functions and constants are stored
+lambdas.py      the names of the functions that are defined inside of others
+stand_ins.py    the classes that replace others in the state
+conflicts.py    the errors for objects that could not stay what they are
+
+transaction/graph.h says how commands change such state, and heaps/ writes and reads it.
+"""

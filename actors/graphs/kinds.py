@@ -1,0 +1,219 @@
+"""Which classes can be stored without a declaration, and what their instances consist of.
+
+A *plain class* is one whose instances are nothing but their attributes, and their entries if it derives
+from dict.
+"""
+
+import dataclasses
+import sys
+from collections import (
+    ChainMap,
+    Counter,
+    OrderedDict,
+    UserDict,
+    UserList,
+    UserString,
+    defaultdict,
+    deque,
+)
+from enum import IntEnum
+from types import MemberDescriptorType, SimpleNamespace
+from typing import Any
+
+import attrs
+
+from ..app_modules.class_scope import own_annotations
+from ..codec.records import field_names, is_frozen, is_record
+from .stand_ins import StoredOrder
+
+IS_IMMUTABLE_TYPE, IS_HEAP_TYPE = 1 << 8, 1 << 9
+"""Bits of `type.__flags__`. A class that is written in Python has only the second."""
+
+
+class Kind(IntEnum):
+    """How a heap holds the values of a class. The numbers are stored data, and heap.h has them too."""
+
+    LEAF = 0
+    TUPLE = 1
+    FROZENSET = 2
+    VALUE = 3
+    """A declared record in which nothing can change."""
+    OBJECT = 4
+    LIST = 5
+    DEQUE = 6
+    SET = 7
+    ORDERED_SET = 8
+    """A set in an open place, which keeps the order of insertion."""
+    DICT = 9
+    TABLE = 10
+
+
+CONTAINERS: dict[type, Kind] = {
+    tuple: Kind.TUPLE,
+    frozenset: Kind.FROZENSET,
+    list: Kind.LIST,
+    deque: Kind.DEQUE,
+    set: Kind.SET,
+    dict: Kind.DICT,
+    defaultdict: Kind.DICT,
+    Counter: Kind.DICT,
+}
+STANDARD_CLASSES = (
+    OrderedDict,
+    StoredOrder,
+    UserDict,
+    UserList,
+    UserString,
+    ChainMap,
+    SimpleNamespace,
+)
+"""The plain classes of the standard library that can be stored."""
+LIBRARIES = ("sortedcontainers",)
+"""The packages whose plain classes can be stored. A heap notes their attributes, which may change."""
+REMEDIES = {
+    "generator": "store a list, or the position that it has reached",
+    "bytearray": "use bytes",
+    "memoryview": "use bytes",
+    "ndarray": "use a list, as `tolist()` gives it",
+    "array": "use a list",
+    "count": "keep the next number as an int",
+    "Random": "use the functions of the module `random`, which draw from the log",
+    "partial": "use an object with a `__call__` method",
+    "Logger": "keep it at the top of a module",
+    "Table": "declare it, as in `Table[str, int]`",
+    "frozendict": "use a dict",
+    "mappingproxy": "store the dict, and wrap it when it is read",
+    "object": "create it at the top of a module",
+    "lock": "remove it, since one thread runs all handlers",
+    "RLock": "remove it, since one thread runs all handlers",
+    "ReferenceType": "refer to the object itself",
+    "Queue": "use a deque",
+    "PriorityQueue": "use a list with `heapq`",
+}
+"""By the name of a class that cannot be stored."""
+VIEW_REMEDY = "store a list of its items"
+GENERAL_REMEDY = "store the data that it is made from"
+
+
+def is_model(cls: object) -> bool:
+    """Whether it is a subclass of pydantic's BaseModel."""
+    base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
+    return base is not None and isinstance(cls, type) and issubclass(cls, base)
+
+
+def is_of_library(cls: type) -> bool:
+    """Whether it is from one of LIBRARIES."""
+    return cls.__module__.partition(".")[0] in LIBRARIES
+
+
+def is_compiled(cls: type) -> bool:
+    """Whether it is written in C."""
+    return cls.__flags__ & (IS_IMMUTABLE_TYPE | IS_HEAP_TYPE) != IS_HEAP_TYPE
+
+
+def why_not_plain(cls: type) -> str:
+    """What keeps a class from being plain, with the remedy; empty if it is."""
+    if cls in STANDARD_CLASSES:
+        return ""
+    if is_compiled(cls):
+        return remedy_for(cls)
+    if hasattr(cls, "__del__"):
+        return "its __del__ would run at other moments on each replica, so remove it"
+    for base in filter(is_compiled, cls.__mro__):
+        if base.__basicsize__ > object.__basicsize__ and base not in (dict, SimpleNamespace):
+            instead = {list: "UserList", str: "UserString"}.get(
+                base, "dict" if dict in base.__mro__ else ""
+            )
+            if issubclass(base, BaseException):
+                return "store its text, or the data that it is made from"
+            other = f", or derive from {instead}" if instead else ""
+            return f"keep the {base.__name__} in an attribute instead of deriving from it{other}"
+    return ""
+
+
+def remedy_for(cls: type) -> str:
+    """For a class of Python or of a library."""
+    if cls.__name__.endswith(("iterator", "_keys", "_values", "_items")):
+        return VIEW_REMEDY
+    return REMEDIES.get(cls.__name__, GENERAL_REMEDY)
+
+
+def slot_owners(cls: type) -> dict[str, type]:
+    """The class that has each slot, by name."""
+    owners: dict[str, type] = {}
+    for base in reversed(cls.__mro__):
+        for name, member in () if is_compiled(base) else vars(base).items():
+            if type(member) is MemberDescriptorType and member.__name__ == name:
+                owners[name] = member.__objclass__
+        owners |= vars(base).get("__watched_slots__", {})
+    return owners
+
+
+def attributes_named_by(cls: type) -> frozenset[str]:
+    """The attributes that a class and its bases declare, or that their methods assign on `self`."""
+    names = {*slot_owners(cls), *stored_fields(cls)}
+    for base in cls.__mro__:
+        if base.__module__.startswith("pydantic"):
+            continue
+        annotations = {} if is_model(cls) else own_annotations(base)
+        names.update(name for name, hint in annotations.items() if not _is_for_class(hint))
+        names.update(_mangled(base, name) for name in vars(base).get("__static_attributes__", ()))
+        names.update(name for name, member in vars(base).items() if hasattr(member, "attrname"))
+    return frozenset(name for name in names if not isinstance(_member(cls, name), property))
+
+
+def stored_fields(cls: Any) -> list[str]:
+    """Those of a model or a record; none for any other class."""
+    if is_model(cls):
+        return [*cls.model_fields]
+    return field_names(cls) if is_record(cls) else []
+
+
+def has_class_default(cls: type, name: str) -> bool:
+    """Whether an instance that lacks this attribute gets a value from its class."""
+    return name not in slot_owners(cls) and any(name in vars(base) for base in cls.__mro__)
+
+
+def class_default(cls: type, name: str) -> object:
+    """What the class has under this name; attrs.NOTHING if it has nothing."""
+    return _member(cls, name)
+
+
+def field_default(cls: Any, name: str, instance: object) -> object:
+    """A new value for a field of a record or a model; attrs.NOTHING if it has no default."""
+    if name not in stored_fields(cls):
+        return attrs.NOTHING
+    if is_model(cls):
+        field = cls.model_fields[name]
+        if field.is_required():
+            return attrs.NOTHING
+        return field.get_default(call_default_factory=True, validated_data=vars(instance))
+    if attrs.has(cls):
+        default: Any = attrs.fields_dict(cls)[name].default
+        if not hasattr(default, "takes_self"):
+            return default
+        return default.factory(instance) if default.takes_self else default.factory()
+    field = cls.__dataclass_fields__[name]
+    if field.default_factory is not dataclasses.MISSING:
+        return field.default_factory()
+    return attrs.NOTHING if field.default is dataclasses.MISSING else field.default
+
+
+def is_changeless(cls: Any) -> bool:
+    """Whether it refuses assignments to its instances."""
+    if is_model(cls):
+        return bool(cls.model_config.get("frozen"))
+    return is_record(cls) and is_frozen(cls)
+
+
+def _member(cls: type, name: str) -> object:
+    return next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), attrs.NOTHING)
+
+
+def _is_for_class(hint: object) -> bool:
+    return any(word in str(hint) for word in ("ClassVar", "InitVar", "KW_ONLY"))
+
+
+def _mangled(cls: type, name: str) -> str:
+    is_private = name.startswith("__") and not name.endswith("__")
+    return f"_{cls.__name__.lstrip('_')}{name}" if is_private else name

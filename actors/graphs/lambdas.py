@@ -1,0 +1,73 @@
+"""Names the lambdas of a module, and the functions that are defined inside of others.
+
+The only one in its scope has Python's qualified name, so a release may change its body. Of several, each
+has its text as well. None is numbered, since a release that swapped two would swap their meanings.
+"""
+
+import ast
+from collections import Counter
+from collections.abc import Iterator
+from types import CodeType, ModuleType
+from typing import Any
+lazy import warnings
+
+Span = tuple[int | None, ...]
+
+
+def inner_functions(module: ModuleType) -> dict[CodeType, str]:
+    """The names of those that use no variable of their surroundings. Without the source, there are none."""
+    tree = _parsed(module)
+    if tree is None:
+        return {}
+    with warnings.catch_warnings(action="ignore"):
+        compiled = compile(tree, module.__name__, "exec", dont_inherit=True)
+    codes = [code for code in _codes_in(compiled) if _is_inner(code)]
+    namesakes = Counter(code.co_qualname for code in codes)
+    texts = {
+        _span(node.body): ast.unparse(node) for node in ast.walk(tree) if type(node) is ast.Lambda
+    }
+    found: dict[CodeType, str] = {}
+    for code in (code for code in codes if not code.co_freevars):
+        if namesakes[code.co_qualname] == 1:
+            found[code] = code.co_qualname
+        elif text := _text_of(code, texts):
+            found[code] = f"{code.co_qualname} {text}"
+    return found
+
+
+def _parsed(module: ModuleType) -> ast.Module | None:
+    loader: Any = getattr(module, "__loader__", None)
+    try:
+        source = loader.get_source(module.__name__)
+    except AttributeError, ImportError:
+        source = _file_text(module)
+    return None if source is None else ast.parse(source)
+
+
+def _file_text(module: ModuleType) -> bytes | None:
+    """Some loaders, such as that of pytest, give only the file."""
+    try:
+        return module.__loader__.get_data(module.__file__)  # pyright: ignore
+    except AttributeError, OSError, TypeError:
+        return None
+
+
+def _codes_in(code: CodeType) -> Iterator[CodeType]:
+    for inner in code.co_consts:
+        if type(inner) is CodeType:
+            yield inner
+            yield from _codes_in(inner)
+
+
+def _is_inner(code: CodeType) -> bool:
+    return code.co_name == "<lambda>" or "<locals>" in code.co_qualname
+
+
+def _span(node: ast.expr) -> Span:
+    return node.lineno, node.end_lineno, node.col_offset, node.end_col_offset
+
+
+def _text_of(code: CodeType, texts: dict[Span, str]) -> str | None:
+    """A lambda returns at the position of its body."""
+    spans = (span for span in reversed([*code.co_positions()]) if span in texts)
+    return texts.get(next(spans, ())) if code.co_name == "<lambda>" else None

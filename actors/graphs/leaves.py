@@ -1,0 +1,208 @@
+"""The *leaves*: values that cannot change, and that hold nothing which can.
+
+Each row says how a value becomes scalars, classes, other leaves and tuples, and how it comes back as an instance of its class.
+That is stored data, so a row never changes. It serves the app's subclasses of its class too.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false, reportUnknownLambdaType=false
+
+import enum
+import operator
+from collections.abc import Callable
+from datetime import UTC, date, datetime, time, timedelta, timezone
+from decimal import Decimal
+from functools import cache
+from types import GenericAlias, NoneType
+from typing import Any, NamedTuple, TypeVar, Union
+from uuid import UUID
+lazy import ipaddress
+lazy import re
+lazy from fractions import Fraction
+lazy from pathlib import PurePosixPath
+lazy from zoneinfo import ZoneInfo
+
+MICROSECOND = timedelta(microseconds=1)
+
+
+class Leaf(NamedTuple):
+    """How the values of one class are stored."""
+
+    parts: Callable[[Any], Any]
+    """Raises TypeError for a value that cannot be stored."""
+    build: Callable[[Any, Any], Any]
+    """Takes the class and the parts."""
+    is_total: bool = True
+    """Whether `parts` takes every value."""
+
+
+def zone_parts(zone: Any) -> str | int | tuple[int, str] | None:
+    """The name of a zone, or its offset in microseconds, with its name if it was given one."""
+    if zone is None:
+        return None
+    if type(zone) is timezone:
+        offset, *name = zone.__getinitargs__()  # pyright: ignore[reportAttributeAccessIssue]
+        return (offset // MICROSECOND, *name) if name else offset // MICROSECOND
+    if type(zone) is ZoneInfo and zone.key:
+        return zone.key
+    raise TypeError(
+        f"a time zone of the class {type(zone).__qualname__} cannot be stored without its name: "
+        'use ZoneInfo("Europe/Berlin") or datetime.timezone'
+    )
+
+
+def zone_from(parts: Any) -> Any:
+    """The inverse of `zone_parts`."""
+    if parts is None:
+        return None
+    if type(parts) is str:
+        return ZoneInfo(parts)
+    if type(parts) is tuple:
+        return timezone(parts[0] * MICROSECOND, parts[1])
+    return timezone(parts * MICROSECOND) if parts else UTC
+
+
+def _time_parts(at: time | datetime) -> tuple[Any, ...]:
+    return at.hour, at.minute, at.second, at.microsecond, zone_parts(at.tzinfo), at.fold
+
+
+def _datetime_parts(at: datetime) -> tuple[Any, ...]:
+    return at.year, at.month, at.day, *_time_parts(at)
+
+
+def _clock(base: Any, parts: Callable[[Any], Any]) -> Leaf:
+    def build(cls: type, parts: tuple[Any, ...]) -> Any:
+        *numbers, zone, fold = parts
+        return base.__new__(cls, *numbers, zone_from(zone), fold=fold)
+
+    return Leaf(parts, build, is_total=False)
+
+
+def _uuid(cls: type[UUID], data: bytes) -> UUID:
+    made = object.__new__(cls)
+    UUID.__init__(made, bytes=data)
+    return made
+
+
+def _member_parts(member: enum.Enum) -> tuple[str, int | str | None]:
+    """The value finds a member that a release has renamed."""
+    value = member._value_
+    return member._name_, value if type(value) in (int, str) else None
+
+
+def _member(cls: type[enum.Enum], parts: tuple[str, int | str | None]) -> enum.Enum:
+    name, value = parts
+    if name in cls.__members__:
+        return cls[name]
+    # A number may have passed to another member.
+    heir = cls._value2member_map_.get(value) if type(value) is str else None
+    if heir is None:
+        raise LookupError(f"{cls.__qualname__}.{name}")
+    return heir
+
+
+def _flag_parts(flags: enum.Flag) -> tuple[Any, ...]:
+    """The bits that no member has, and the names of the members."""
+    members = [*flags]
+    return flags._value_ - sum(member._value_ for member in members), *(m._name_ for m in members)
+
+
+def _flags(cls: type[enum.Flag], parts: tuple[Any, ...]) -> enum.Flag:
+    rest, *names = parts
+    return cls(rest + sum(_member(cls, (name, None))._value_ for name in names))
+
+
+def _getter_parts(getter: Any) -> tuple[Any, ...]:
+    arguments = getter.__reduce__()[1]
+    if not all(type(each) in (int, str) for each in arguments):
+        raise TypeError(f"a stored {type(getter).__name__} takes only names and numbers")
+    return arguments
+
+
+def _hint_parts(hint: Any) -> tuple[Any, ...]:
+    """`Stack[int]()` keeps its hint in `__orig_class__`. Python caches hints by equality, so the
+    order of a union depends on the process."""
+    arguments = [None if each is NoneType else each for each in hint.__args__]
+    if hint.__origin__ is Union:
+        return None, *sorted(arguments, key=repr)
+    return hint.__origin__, *arguments
+
+
+def _hint(_: type, parts: tuple[Any, ...]) -> Any:
+    origin: Any = Union if parts[0] is None else parts[0]
+    return origin[parts[1:]]
+
+
+def _variable(_: type, parts: tuple[str, bool]) -> Any:
+    make: Any = TypeVar
+    return make(parts[0], infer_variance=parts[1])
+
+
+class _Generic[T]:
+    pass
+
+
+def _of_one(base: Any, parts: Callable[[Any], Any]) -> Leaf:
+    return Leaf(parts, base.__new__)
+
+
+def _of_several(base: Any, *names: str) -> Leaf:
+    return Leaf(operator.attrgetter(*names), lambda cls, parts: base.__new__(cls, *parts))
+
+
+def _called(cls: Any, parts: Any) -> Any:
+    return cls(parts)
+
+
+@cache
+def leaves() -> dict[type, Leaf]:
+    """By class. Few apps need it, so its modules are imported late."""
+    zone = Leaf(zone_parts, lambda _, parts: zone_from(parts), is_total=False)
+    getter = Leaf(_getter_parts, lambda cls, parts: cls(*parts), is_total=False)
+    hints: Any = type(_Generic[int]), GenericAlias, Union
+    addresses = ipaddress.IPv4Address, ipaddress.IPv6Address
+    networks = ipaddress.IPv4Network, ipaddress.IPv6Network
+    interfaces = ipaddress.IPv4Interface, ipaddress.IPv6Interface
+    return {
+        int: Leaf(hex, lambda cls, text: int.__new__(cls, text, 16)),
+        float: _of_one(float, float.__float__),
+        str: Leaf(_text, str.__new__, is_total=False),
+        bytes: _of_one(bytes, bytes.__bytes__),
+        complex: _of_several(complex, "real", "imag"),
+        Decimal: _of_one(Decimal, Decimal.__str__),
+        Fraction: _of_several(Fraction, "numerator", "denominator"),
+        UUID: Leaf(operator.attrgetter("bytes"), _uuid),
+        datetime: _clock(datetime, _datetime_parts),
+        time: _clock(time, _time_parts),
+        date: _of_several(date, "year", "month", "day"),
+        timedelta: _of_several(timedelta, "days", "seconds", "microseconds"),
+        timezone: zone,
+        ZoneInfo: zone,
+        range: _of_several(range, "start", "stop", "step"),
+        re.Pattern: Leaf(operator.attrgetter("pattern", "flags"), lambda _, p: re.compile(*p)),
+        operator.attrgetter: getter,
+        operator.itemgetter: getter,
+        TypeVar: Leaf(operator.attrgetter("__name__", "__infer_variance__"), _variable),
+        **dict.fromkeys(hints, Leaf(_hint_parts, _hint, is_total=False)),
+        **dict.fromkeys((*addresses, *networks, *interfaces, PurePosixPath), Leaf(str, _called)),
+    }
+
+
+def _text(text: str) -> str:
+    try:
+        str.encode(text)
+    except UnicodeError:
+        raise TypeError(
+            "a str with a lone surrogate cannot be stored: encode it, or replace that"
+        ) from None
+    return str.__str__(text)
+
+
+def leaf_of(cls: type) -> Leaf | None:
+    """The row of a class, or of its nearest base that has one."""
+    if issubclass(cls, enum.Flag):
+        return Leaf(_flag_parts, _flags)
+    if issubclass(cls, enum.Enum):
+        return Leaf(_member_parts, _member)
+    rows = leaves()
+    return next((rows[base] for base in cls.__mro__ if base in rows), None)

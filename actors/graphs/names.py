@@ -1,0 +1,215 @@
+"""The names by which a build's classes, functions and constants are stored, as in `shop.model:Order`.
+
+A process may hold two builds whose modules have the same names. So each App has its own modules: those
+of its actors, and the app's own that these lead to. A name in a heap is trusted, since no request or
+correction can put one there.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+import enum
+import importlib
+import sys
+from collections.abc import Callable, Iterable, Iterator
+from functools import cached_property
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from typing import Any
+
+from ..codec.records import is_record
+from .kinds import LIBRARIES, is_compiled, why_not_plain
+from .lambdas import inner_functions
+from .leaves import leaf_of
+
+CODE = (type, FunctionType, BuiltinFunctionType)
+SCALARS = (type(None), bool, int, float, str, bytes)
+MISSING: Any = object()
+
+
+class Names:
+    """Those of one App, as its modules are when it is created."""
+
+    def __init__(self, actors: Iterable[type], is_own: Callable[[object], bool]) -> None:
+        self.is_own = is_own
+        """Whether a module, a class or a function is a part of the build."""
+        self.modules: dict[str, ModuleType] = {}
+        self.classes: dict[str, type] = {}
+        """Those at the top of the modules or of their classes, and those that the state declares."""
+        self._names: dict[int, tuple[str, object]] = {}
+        """By `id`, with the object, which keeps the id in use."""
+        self._found: dict[str, object] = {}
+        self._instances: list[tuple[str, object]] = []
+        self._add_modules({base.__module__ for cls in actors for base in cls.__mro__})
+
+    def _add_modules(self, names: Iterable[str]) -> None:
+        waiting = sorted(names)
+        for name in waiting:  # It grows.
+            module = sys.modules.get(name)
+            if name in self.modules or module is None or not self.is_own(module):
+                continue
+            self.modules[name] = module
+            waiting += self._add_members(name, "", module)
+
+    def _add_members(self, module: str, prefix: str, scope: object) -> Iterator[str]:
+        """Yield the names of the modules that they come from."""
+        for name, value in [*vars(scope).items()]:
+            cls = type(value)
+            if cls is ModuleType:
+                yield value.__name__
+            elif issubclass(cls, type | FunctionType):
+                yield str(value.__module__)
+                if isinstance(value, type) and written_name(value) == f"{module}:{prefix}{name}":
+                    self.declare(value)
+                    yield from (base.__module__ for base in value.__mro__)
+                    yield from self._add_members(module, f"{prefix}{name}.", value)
+            elif cls.__eq__ is object.__eq__ and (cls is object or not is_compiled(cls)):
+                self._instances.append((f"{module}:{prefix}{name}", value))
+
+    def declare(self, cls: type) -> None:
+        """Give a class its name, although that may not lead to it, as if a function has defined it."""
+        if id(cls) in self._names:
+            return
+        name = written_name(cls)
+        while name in self.classes:
+            name += "'"
+        self.classes[name] = cls
+        self._names[id(cls)] = name, cls
+
+    def subclasses(self, cls: type) -> list[type]:
+        """The app's own, at any depth."""
+        return [each for _, each in sorted(self.classes.items()) if cls in each.__mro__[1:]]
+
+    # Constants
+
+    @cached_property
+    def constants(self) -> dict[int, tuple[str, object]]:
+        """By `id`, the objects at the top of a module or a class that equal only themselves, so that a
+        copy would not do. One that a module has imported gets its name in the module of its class."""
+        found: dict[int, tuple[str, object]] = {}
+        for name, value in sorted(self._instances, key=_by_home):
+            cls = type(value)
+            is_plain = (
+                self.is_own(cls) and not why_not_plain(cls) and not issubclass(cls, enum.Enum)
+            )
+            if cls is object or (is_plain and not hasattr(cls, "__actor__")):
+                found.setdefault(id(value), (name, value))
+        return found
+
+    def _name_of_constant(self, value: object) -> str:
+        name, _ = self.constants[id(value)]
+        parts = [*getattr(value, "__dict__", {}).values()]
+        parts += (getattr(value, slot, None) for slot in getattr(type(value), "__slots__", ()))
+        if not all(map(self._is_changeless, parts)):
+            raise TypeError(
+                f"{name.partition(':')[2]} is an object at the top of a module, and holds something "
+                "that can change: create one for each actor, or store a copy.deepcopy of it"
+            )
+        return name
+
+    def _is_changeless(self, value: Any) -> bool:
+        if isinstance(value, tuple | frozenset):
+            return all(map(self._is_changeless, value))  # pyright: ignore
+        if is_record(type(value)) and type(value).__hash__ is not None:
+            return True
+        is_named = isinstance(value, CODE) or id(value) in self.constants
+        return is_named or type(value) in SCALARS or leaf_of(type(value)) is not None
+
+    # Functions
+
+    @cached_property
+    def inner_functions(self) -> dict[CodeType, dict[str, str]]:
+        """Their names, by code and module. It reads the sources, which a handler may not."""
+        found: dict[CodeType, dict[str, str]] = {}
+        for module_name, module in self.modules.items():
+            for code, name in inner_functions(module).items():
+                found.setdefault(code, {})[module_name] = f"{module_name}:{name}"
+        return found
+
+    def _name_of_inner(self, function: FunctionType) -> str:
+        has_variables = function.__closure__ or function.__defaults__ or function.__kwdefaults__
+        name = self.inner_functions.get(function.__code__, {}).get(function.__module__)
+        if has_variables or name is None:
+            reason = (
+                "keeps variables of its surroundings" if has_variables else "has no lasting name"
+            )
+            raise TypeError(
+                f"the function {function.__qualname__} {reason}, so it cannot be stored: use one at "
+                "the top of a module, a method, or an object with a `__call__` method"
+            )
+        return name
+
+    def _inner_function(self, name: str) -> object:
+        module = name.partition(":")[0]
+        for code, names in self.inner_functions.items():
+            if names.get(module) == name:
+                return FunctionType(code, vars(self.modules[module]))
+        return MISSING
+
+    # Both ways
+
+    def name_of(self, value: Any) -> str:
+        """Of a class, a function or a constant. Raises TypeError if no name leads back to it."""
+        if known := self._names.get(id(value)):
+            return known[0]
+        if id(value) in self.constants:
+            name = self._name_of_constant(value)
+        elif type(value) is FunctionType and "<" in value.__qualname__:
+            return self._name_of_inner(value)
+        elif not isinstance(value, CODE):
+            raise TypeError(
+                f"this {type(value).__qualname__} cannot be stored: create it at the top of a module "
+                "that the app imports, or use an enum"
+            )
+        elif self.find(name := written_name(value)) is not value:
+            raise TypeError(
+                f"{value.__qualname__} cannot be stored, since its name does not lead to it: define "
+                "it at the top of its module"
+            )
+        self._names[id(value)] = name, value
+        return name
+
+    def stored_under(self, name: str) -> Any:
+        """What `name_of` has given this name; None if nothing."""
+        return next((value for known, value in self._names.values() if known == name), None)
+
+    def find(self, name: str) -> Any:
+        """What has this name; MISSING if nothing has. A module may keep an old name as an alias."""
+        if name in self.classes:
+            return self.classes[name]
+        if name not in self._found:
+            self._found[name] = self._inner_function(name) if "<" in name else self._look_up(name)
+        return self._found[name]
+
+    def _look_up(self, name: str) -> object:
+        module, _, path = name.partition(":")
+        try:
+            found: object = self.modules.get(module) or importlib.import_module(module)
+        except ImportError:
+            return MISSING
+        for step in path.split("."):
+            found = getattr(found, step, MISSING)
+        return found
+
+    def heir_of(self, name: str, former: Names | None) -> Any:
+        """Like `find`, for a name from the build `former`, if that is known. A class may have moved
+        to another module, where that build had none of its name."""
+        module, _, path = name.partition(":")
+        is_library = module.partition(".")[0] in (*sys.stdlib_module_names, *LIBRARIES)
+        is_dropped = module not in self.modules and not is_library
+        namesakes = [other for other in self.classes if other.partition(":")[2] == path]
+        found = (
+            MISSING if is_dropped and namesakes and name not in self.classes else self.find(name)
+        )
+        if found is not MISSING or len(namesakes) != 1:
+            return found
+        return MISSING if former and namesakes[0] in former.classes else self.classes[namesakes[0]]
+
+
+def written_name(code: Any) -> str:
+    """The name that a class or a function claims."""
+    return f"{code.__module__}:{code.__qualname__}"
+
+
+def _by_home(constant: tuple[str, object]) -> tuple[bool, str]:
+    name, value = constant
+    return name.partition(":")[0] != type(value).__module__, name

@@ -1,0 +1,7 @@
+"""The bytes of an actor that no tree of declared types could hold.
+
+heap_format.py    the format, and how each class is written
+heap_writer.c     writes the entries          heap_reader.c     reads them
+loading.py        gives stored objects the classes of a build, which may be a later one
+codec.py          chooses between a tree and a heap for each actor
+"""

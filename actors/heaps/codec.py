@@ -1,0 +1,242 @@
+"""Writes each actor as a tree or as a heap (heap_format.py), and reads both.
+
+An actor is a heap if its class has an open place. Any other is one only while an object in it has two
+places, is of a subclass that its place does not name, or lies very deep. That depends on the actor alone.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from functools import cached_property
+from typing import Any
+
+import msgspec
+
+from .. import _native
+from ..codec.integers import array_head, encode
+from ..errors import UnreadableVersion
+from ..fields.hooks import DataOrigin, Decoding
+from ..protocol.plain_text import shown
+from ..table import Table
+from ..transaction.conversion import creation
+from ..transaction.shapes import Shapes
+from ..versions import Versions
+from .heap_format import BYTES_BEFORE_DATA, EXTENSION_HEAD, FORMAT, HEAD, HEAP, Forms, Layout
+from .loading import Loading, Reading, Unreadable
+
+Bytes = bytes | memoryview
+LAYOUTS_KEPT_MAX = 1_024
+PATH_STEPS_MAX = 8
+ARRAY_HEAD_BYTES = {0xDC: 3, 0xDD: 5}
+_decode_layouts = msgspec.msgpack.Decoder(list[Layout]).decode
+
+
+def is_heap(body: Bytes) -> bool:
+    """Whether an actor's bytes are a heap."""
+    return len(body) > HEAD.size and body[0] == EXTENSION_HEAD and body[5] == HEAP
+
+
+def heaps_in(payload: Bytes) -> Iterator[memoryview]:
+    """The items of an array of actors, if they are heaps. An array never has both kinds."""
+    rest = memoryview(payload)[ARRAY_HEAD_BYTES.get(payload[0], 1) :]
+    while is_heap(rest):
+        end = BYTES_BEFORE_DATA + HEAD.unpack_from(rest)[1]
+        yield rest[:end]
+        rest = rest[end:]
+
+
+def holds_heaps(payload: Bytes) -> bool:
+    """Whether an array of actors does."""
+    return next(heaps_in(payload), None) is not None
+
+
+def array_of(bodies: Sequence[bytes]) -> bytes:
+    """The inverse of `heaps_in`."""
+    return b"".join((array_head(len(bodies)), *bodies))
+
+
+class Heaps:
+    """The codec of one actor class in one App."""
+
+    def __init__(self, cls: type, versions: Versions, shapes: Callable[[], Shapes]) -> None:
+        self._cls = cls
+        self._versions = versions
+        self._get_shapes = shapes
+        self._written_layouts: dict[tuple[Any, ...], bytes] = {}
+        self._readings: dict[bytes, tuple[Reading, ...]] = {}
+        self.is_always = "__holds_undeclared__" in vars(cls)
+        """Whether each of its actors is a heap."""
+
+    def __deepcopy__(self, _memo: object) -> Heaps:
+        return self  # Old logs hold the error that a handler got from copying its context.
+
+    @cached_property
+    def shapes(self) -> Shapes:
+        """Those of its App."""
+        return self._get_shapes()
+
+    @cached_property
+    def _forms(self) -> Forms:
+        return Forms(self.shapes)
+
+    @cached_property
+    def _shape(self) -> _native.Shape:
+        return self.shapes.classes[self._cls]
+
+    @property
+    def may_hold_undeclared(self) -> bool:
+        """Whether an actor may hold an object of a class that its schema does not describe."""
+        return self.shapes.may_hold_undeclared(self._cls)
+
+    def is_needed(self, instance: object) -> bool:
+        """Whether this actor is a heap."""
+        return self.is_always or (_native.has_owner(instance) and self._shape.needs_heap(instance))
+
+    def takes_all_of(self, version: int) -> bool:
+        """Whether a release converts every actor of this version as a heap."""
+        steps = range(max(version, self._versions.oldest), self._versions.current)
+        return self.is_always or any(map(self._versions.class_upcast_from, steps))
+
+    def is_needed_in(self, instances: Table[bytes, Any]) -> bool:
+        """Whether one of these is."""
+        return self.may_be_needed(instances) and any(map(self.is_needed, instances.values()))
+
+    def may_be_needed(self, instances: Table[bytes, Any]) -> bool:
+        """False if surely none of these is."""
+        return self.is_always or _native.any_has_owner(instances)
+
+    def has_more_values(self, instance: object, count: int) -> bool:
+        """Whether an actor has more attributes and items than this. It reads no more than that."""
+        return _native.count_values(self._shape, instance, count + 1) > count
+
+    # Writing
+
+    def encode(self, instance: object) -> bytes:
+        """An actor as a tree or as a heap."""
+        return self.write(instance) if self.is_needed(instance) else encode(instance)
+
+    def write(self, instance: object) -> bytes:
+        """Any actor as a heap."""
+        found, count, entries = _native.write_heap(instance, self._forms)
+        layouts = self._encoded_layouts(tuple(found))
+        length = HEAD.size - BYTES_BEFORE_DATA + len(layouts) + len(entries)
+        return b"".join(
+            (HEAD.pack(EXTENSION_HEAD, length, HEAP, FORMAT, len(layouts), count), layouts, entries)
+        )
+
+    def _encoded_layouts(self, found: tuple[Any, ...]) -> bytes:
+        if found not in self._written_layouts:
+            if len(self._written_layouts) == LAYOUTS_KEPT_MAX:
+                self._written_layouts.clear()
+            layouts = [
+                Layout(kind, name, attributes, checksum)
+                for (kind, name, checksum), attributes in found
+            ]
+            self._written_layouts[found] = msgspec.msgpack.encode(layouts)
+        return self._written_layouts[found]
+
+    def check_round_trip(self, body: bytes) -> None:
+        """Raise unless reading a heap and writing it again gives the same bytes."""
+        if self.write(self.read_untracked(body)[0]) != body:
+            raise ValueError("it would come back with other values")
+
+    # Reading
+
+    def read(self, body: Bytes, version: int | None = None) -> Any:
+        """The actor, ready for transactions."""
+        if (
+            version in (None, self._versions.current)
+            and Decoding.source is not DataOrigin.OTHER_BUILD
+        ):
+            instance, loading = self.read_untracked(body)
+            if loading is None:
+                self._shape.adopt_loaded(instance)
+                return instance
+        return self.convert(body, self._versions.current if version is None else version)[0]
+
+    def read_untracked(self, body: Bytes) -> tuple[Any, Loading | None]:
+        """The actor as the same build wrote it, and its loading if that has had to adapt anything."""
+        layouts, count, entries = _split(body)
+        if readings := self._readings.get(layouts):
+            return _native.read_heap(entries, count, readings), None
+        loading = Loading(self.shapes, self._cls)
+        readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))
+        instance = _native.read_heap(entries, count, readings)
+        if not loading.is_reusable:
+            return instance, loading
+        if len(self._readings) == LAYOUTS_KEPT_MAX:
+            self._readings.clear()
+        self._readings[layouts] = readings
+        return instance, None
+
+    def convert(
+        self, body: Bytes, version: int, former: Heaps | None = None
+    ) -> tuple[Any, Loading]:
+        """Like `read`, for what another build may have written. Raises Unreadable or UpcastFailed."""
+        versions = self._versions
+        if version < versions.oldest or (version > versions.current and former is None):
+            raise UnreadableVersion(versions.refusal(version))
+        steps = range(version, versions.current)
+        upcast = tuple(versions.class_upcast_from(step) or self._cls for step in steps)
+        loading = Loading(
+            self.shapes, self._cls, former and former.shapes, former and former._cls, upcast
+        )
+        layouts, count, entries = _split(body)
+        instance = _native.read_heap(
+            entries, count, tuple(map(loading.reading_of, _decode_layouts(layouts)))
+        )
+        before = self._written_if_possible(instance) if upcast else b""
+        loading.finish(versions, version)
+        self._check(instance, loading)
+        if upcast:  # They may have changed keys, and stored what belongs to a module.
+            after = self.write(instance)
+            loading.was_upcast_changing = after != before or bool(loading.losses)
+            instance, again = self.read_untracked(after)
+            if again is not None:
+                again.finish(versions, versions.current)
+        self.check_places(instance)
+        if loading.adaptations and not upcast:  # A default may be shared with its class.
+            self._shape.adopt_anew(instance)
+        else:
+            self._shape.adopt_loaded(instance)
+        return instance, loading
+
+    def _written_if_possible(self, instance: object) -> bytes:
+        try:
+            return self.write(instance)
+        except TypeError, ValueError:  # It holds something that an upcaster has yet to replace.
+            return b""
+
+    def _check(self, instance: object, loading: Loading) -> None:
+        """A value must fit its place as one from a command would have to."""
+        path: list[Any] = []
+        creator, creation.actor = creation.actor, self._cls
+        try:
+            self._shape.check_graph(instance, path)
+        except (TypeError, ValueError, OverflowError) as error:
+            if loading.gone:
+                raise Unreadable(
+                    f"it lacks {', '.join(loading.gone)}: keep each under its old name, as with "
+                    "`Old = New`, or replace the stored ones in an upcaster"
+                ) from error
+            steps = [
+                f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]
+            ]
+            where = "".join(steps[:PATH_STEPS_MAX]) + ("..." if len(steps) > PATH_STEPS_MAX else "")
+            raise Unreadable(f"{self._cls.__name__}{where}: {error}") from error
+        finally:
+            creation.actor = creator
+
+    def check_places(self, instance: object) -> None:
+        """Raise Unreadable for a conflict in an actor (graphs/conflicts.py)."""
+        try:
+            self._shape.check_places(instance)
+        except TypeError as error:
+            raise Unreadable(str(error)) from error
+
+
+def _split(body: Bytes) -> tuple[bytes, int, memoryview]:
+    """The layouts, the number of entries, and their bytes."""
+    *_, format, layouts_bytes, count = HEAD.unpack_from(body)
+    if format != FORMAT:
+        raise Unreadable(f"a heap has the format {format}, which only a later leftfold reads")
+    view, end = memoryview(body), HEAD.size + layouts_bytes
+    return bytes(view[HEAD.size : end]), count, view[end:]

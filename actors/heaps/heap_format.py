@@ -1,0 +1,129 @@
+"""The format of a *heap*, which depends only on the actor. It is a msgpack extension of the type HEAP:
+
+    u8 format │ u32 length of the layouts │ u32 number of entries │ layouts │ entries
+
+Each object that has an identity is an *entry*, and the actor is the first. They are numbered in the order
+in which a breadth-first walk meets them. So cycles and long chains need no stack.
+
+    layouts   a msgpack array of `Layout`: a class, and the attributes that some of its instances have
+    entry     an array: the number of its layout, its attributes, and its items or its keys and values
+    value     None, a bool, a number, a str or bytes, as itself
+              an entry, as an extension of the type 0 with its number in four bytes
+              a leaf, as an array of its layout's number and its parts (graphs/leaves.py)
+              a tuple, a frozenset or a record without identity, as an entry would be
+
+Numbers are big-endian. Classes are stored by name (graphs/names.py), except for the few below.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+from collections import defaultdict, deque
+from struct import Struct
+from types import BuiltinFunctionType, MethodType
+from typing import Any, NamedTuple
+from zlib import crc32
+
+from ..graphs import kinds
+from ..graphs.kinds import Kind
+from ..graphs.leaves import leaf_of
+from ..graphs.names import CODE
+from ..graphs.stand_ins import FieldDefaults, StoredOrder
+from ..table import Table
+from ..transaction.open_shapes import method_parts
+from ..transaction.shapes import Shapes
+
+HEAP, FORMAT = 16, 1
+HEAD = Struct(">BIBBII")
+"""The head of a long extension, and the three numbers."""
+EXTENSION_HEAD, BYTES_BEFORE_DATA = 0xC9, 6
+
+ACTOR = "actor"
+NAMED = "named"
+"""A leaf: the name of a class, a function or a constant. For a bound method, its object and its name."""
+TABLE = "Table"
+FIELD_DEFAULTS = "defaultdict"
+"""One whose factory is that of its field."""
+ORDERED_DICT = "collections:OrderedDict"
+
+
+class Layout(NamedTuple):
+    """What some values of a heap have in common."""
+
+    kind: int
+    name: str
+    attributes: tuple[str, ...]
+    checksum: int = 0
+    """For a library's class, over the attributes that it names. Another release of it may need others."""
+
+
+Form = tuple[int, object, tuple[int, str, int]]
+"""See heap_writer.c. The last item is its layout without the attributes."""
+
+
+def checksum_of(cls: type) -> int:
+    """See `Layout.checksum`."""
+    if not any(map(kinds.is_of_library, cls.__mro__)):
+        return 0
+    base = next(filter(kinds.is_of_library, cls.__mro__))
+    return crc32(" ".join(sorted(kinds.attributes_named_by(base))).encode())
+
+
+class Forms(dict[type | None, Form]):
+    """How one App writes the values of each class. None stands for its constants."""
+
+    def __init__(self, shapes: Shapes) -> None:
+        self._shapes = shapes
+        self._names = shapes.names
+
+    def __missing__(self, cls: type | None) -> Form:
+        kind, detail, name = self._describe(cls)
+        checksum = checksum_of(cls) if cls and kind is Kind.OBJECT else 0
+        form = self[cls] = int(kind), detail, (int(kind), name, checksum)
+        return form
+
+    def _describe(self, cls: Any) -> tuple[Kind, object, str]:
+        if cls in (None, object, MethodType) or issubclass(cls, CODE):
+            return Kind.LEAF, self._name_or_method, NAMED
+        if cls is Table or cls is FieldDefaults:
+            return (Kind.TABLE, None, TABLE) if cls is Table else (Kind.DICT, None, FIELD_DEFAULTS)
+        if "__shape__" in vars(cls) or cls in kinds.CONTAINERS:
+            return self._container(cls)
+        if "__actor__" in vars(cls):
+            return Kind.OBJECT, self._shapes.classes[cls], ACTOR
+        if shape := self._shapes.classes.get(cls):
+            kind = Kind.OBJECT if self._shapes.has_identity(cls) else Kind.VALUE
+            return kind, shape, self._names.name_of(cls)
+        if leaf := leaf_of(cls):
+            return Kind.LEAF, leaf.parts, self._names.name_of(cls)
+        if issubclass(cls, tuple):
+            return Kind.TUPLE, None, self._tuple_name(cls)
+        shape = self._shapes.open[cls]
+        if shape is None:
+            raise TypeError(
+                f"a {cls.__qualname__} cannot be stored: {self._shapes.open.refusal_of(cls)}"
+            )
+        return Kind.OBJECT, shape, ORDERED_DICT if cls is StoredOrder else self._names.name_of(cls)
+
+    def _container(self, cls: type) -> tuple[Kind, object, str]:
+        is_tracked = cls not in kinds.CONTAINERS
+        plain: type = cls.__mro__[1] if is_tracked else cls
+        is_open = is_tracked and self._shapes.has_open_places and cls in self._shapes.open.tracked
+        if plain is defaultdict and is_tracked and not is_open:
+            return Kind.DICT, None, FIELD_DEFAULTS
+        kind = Kind.ORDERED_SET if plain is set and is_open else kinds.CONTAINERS[plain]
+        attribute = {deque: "maxlen", defaultdict: "default_factory"}.get(plain)  # pyright: ignore
+        return kind, attribute, self._names.name_of(plain)
+
+    def _tuple_name(self, cls: type) -> str:
+        """That of a NamedTuple is followed by its fields, since a release may reorder them."""
+        return " ".join((self._names.name_of(cls), *getattr(cls, "_fields", ())))
+
+    def _name_or_method(self, value: Any) -> object:
+        owner = (
+            getattr(value, "__self__", None)
+            if type(value) in (MethodType, BuiltinFunctionType)
+            else None
+        )
+        is_bound = owner is not None and type(owner).__name__ != "module"
+        return method_parts(value) if is_bound else self._names.name_of(value)

@@ -1,0 +1,382 @@
+/* Reads the entries of a heap; see heap_format.py. No constructor runs, and the app's code runs only to hash and compare keys.
+ *
+ * It makes all entries empty, and then fills them. Whatever would hash an entry comes last, since that may read others.
+ */
+#include "heap.h"
+
+#include "msgpack_reader.h"
+
+/* Each round gets at least one more level of frozensets right whose members' hashes depend on other such sets. */
+enum { ROUNDS_MAX = 100 };
+
+/* Python's tuple for one layout. */
+struct layout {
+    enum stored_kind kind;
+    PyTypeObject *class;
+    Py_ssize_t count;    /* of attributes */
+    struct shape *shape; /* a part for each attribute; or that of an ordered set; or NULL */
+    PyObject *function;  /* makes a leaf or a tuple from its parts, or is given an object and its attributes; or NULL */
+};
+
+enum need { NOTHING, FROZENSETS = 1, KEYS = 2 };
+
+struct entry {
+    const uint8_t *start; /* of its first part */
+    uint32_t layout, count;
+    unsigned int needs; /* what was left out when it was filled */
+};
+
+struct heap {
+    struct reader bytes;
+    struct layout *layouts;
+    size_t layouts_count;
+    struct entry *entries;
+    PyObject *objects;    /* a list, with one for each entry */
+    PyObject *frozensets; /* a list of those with entries in them; NULL while none may be made */
+    size_t references;    /* how many have been read */
+    unsigned int needs;   /* of the entry that is being filled */
+};
+
+static PyObject *damaged(void)
+{
+    return PyErr_Occurred() ? NULL : PyErr_Format(PyExc_ValueError, "the heap is damaged");
+}
+
+/* The head of an array, and its layout. `count` is that of the parts that follow. */
+static const struct layout *read_layout(struct heap *self, uint8_t head, uint64_t *count)
+{
+    uint64_t number;
+    if (!next_array(&self->bytes, head, count) || !*count)
+        return NULL;
+    const uint8_t *first = next(&self->bytes, 1);
+    if (!first || !next_int(&self->bytes, *first, &number) || number >= self->layouts_count)
+        return NULL;
+    --*count;
+    return *count >= (uint64_t)self->layouts[number].count ? &self->layouts[number] : NULL;
+}
+
+/* Values */
+
+static PyObject *read_part(struct heap *self);
+
+static PyObject *read_tuple(struct heap *self, size_t count)
+{
+    PyObject *new_tuple = PyTuple_New((Py_ssize_t)count);
+    for (size_t at = 0; new_tuple && at < count; at++) {
+        PyObject *new_item = read_part(self);
+        if (new_item)
+            PyTuple_SET_ITEM(new_tuple, (Py_ssize_t)at, new_item);
+        else
+            Py_CLEAR(new_tuple);
+    }
+    return new_tuple;
+}
+
+static int read_attributes(struct heap *self, const struct layout *layout, PyObject *object)
+{
+    if (layout->function) {
+        PyObject *new_values = read_tuple(self, (size_t)layout->count);
+        PyObject *new_none = new_values ? PyObject_CallFunctionObjArgs(layout->function, object, new_values, NULL) : NULL;
+        Py_XDECREF(new_values);
+        Py_XDECREF(new_none);
+        return new_none != NULL;
+    }
+    for (Py_ssize_t at = 0; at < layout->count; at++) {
+        PyObject *new_value = read_part(self);
+        if (!new_value || !set_field(object, &layout->shape->parts[at], new_value))
+            return 0;
+    }
+    return 1;
+}
+
+/* Until entries may be hashed, None stands in for one that holds any. */
+static PyObject *read_frozenset(struct heap *self, size_t count)
+{
+    size_t references = self->references;
+    PyObject *new_members = read_tuple(self, count);
+    if (!new_members)
+        return NULL;
+    int has_entries = self->references > references;
+    if (has_entries && !self->frozensets) {
+        self->needs |= FROZENSETS;
+        Py_SETREF(new_members, Py_NewRef(Py_None));
+        return new_members;
+    }
+    Py_SETREF(new_members, PyFrozenSet_New(new_members));
+    if (new_members && has_entries && PyList_Append(self->frozensets, new_members) < 0)
+        Py_CLEAR(new_members);
+    if (new_members && (size_t)PySet_GET_SIZE(new_members) != count) {
+        PyErr_SetString(PyExc_ValueError, "two members of a frozenset have become equal");
+        Py_CLEAR(new_members);
+    }
+    return new_members;
+}
+
+static PyObject *read_in_place(struct heap *self, const struct layout *layout, size_t count)
+{
+    if (layout->kind == A_FROZENSET)
+        return read_frozenset(self, count);
+    if (layout->kind == A_VALUE && count == (size_t)layout->count) {
+        PyObject *new_value = new_empty(layout->class);
+        if (new_value && !read_attributes(self, layout, new_value))
+            Py_CLEAR(new_value);
+        return new_value;
+    }
+    if (layout->kind != A_TUPLE && (layout->kind != A_LEAF || count != 1))
+        return damaged();
+    PyObject *new_parts = layout->kind == A_TUPLE ? read_tuple(self, count) : read_part(self);
+    if (new_parts && layout->function)
+        Py_SETREF(new_parts, PyObject_CallOneArg(layout->function, new_parts));
+    return new_parts;
+}
+
+static PyObject *read_reference(struct heap *self)
+{
+    uint64_t type, number;
+    if (!next_number(&self->bytes, 1, &type) || !next_number(&self->bytes, 4, &number))
+        return NULL;
+    self->references++;
+    return type == REFERENCE_TYPE && number < (uint64_t)Py_SIZE(self->objects) ? Py_NewRef(PyList_GET_ITEM(self->objects, number)) : NULL;
+}
+
+static PyObject *read_any_float(struct heap *self)
+{
+    uint64_t bits;
+    double number;
+    if (!next_number(&self->bytes, 8, &bits))
+        return NULL;
+    memcpy(&number, &bits, sizeof number);
+    return PyFloat_FromDouble(number);
+}
+
+static PyObject *read_array(struct heap *self, uint8_t head)
+{
+    uint64_t count;
+    const struct layout *layout = read_layout(self, head, &count);
+    if (!layout || Py_EnterRecursiveCall(" while reading a heap"))
+        return NULL;
+    PyObject *new_value = read_in_place(self, layout, (size_t)count);
+    Py_LeaveRecursiveCall();
+    return new_value;
+}
+
+static PyObject *read_after(struct heap *self, uint8_t head)
+{
+    if (head == REFERENCE_HEAD)
+        return read_reference(self);
+    if (head == 0xc0)
+        return Py_NewRef(Py_None);
+    if (head == 0xc2 || head == 0xc3)
+        return PyBool_FromLong(head == 0xc3);
+    if (head == 0xcb)
+        return read_any_float(self);
+    if (head >> 5 == 5 || (head >= 0xd9 && head <= 0xdb))
+        return read_str(&self->bytes, head);
+    if (head >= 0xc4 && head <= 0xc6)
+        return read_bytes(&self->bytes, head);
+    if (head >> 4 == 9 || head == 0xdc || head == 0xdd)
+        return read_array(self, head);
+    return read_int(&self->bytes, head);
+}
+
+static PyObject *read_part(struct heap *self)
+{
+    const uint8_t *head = next(&self->bytes, 1);
+    PyObject *new_value = head ? read_after(self, *head) : NULL;
+    return new_value ? new_value : damaged();
+}
+
+/* Entries */
+
+static int refuse_merged(PyObject *container)
+{
+    PyErr_Format(PyExc_ValueError, "two keys of a %s have become equal", Py_TYPE(container)->tp_name);
+    return 0;
+}
+
+static int read_entries(struct heap *self, PyObject *mapping, size_t count, int may_hash)
+{
+    int is_dict = PyDict_Check(mapping), done = 1;
+    if (is_dict)
+        PyDict_Clear(mapping);
+    for (size_t at = 0; done && at < count; at++) {
+        size_t references = self->references;
+        PyObject *new_key = read_part(self);
+        if (self->references > references && !may_hash)
+            self->needs |= KEYS;
+        PyObject *new_value = new_key ? read_part(self) : NULL;
+        done = new_value != NULL;
+        if (done && !(self->needs & KEYS))
+            done = (is_dict ? PyDict_SetItem(mapping, new_key, new_value) : PyObject_SetItem(mapping, new_key, new_value)) == 0;
+        Py_XDECREF(new_key);
+        Py_XDECREF(new_value);
+    }
+    return done && (!is_dict || self->needs & KEYS || (size_t)PyDict_GET_SIZE(mapping) == count || refuse_merged(mapping));
+}
+
+static int add_members(const struct layout *layout, PyObject *set, PyObject *members)
+{
+    for (Py_ssize_t at = 0; at < Py_SIZE(members); at++)
+        if (PySet_Add(set, PyList_GET_ITEM(members, at)) < 0)
+            return 0;
+    if (PySet_GET_SIZE(set) != Py_SIZE(members))
+        return refuse_merged(set);
+    return !layout->shape || start_order(layout->shape, set, members);
+}
+
+static int read_items(struct heap *self, const struct layout *layout, PyObject *container, size_t count, int may_hash)
+{
+    size_t references = self->references;
+    PyObject *new_items = layout->kind == A_LIST ? Py_NewRef(container) : PyList_New(0);
+    int done = new_items && PyList_Clear(new_items) == 0;
+    for (size_t at = 0; done && at < count; at++) {
+        PyObject *new_item = read_part(self);
+        done = new_item && PyList_Append(new_items, new_item) == 0;
+        Py_XDECREF(new_item);
+    }
+    if (done && layout->kind == A_DEQUE) {
+        PyObject *new_none = PyObject_CallMethod(container, "extend", "(O)", new_items);
+        done = new_none != NULL;
+        Py_XDECREF(new_none);
+    } else if (done && layout->kind != A_LIST) {
+        if (self->references > references && !may_hash)
+            self->needs |= KEYS;
+        else
+            done = add_members(layout, container, new_items);
+    }
+    Py_XDECREF(new_items);
+    return done;
+}
+
+/* It may be called again for an entry that has needs. The function of a deque empties it. */
+static int fill(struct heap *self, size_t number, int may_hash)
+{
+    struct entry *entry = &self->entries[number];
+    const struct layout *layout = &self->layouts[entry->layout];
+    PyObject *object = PyList_GET_ITEM(self->objects, (Py_ssize_t)number);
+    size_t count = entry->count - (size_t)layout->count;
+    self->bytes.at = entry->start;
+    self->needs = NOTHING;
+    int done = read_attributes(self, layout, object);
+    if (done && (PyDict_Check(object) || layout->kind == A_TABLE))
+        done = read_entries(self, object, count / 2, may_hash);
+    else if (done && layout->kind != AN_OBJECT)
+        done = read_items(self, layout, object, count, may_hash);
+    else if (done && count)
+        done = damaged() != NULL;
+    entry->needs |= self->needs;
+    return done;
+}
+
+static int make_empty(struct heap *self, size_t number)
+{
+    uint64_t count;
+    const uint8_t *head = next(&self->bytes, 1);
+    const struct layout *layout = head ? read_layout(self, *head, &count) : NULL;
+    if (!layout || layout->kind < AN_OBJECT)
+        return damaged() != NULL;
+    self->entries[number] = (struct entry){self->bytes.at, (uint32_t)(layout - self->layouts), (uint32_t)count, NOTHING};
+    for (uint64_t at = 0; at < count; at++)
+        if (!skip_value(&self->bytes))
+            return damaged() != NULL;
+    PyObject *new_object = layout->kind == AN_OBJECT ? new_empty(layout->class) : PyObject_CallNoArgs((PyObject *)layout->class);
+    int done = new_object && PyList_Append(self->objects, new_object) == 0;
+    Py_XDECREF(new_object);
+    return done;
+}
+
+/* Later entries lie further inside, so they come first. Negative: an exception is set. 0: it takes another round. */
+static int make_frozensets(struct heap *self, size_t count, int is_last)
+{
+    int are_right = PyList_Clear(self->frozensets) == 0;
+    for (size_t at = count; at-- > 0;) {
+        if (!(self->entries[at].needs & FROZENSETS) || fill(self, at, 0))
+            continue;
+        if (is_last || !ignore_wrong_value())
+            return -1;
+        are_right = 0;
+    }
+    for (Py_ssize_t at = 0; are_right && at < Py_SIZE(self->frozensets); at++)
+        are_right = !misplaced_key(PyList_GET_ITEM(self->frozensets, at));
+    if (!are_right && is_last && !PyErr_Occurred())
+        PyErr_SetString(PyExc_ValueError, "the hash of a frozenset's member depends on that set");
+    return PyErr_Occurred() ? -1 : are_right;
+}
+
+static int read_heap(struct heap *self, size_t count)
+{
+    for (size_t at = 0; at < count; at++)
+        if (!make_empty(self, at))
+            return 0;
+    if (self->bytes.at != self->bytes.end)
+        return damaged() != NULL;
+    unsigned int needs = NOTHING;
+    for (size_t at = 0; at < count; at++) {
+        if (!fill(self, at, 0))
+            return 0;
+        needs |= self->entries[at].needs;
+    }
+    if (!needs)
+        return 1;
+    self->frozensets = PyList_New(0);
+    int result = self->frozensets ? !(needs & FROZENSETS) : -1;
+    for (int round = 1; !result; round++)
+        result = make_frozensets(self, count, round == ROUNDS_MAX);
+    for (size_t at = count; result > 0 && at-- > 0;)
+        if (self->entries[at].needs & KEYS && !fill(self, at, 1))
+            return 0;
+    return result > 0;
+}
+
+static int parse_layout(PyObject *described, struct layout *layout)
+{
+    int kind;
+    PyObject *shape;
+    if (!PyArg_ParseTuple(described, "iO!nOO", &kind, &PyType_Type, &layout->class, &layout->count, &shape, &layout->function))
+        return 0;
+    layout->kind = (enum stored_kind)kind;
+    layout->shape = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL;
+    if (layout->function == Py_None)
+        layout->function = NULL;
+    int has_parts = layout->function || !layout->count || (layout->shape && layout->shape->count == layout->count);
+    return (kind >= 0 && kind < KINDS_COUNT && has_parts) || damaged();
+}
+
+static PyObject *read_heap_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    Py_buffer body;
+    PyObject *layouts;
+    Py_ssize_t count;
+    if (!PyArg_ParseTuple(arguments, "y*nO!", &body, &count, &PyTuple_Type, &layouts))
+        return NULL;
+    struct heap self = {.bytes = {body.buf, (uint8_t *)body.buf + body.len}, .layouts_count = (size_t)Py_SIZE(layouts)};
+    int done = (count > 0 && count <= body.len) || damaged();
+    if (done) {
+        self.layouts = calloc(self.layouts_count + 1, sizeof *self.layouts);
+        self.entries = calloc((size_t)count, sizeof *self.entries);
+        self.objects = self.layouts && self.entries ? PyList_New(0) : PyErr_NoMemory();
+        done = self.objects != NULL;
+    }
+    for (size_t at = 0; done && at < self.layouts_count; at++)
+        done = parse_layout(PyTuple_GET_ITEM(layouts, (Py_ssize_t)at), &self.layouts[at]);
+    struct undo_log *log = active_log;
+    active_log = NULL;
+    done = done && read_heap(&self, (size_t)count);
+    active_log = log;
+    PyObject *new_actor = done ? Py_NewRef(PyList_GET_ITEM(self.objects, 0)) : NULL;
+    free(self.layouts);
+    free(self.entries);
+    Py_XDECREF(self.objects);
+    Py_XDECREF(self.frozensets);
+    PyBuffer_Release(&body);
+    return new_actor;
+}
+
+int add_heap_reader(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"read_heap", read_heap_from_python, METH_VARARGS, "(bytes of entries, their count, layouts): the actor, which is not yet tracked."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

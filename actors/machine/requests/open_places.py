@@ -1,0 +1,99 @@
+"""What places.py needs inside an undeclared value: the steps into it, and the values that an operator types.
+
+Keys and values travel as the JSON that `leftfold state` shows (codec/shown_values.py).
+"""
+
+from collections import deque
+from contextlib import suppress
+from typing import Any
+
+import msgspec
+from msgspec import inspect
+
+from ... import _native
+from ...codec.integers import decode_untyped, encode
+from ...codec.json_input import alternatives
+from ...codec.shown_values import read_shown, text_of_leaf
+from ...codec.unfolding import OPEN, unfolded
+from ...graphs import kinds
+from ...system_messages.operator_requests import Step
+
+MARKS = (b"$class", b"$ref", b"$name", b"$$")
+
+
+class Attribute(str):
+    """The label of a plain object's attribute, which is no key, even if the object is a dict."""
+
+    __slots__ = ()
+
+
+def is_open(info: inspect.Type) -> bool:
+    """Whether a place of this type is."""
+    return isinstance(alternatives(info)[0], inspect.AnyType)
+
+
+def attributes(value: object) -> dict[str, Any]:
+    """Those of a stored object; none for any other value."""
+    if not _native.has_owner(value):
+        return {}
+    owners = kinds.slot_owners(type(value))
+    found: dict[str, Any] = {}
+    for name, owner in owners.items():
+        with suppress(AttributeError):
+            found[name] = vars(owner)[name].__get__(value)
+    return found | _native.attributes_of(value)
+
+
+def set_attribute(holder: object, name: str, value: object) -> None:
+    """No property and no `__setattr__` runs."""
+    owner = kinds.slot_owners(type(holder)).get(name)
+    if owner is None:
+        _native.attributes_of(holder)[str.__str__(name)] = value
+    else:
+        vars(owner)[name].__set__(holder, value)
+
+
+def has_parts(value: object) -> bool:
+    """Whether a path can go on inside it."""
+    return isinstance(value, list | deque | dict) or bool(attributes(value))
+
+
+def typed_value(text: str) -> Any:
+    """JSON, or else the text itself. Raises ValueError for what cannot be set."""
+    try:
+        shown = msgspec.json.decode(text)
+    except msgspec.DecodeError:
+        if text.startswith(("[", "{", '"')):
+            raise
+        return text
+    read_shown(shown)
+    return shown
+
+
+def step_for(label: str, value: Any) -> Step:
+    """What a label means in this value. Raises ValueError."""
+    if label in attributes(value) or not isinstance(value, list | deque | dict):
+        return label
+    shown = typed_value(label)
+    if isinstance(value, dict) and not dict.__contains__(value, read_shown(shown)):  # pyright: ignore
+        text = shown if type(shown) is str else label
+        keys: Any = dict.keys(value)  # pyright: ignore
+        alike = (key for key in keys if (key if type(key) is str else text_of_leaf(key)) == text)
+        shown = next((unfolded(key, OPEN) for key in alike), shown)
+    return (encode([shown]),)
+
+
+def label_for(step: Step, value: Any) -> Any:
+    """Raises LookupError, whose text says what the value has instead."""
+    if isinstance(step, str):
+        if step not in (names := attributes(value)):
+            raise LookupError(f"has no such attribute; it has {', '.join(names) or 'none'}")
+        return Attribute(step)
+    (shown,) = decode_untyped(step[0])
+    if isinstance(value, dict):
+        return read_shown(shown)
+    if not isinstance(value, list | deque):
+        raise LookupError("has no items")  # noqa: TRY004
+    if type(shown) is not int or not 0 <= shown < len(value):  # pyright: ignore
+        raise LookupError(f"has {len(value)} items")  # pyright: ignore
+    return shown

@@ -1,0 +1,33 @@
+"""Makes the shapes of an App's state, from its modules as they are when the App is created."""
+
+from collections.abc import Callable
+from functools import cache, partial
+
+from ..checks.notices.refusals import refuse
+from ..codec import set_order
+from ..codec.records import HOOKS
+from ..graphs.names import Names
+from ..protocol.rules import Definitions
+from ..transaction.shapes import Shapes
+from .mentions import is_library, packages_of
+
+
+def lazy_shapes(actors: list[type]) -> Callable[[], Shapes]:
+    """The function makes them when it is first called, which a mere client never does."""
+    packages = packages_of(actors)
+    names = Names(actors, lambda thing: not is_library(thing, packages))
+    for cls in (cls for cls in actors if "__holds_undeclared__" in vars(cls)):
+        _ = names.inner_functions  # The files may change later.
+        if any(hasattr(cls, hook) for hook in HOOKS):
+            refuse(
+                f"{cls.__qualname__}: an actor's hook runs again after each command, which it cannot "
+                "do for undeclared values; use a default_factory, or a command with creates=True"
+            )
+    return cache(partial(_shapes, actors, names, Definitions.rules.graphs_kept))
+
+
+def _shapes(actors: list[type], names: Names, admits_subclasses: bool) -> Shapes:
+    shapes = Shapes(actors, names, admits_subclasses=admits_subclasses)
+    if shapes.has_undeclared_sets:
+        set_order.install()
+    return shapes

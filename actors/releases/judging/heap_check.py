@@ -1,0 +1,100 @@
+"""Judges an actor by the objects that it really holds, where no schema describes them.
+
+It is written as a heap and read with the new build's classes (heaps/loading.py). What that loses is a
+problem like a field that is gone, and whatever else does not fit makes the actor unreadable.
+"""
+
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Any, NamedTuple
+
+from attrs import frozen
+
+from ...codec.integers import encode
+from ...codec.message_codec import KINDS
+from ...fields.hooks import hook_of
+from ...heaps.loading import Loss, Unreadable
+from ...schema.field_compatibility import Schema
+from ...schema.routes import ActorType
+from .declarations import GONE, LEFT_OUT, Declarations, Problem, removal_of
+from .inventory import Harm
+
+
+class Result(NamedTuple):
+    """What a release makes of one actor."""
+
+    converted: Any
+    problems: set[Problem]
+    is_unchanged: bool
+    """Whether the upcasters, if there are any, have left all as it was."""
+    rewritten: list[str]
+    """The fields that they may have changed."""
+
+
+@frozen(eq=False, slots=False)
+class HeapCheck:
+    """For the actors of one type."""
+
+    old: ActorType
+    new: ActorType
+    declared: Declarations
+    new_schema: Schema
+
+    @cached_property
+    def _takes_all(self) -> bool:
+        return self.new.heaps.takes_all_of(self.old.version)
+
+    @property
+    def is_needed(self) -> bool:
+        """Whether a release may harm these actors although their schema says nothing of it."""
+        return self._takes_all or self.old.heaps.may_hold_undeclared
+
+    def takes(self, instance: object) -> bool:
+        """If not, the actor is a tree in both builds."""
+        return self._takes_all or self.old.heaps.is_needed(instance)
+
+    def examine(self, instance: object) -> Result:
+        """Raises if the new build cannot read the actor."""
+        body = self.old.heaps.write(instance)
+        converted, loading = self.new.heaps.convert(body, self.old.version, self.old.heaps)
+        self._check_hooks(converted)
+        is_unchanged = not loading.was_upcast_changing
+        rewritten = [] if is_unchanged else [*self._rewritten(instance, converted)]
+        return Result(converted, set(map(self._problem, loading.losses)), is_unchanged, rewritten)
+
+    def _check_hooks(self, converted: object) -> None:
+        heaps = self.new.heaps
+        if not any(map(hook_of, heaps.shapes.classes)):
+            return
+        before = heaps.write(converted)
+        heaps.shapes.classes[self.new.cls].check(converted)
+        if heaps.write(converted) != before:
+            raise Unreadable(
+                "a `__post_init__` would change its values: make that change in an upcaster, and "
+                "let the hook leave the result as it is"
+            )
+
+    def _rewritten(self, instance: object, converted: object) -> Iterator[str]:
+        for name in self.old.versions.fields:
+            before, after = getattr(instance, name), getattr(converted, name, None)
+            is_same = (
+                type(before) in KINDS and type(after) in KINDS and encode(before) == encode(after)
+            )
+            if name in self.new.versions.fields and not is_same:
+                yield name
+
+    def _problem(self, loss: Loss) -> Problem:
+        owner, declared = loss.cls.__name__, self.declared
+        full_names = {f"{base.__name__}.{loss.name}" for base in loss.cls.__mro__}
+        steps = range(self.old.version, self.new.version)
+        upcast = tuple(self.new.versions.class_upcast_from(step) or self.new.cls for step in steps)
+        is_upcast = issubclass(loss.cls, upcast)
+        is_named = not declared.drops.isdisjoint(
+            {*full_names, loss.name} if is_upcast else full_names
+        )
+        is_named |= not loss.is_left_out and not declared.removed.isdisjoint(full_names)
+        declaration = removal_of(f"{owner}.{loss.name}", self.new_schema)
+        if is_upcast:
+            declaration = f'@upcast(..., drops=["{loss.name}"]) in {self.new.name}'
+        change = LEFT_OUT if loss.is_left_out else GONE
+        return Problem(owner, loss.name, change, Harm.DROPPED, is_named, declaration, is_upcast)

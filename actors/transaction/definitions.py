@@ -1,0 +1,52 @@
+"""Defines one shape (shape.h). shapes.py does that for declared types, and open_shapes.py for others."""
+
+from collections import Counter, defaultdict, deque
+from enum import IntEnum, IntFlag
+from sys import maxsize
+
+from .._native import Shape
+from ..table import Table
+from . import tracked
+
+Kind = IntEnum(
+    "Kind",
+    "ANYTHING PLACE LEAF LIST DICT SET FROZENSET TABLE TUPLE SEQUENCE OBJECT DEQUE METHOD",
+    start=0,
+)
+Trait = IntFlag(
+    "Trait", "IS_UNDECLARED HAS_ATTRIBUTES HAS_ENTRIES IS_CHANGELESS STAYS_BARE IS_GUARDED"
+)
+IS_MUTABLE, HAS_CONTAINERS, IS_RECURSIVE, HAS_RECORDS, HAS_OPEN_DICT, IS_FROZEN = 1, 2, 4, 8, 16, 32
+HAS_UNDECLARED, NEEDS_OWNER = 64, 128
+OPEN_FLAGS = IS_MUTABLE | HAS_CONTAINERS | IS_RECURSIVE | HAS_RECORDS | HAS_UNDECLARED | NEEDS_OWNER
+CONTAINERS: dict[type, Kind] = {
+    list: Kind.LIST,
+    dict: Kind.DICT,
+    set: Kind.SET,
+    Table: Kind.TABLE,
+    deque: Kind.DEQUE,
+    defaultdict: Kind.DICT,
+    Counter: Kind.DICT,
+}
+
+Part = tuple[Shape, str, type | None]
+"""What is inside of a shape; for a field also its name, and the class that has its slot."""
+
+
+def define(
+    shape: Shape,
+    kind: Kind,
+    cls: type | None,
+    parts: tuple[Part, ...] = (),
+    holds: int = 0,
+    function: object = None,
+    lengths: tuple[int, int | None] = (0, None),
+) -> type | None:
+    """Returns the class that its containers have in the state, if there is one."""
+    least, most = lengths
+    defined = shape.define(
+        kind, holds, cls, function, least, maxsize if most is None else most, parts
+    )
+    if defined is not None and cls is not None:
+        tracked.complete(defined, cls)
+    return defined

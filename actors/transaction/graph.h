@@ -1,0 +1,138 @@
+/* Actors that are graphs: an object may have several places in one, and need not have a declared class.
+ *
+ * An *open* place takes any value that can be stored. Such a value is *undeclared*, and has the shape of its own class
+ * (open_shapes.py). A commit takes three steps:
+ *
+ * 1. check_value.c finds the values that no snapshot can hold, as in any actor.
+ * 2. placement.c finds the objects that could not stay one, such as one in two actors.
+ * 3. adopt_graph.c gives the new objects their actor's number (owners.h).
+ *
+ * An actor that is a tree needs none of this, and gets the same results with it. It becomes a graph when a command gives an
+ * object a second place in it, or touches it together with a graph.
+ */
+#pragma once
+#include "tracked.h"
+
+/* A walk leaves what lies deeper for later, so that a long chain needs no stack. */
+enum { RECURSION_MAX = 64 };
+/* How deeply undeclared values without identity, such as tuples, may be nested. It is replicated state. */
+enum { NESTING_MAX = 100 };
+
+/* Whether such a value stays itself in all its places. Others are copied, as a snapshot copies them. */
+static inline int has_identity(const struct shape *shape)
+{
+    if (shape->kind == OBJECT)
+        return (shape->flags & (IS_MUTABLE | IS_RECURSIVE)) != 0;
+    return shape->tracked || shape->kind == TABLE;
+}
+
+/* Of a list, dict, set, deque or Table. */
+static inline int has_shape(const struct shape *shape, PyObject *container)
+{
+    return shape->kind == TABLE ? ((struct table *)container)->shape == shape : Py_TYPE(container) == shape->tracked;
+}
+
+/* Whether a value that has to be converted is one that its places could change. */
+static inline int is_mutable_container(PyObject *value)
+{
+    return PyList_Check(value) || PyDict_Check(value) || PySet_Check(value) || PyObject_TypeCheck(value, table_type);
+}
+
+/* check_value.c: what the checks of one command or actor share. */
+struct graph_check {
+    struct object_map seen; /* by object and shape */
+    PyObject *waiting;      /* shapes and objects, alternating, that were too deep to enter at once */
+    size_t levels;          /* how many objects with identity have been entered */
+    size_t nesting;         /* how many undeclared ones without, since the last of those */
+};
+
+/* open_values.c */
+
+/* The __dict__ of an object, borrowed. */
+PyObject *attributes_of(PyObject *object);
+/* What a method is bound to, borrowed; NULL for a function. */
+PyObject *bound_object(PyObject *method);
+/* An instance without attributes or entries. No code of its class runs. */
+PyObject *new_empty(PyTypeObject *class);
+/* Log the writes to a dict, whoever makes them. With the owner 0, stop. */
+void watch_dict(PyObject *dict, owner_id owner);
+/* Fail a handler that gives attributes to a value which is stored without them. */
+void keep_bare(PyObject *value);
+/* The members of any set as a new list, in the order that a loop in a handler would give them. */
+PyObject *ordered_members(PyObject *set);
+/* `object.__dict__ = dict` for an undeclared object whose writes are logged. */
+int replace_attributes(struct undo_log *log, PyObject *object, PyObject *dict);
+int add_open_values(PyObject *module);
+
+/* Calls `visit` with each value directly inside, its place, and its field or NULL. It stops at the first that returns 0.
+ * Whoever calls this holds a reference to the value. */
+typedef int (*part_visitor)(void *context, const struct shape *place, PyObject *part, const struct part *field);
+int visit_parts_of(const struct shape *shape, PyObject *value, part_visitor visit, void *context);
+
+/* stored_keys.c */
+
+static inline int may_change_as_key(const struct undo_log *log, const struct shape *place, PyObject *key)
+{
+    return !kind_of(key) && log->keeps_graphs && (place->flags & NEEDS_OWNER || (place->kind == ANYTHING && log->open_dict));
+}
+
+/* A handler is adding this key to a tracked dict or set. */
+int watch_new_key(struct undo_log *log, PyObject *key);
+/* Remember the hashes of the mutable objects in a key of the state. */
+int note_hashes(PyObject *key);
+/* The object whose hash a write to this owner has changed, borrowed; or NULL. Sets no exception. */
+PyObject *rehashed_by(PyObject *owner);
+/* A key of a dict or a set whose hash is not the one under which it is stored, borrowed. NULL: none, or an exception. */
+PyObject *misplaced_key(PyObject *container);
+
+/* placement.c */
+
+struct placement;
+/* What `check_value` does in a check that has a placement. */
+int place_written(struct placement *placement, const struct shape *declared, PyObject *value);
+/* The same for all that an object holds. */
+int place_inside(struct placement *placement, const struct shape *shape, PyObject *object);
+/* Whether these actors are trees or graphs that can be stored. `actors` is a list of (name, shape, instance). */
+int check_places(PyObject *actors);
+/* Raises the error for a write to an object that is stored by name or by value. */
+int fail_for_constant(PyObject *object, PyObject *name);
+/* Whether the changes surely leave the touched actors so. If not, `check_places` has to decide. Negative: an exception. */
+int are_placed_well(struct undo_log *log, PyObject *const *instances, size_t count);
+/* Whether today's bytes for trees cannot hold this actor. Negative: an exception is set. */
+int needs_heap(const struct shape *shape, PyObject *instance);
+int add_placement(PyObject *module);
+
+/* adopt_graph.c */
+
+extern struct adoption {
+    owner_id owner; /* of the place that gets the value; 0 while trees are adopted */
+    int is_loading; /* nothing outside of the actor refers to its objects */
+} adoption;
+
+/* What `adopt_value` does for a value with identity. `original` differs from `value` if it was converted. */
+int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject *value, size_t depth, PyObject **new_value);
+/* The copy that the actor already has of this object, borrowed; or NULL. */
+PyObject *known_copy(const struct shape *shape, PyObject *original);
+int adopt_method(const struct shape *shape, PyObject *method, size_t depth, PyObject **new_value);
+int adopt_attributes(const struct shape *shape, PyObject *object, size_t depth);
+/* Count a key that a command has added, if it or an earlier one has to be adopted. */
+int count_new_key(const struct shape *shape, PyObject *container, PyObject *key);
+/* Adopt what was left for later. Call it before the owner changes. */
+int adopt_waiting(void);
+/* Adopt all that an actor holds under a new number. */
+int adopt_as_graph(const struct shape *shape, PyObject *instance);
+/* Adopt the counted keys, and forget the copies. After a failure, it only forgets. */
+int end_adoption(int done);
+
+/* graph_commit.c */
+
+struct transaction;
+/* Fail if the command has written to an object that is stored by name or by value. */
+int check_constants(const struct undo_log *log);
+/* Fail for a conflict in the touched actors. From then on, the transaction has to end with `commit_graphs`. */
+int check_graphs(struct transaction *self);
+int commit_graphs(struct transaction *self);
+/* For a new actor. Negative: an exception is set. */
+int begins_as_graph(const struct shape *shape, PyObject *instance);
+/* Make an actor a graph, outside of a commit. Its wrong values stay as they are, and a conflict raises. */
+int adopt_whole(const struct shape *shape, PyObject *instance);

@@ -1,0 +1,206 @@
+/* The steps of a transaction that concern graphs; see graph.h. machine/transaction.c takes them. */
+#include "graph.h"
+
+#include "transaction_steps.h"
+
+/* The touched actors that still exist, each once. They are borrowed from the transaction, between its check and its commit. */
+static struct {
+    const struct visit **visits;
+    PyObject **instances;
+    size_t count, capacity;
+} live;
+
+static int make_room(size_t count)
+{
+    if (count <= live.capacity)
+        return 1;
+    free(live.visits);
+    free(live.instances);
+    live.visits = calloc(count, sizeof *live.visits);
+    live.instances = calloc(count, sizeof *live.instances);
+    live.capacity = live.visits && live.instances ? count : 0;
+    if (!live.capacity)
+        PyErr_NoMemory();
+    return live.capacity != 0;
+}
+
+static int exists(const struct visit *visit)
+{
+    const uint8_t *key = (uint8_t *)PyBytes_AS_STRING(visit->key);
+    return table_object(visit->actors->instances, key, (uint32_t)Py_SIZE(visit->key)) == visit->object;
+}
+
+static int list_live_actors(const struct visits *touched)
+{
+    struct object_map listed = {0};
+    int done = make_room(touched->count);
+    live.count = 0;
+    for (const struct visit *visit = touched->all; done && visit < touched->all + touched->count; visit++) {
+        if (!exists(visit) || find_object(&listed, visit->object, 0, NULL))
+            continue;
+        done = touched->count == 1 || map_object(&listed, visit->object, 0, NULL);
+        live.visits[live.count] = visit;
+        live.instances[live.count++] = visit->object;
+    }
+    free_objects(&listed);
+    return done;
+}
+
+/* Negative: an exception is set. */
+static int have_same_number(void)
+{
+    struct object_map numbers = {0};
+    int result = 0;
+    for (size_t at = 0; !result && at < live.count; at++) {
+        owner_id owner = owner_number(live.instances[at]);
+        if (owner && find_object(&numbers, Py_None, owner, NULL))
+            result = 1;
+        else if (!map_object(&numbers, Py_None, owner, NULL))
+            result = -1;
+    }
+    free_objects(&numbers);
+    return result;
+}
+
+/* The check */
+
+int check_constants(const struct undo_log *log)
+{
+    for (const struct change *change = log->changes; change < log->changes + log->count; change++)
+        if (owner_number(change->owner) == CONSTANT)
+            return fail_for_constant(change->owner, change->key ? change->key : Py_None);
+    return 1;
+}
+
+static int give_verdict(struct transaction *self)
+{
+    PyObject *new_actors = PyList_New(0);
+    for (size_t at = 0; new_actors && at < live.count; at++) {
+        const struct visit *visit = live.visits[at];
+        struct shape *shape = class_shape(&self->log, Py_TYPE(visit->object));
+        append_or_clear(&new_actors, Py_BuildValue("((OO)OO)", visit->actors->actor, visit->key, shape, visit->object));
+    }
+    int done = new_actors && check_places(new_actors);
+    Py_XDECREF(new_actors);
+    return done;
+}
+
+int check_graphs(struct transaction *self)
+{
+    struct undo_log *log = &self->log;
+    log->has_graphs = 1;
+    if (!list_live_actors(&self->touched))
+        return 0;
+    int is_ambiguous = owners_repeat && live.count > 1 ? have_same_number() : 0;
+    if (is_ambiguous < 0)
+        return 0;
+    log->renumbers = log->has_new_class || is_ambiguous;
+    active_log = NULL; /* the walks only read, and may call the app's `__hash__` */
+    int result = log->renumbers ? 0 : are_placed_well(log, live.instances, live.count);
+    if (!result)
+        result = give_verdict(self);
+    active_log = log;
+    return result > 0;
+}
+
+/* The commit */
+
+static int prepare_keys(const struct undo_log *log)
+{
+    for (const struct change *change = log->changes; change < log->changes + log->count; change++) {
+        PyObject *rehashed = rehashed_by(change->owner);
+        if (rehashed) /* it is no key now, or was added anew */
+            set_note(rehashed, NULL);
+        const struct shape *shape = change->added && is_actors(owner_number(change->owner)) ? shape_gaining_key(log, change) : NULL;
+        if (shape && !log->renumbers && !count_new_key(shape, change->owner, change->key))
+            return 0;
+    }
+    return 1;
+}
+
+static unsigned int flags_inside(const struct shape *shape)
+{
+    unsigned int flags = 0;
+    for (Py_ssize_t at = 0; at < shape->count; at++)
+        flags |= shape->parts[at].shape->flags;
+    return flags;
+}
+
+int commit_graphs(struct transaction *self)
+{
+    struct undo_log *log = &self->log;
+    int renumbers = log->renumbers;
+    int done = prepare_keys(log);
+    done = commit_changes(log) && done;
+    copies_constants = 1;
+    skip_owners_of(live.instances, live.count);
+    for (size_t at = 0; done && at < live.count; at++) {
+        PyObject *instance = live.instances[at];
+        const struct shape *shape = class_shape(log, Py_TYPE(instance));
+        if (renumbers || !owner_number(instance))
+            done = adopt_as_graph(shape, instance);
+        if (!(flags_inside(shape) & (IS_MUTABLE | NEEDS_OWNER))) /* it could never be more than a tree */
+            forget_object(instance);
+    }
+    done = end_adoption(done);
+    copies_constants = 0;
+    return done;
+}
+
+/* New actors */
+
+static int has_records(const struct shape *shape, PyObject *instance)
+{
+    for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++) {
+        PyObject *value = get_field(instance, field);
+        if (!value || kind_of(value) || (field->shape->flags & (IS_MUTABLE | HAS_RECORDS)) != (IS_MUTABLE | HAS_RECORDS))
+            continue;
+        if (!is_mutable_container(value) || PyObject_Size(value))
+            return 1;
+    }
+    return 0;
+}
+
+int begins_as_graph(const struct shape *shape, PyObject *instance)
+{
+    if (shape->flags & NEEDS_OWNER)
+        return 1;
+    return has_records(shape, instance) ? needs_heap(shape, instance) : 0;
+}
+
+/* Take the wrong values out, and return them in a list, with None for the others. */
+static PyObject *without_wrong_values(const struct shape *shape, PyObject *instance)
+{
+    PyObject *new_values = PyList_New(0);
+    for (const struct part *field = shape->parts; new_values && field < shape->parts + shape->count; field++) {
+        struct graph_check graph = {0};
+        struct check check = {.is_whole = 1, .is_new = 1, .graph = &graph};
+        PyObject *value = get_field(instance, field);
+        int is_valid = !value || check_value(&check, field->shape, value, 0);
+        free_objects(&graph.seen);
+        int done = is_valid || ignore_wrong_value();
+        append_or_clear(&new_values, !done ? NULL : is_valid ? Py_NewRef(Py_None) : PyTuple_Pack(1, value));
+        if (new_values && !is_valid && !set_field(instance, field, NULL))
+            Py_CLEAR(new_values);
+    }
+    return new_values;
+}
+
+/* A wrong value gets no number, so that the commit still checks it if it stays. */
+int adopt_whole(const struct shape *shape, PyObject *instance)
+{
+    PyObject *new_wrong = without_wrong_values(shape, instance);
+    if (!new_wrong)
+        return 0;
+    PyObject *new_actors = Py_BuildValue("[(OOO)]", Py_TYPE(instance), shape, instance);
+    int done = new_actors && check_places(new_actors);
+    Py_XDECREF(new_actors);
+    done = end_adoption(done && adopt_as_graph(shape, instance));
+    for (Py_ssize_t at = 0; at < shape->count; at++) {
+        PyObject *wrong = PyList_GET_ITEM(new_wrong, at);
+        if (wrong != Py_None)
+            done &= set_field(instance, &shape->parts[at], Py_NewRef(PyTuple_GET_ITEM(wrong, 0)));
+    }
+    Py_DECREF(new_wrong);
+    return done;
+}

@@ -1,0 +1,265 @@
+"""The shapes of the values in open places (graph.h), which are made when their class first turns up.
+
+A class that some field declares keeps its declared shape wherever it is. The instances of any other hold
+only open places, so its annotations are not checked.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+import enum
+import inspect
+import sys
+from collections import OrderedDict, defaultdict
+from collections.abc import Callable, Mapping
+from functools import wraps
+from types import BuiltinFunctionType, MemberDescriptorType, MethodType
+from typing import Any, cast
+
+from .. import _native
+from .._native import Shape
+from ..codec import member_order
+from ..codec.message_codec import KINDS, MOMENT
+from ..graphs import kinds
+from ..graphs.leaves import leaf_of, leaves
+from ..graphs.names import CODE, Names
+from ..graphs.stand_ins import Gone, StoredOrder
+from .attributes import check_attributes, is_undeclared
+from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
+
+READING_METHODS = frozenset(
+    (
+        "copy",
+        "count",
+        "get",
+        "index",
+        "isdisjoint",
+        "issubset",
+        "issuperset",
+        "items",
+        "keys",
+        "values",
+    )
+)
+"""The built-in methods that can be stored. A stored one that writes would get past the undo log."""
+
+
+class OpenShapes(dict[type, Shape | None]):
+    """By class. None: `check` has to look at each value."""
+
+    def __init__(self, names: Names, declared: Mapping[type, Shape]) -> None:
+        self.names = names
+        self._declared = declared
+        self.tracked: set[type] = set()
+        """The classes that containers have in open places."""
+        self.place = self.new_place()
+        self.dict = Shape()
+        self._item: Part = self.place, "", None
+        self._leaf = self._new(Kind.LEAF, None)
+        self._bare_leaf = self._new(Kind.LEAF, None, traits=Trait.STAYS_BARE)
+        shape_kinds = CONTAINERS | {tuple: Kind.SEQUENCE, frozenset: Kind.FROZENSET}
+        checks = {
+            defaultdict: self._check_factory,
+            set: member_order.ordered,
+            frozenset: _check_frozen,
+        }
+        for cls in kinds.CONTAINERS:
+            parts = (self._item,) * (2 if issubclass(cls, dict) else 1)
+            self[cls] = self._new(shape_kinds[cls], cls, parts, checks.get(cls))  # pyright: ignore
+        for cls in MethodType, BuiltinFunctionType:
+            self[cls] = self._new(Kind.METHOD, cls, (self._item,), method_parts)
+
+    def new_place(self) -> Shape:
+        """An open place, which may be given a constraint."""
+        place = Shape()
+        define(place, Kind.PLACE, MOMENT, (), sum(KINDS.values()), self.check)
+        place.set_flags(OPEN_FLAGS)
+        place.extend(open_shapes=self)
+        return place
+
+    def _new(
+        self,
+        kind: Kind,
+        cls: type | None,
+        parts: tuple[Part, ...] = (),
+        check: Callable[[Any], object] | None = None,
+        traits: int = 0,
+    ) -> Shape:
+        shape = self.dict if cls is dict else Shape()
+        if tracked := define(shape, kind, cls, parts, function=check):
+            self.tracked.add(tracked)
+        shape.set_flags(0 if kind is Kind.LEAF else OPEN_FLAGS)
+        shape.extend(traits=traits | Trait.IS_UNDECLARED, open_dict=self.dict)
+        return shape
+
+    def __missing__(self, cls: type) -> Shape | None:
+        shape = self[cls] = None if self.refusal_of(cls) else self._shape_of(cls)
+        return shape
+
+    def _shape_of(self, cls: type) -> Shape | None:
+        if cls in self._declared:
+            return self._declared[cls]
+        has_dict = cls.__dictoffset__ != 0
+        if leaf := leaf_of(cls):
+            is_bare = has_dict and cls not in leaves() and not issubclass(cls, enum.Enum)
+            return self._bare_leaf if is_bare else self._leaf if leaf.is_total else None
+        if issubclass(cls, tuple):
+            return self._new(
+                Kind.SEQUENCE, cls, (self._item,), traits=Trait.STAYS_BARE if has_dict else 0
+            )
+        if cls is OrderedDict:
+            return self[StoredOrder]
+        return self.object_shape(cls)
+
+    def object_shape(self, cls: type) -> Shape:
+        """For a plain class. From now on, the writes to its stored instances are logged."""
+        slots = kinds.slot_owners(cls)
+        for name, owner in slots.items():
+            if type(slot := vars(owner)[name]) is MemberDescriptorType:
+                _native.track_slot(slot)
+        traits = Trait.IS_CHANGELESS if kinds.is_changeless(cls) else 0
+        if cls.__dictoffset__:
+            traits |= Trait.HAS_ATTRIBUTES
+        if issubclass(cls, dict):
+            traits |= Trait.HAS_ENTRIES
+        if cls.__dictoffset__ and not kinds.is_compiled(cls):
+            _native.track_instance_dicts(cls, is_undeclared, check_attributes)
+        if kinds.is_model(cls):
+            _log_fields_set(cls)
+        parts = tuple((self.place, sys.intern(name), owner) for name, owner in slots.items())
+        return self._new(Kind.OBJECT, cls, parts, traits=traits)
+
+    def keep_constant(self, constant: object) -> None:
+        """From now on, a command that changes this object of a module fails."""
+        if type(constant) is not object and self[type(constant)] is not None:
+            _native.mark_constant(constant)
+
+    def refusal_of(self, cls: type) -> str:
+        """Why no instance of a class can be stored as an object or a leaf; empty if they can."""
+        if "__actor__" in vars(cls):
+            return f"store its key, and get it with {cls.__qualname__}.at(key)"
+        if cls in self._declared or cls in leaves() or cls in kinds.STANDARD_CLASSES:
+            return ""
+        if issubclass(cls, Gone):
+            return "the build lacks it"
+        is_enum = issubclass(cls, enum.Enum)
+        if not (is_enum or self.names.is_own(cls) or kinds.is_of_library(cls)) or issubclass(
+            cls, CODE
+        ):
+            return _remedy_for_library(cls)
+        try:
+            self.names.name_of(cls)
+        except TypeError:
+            return "define its class at the top of a module"
+        if leaf_of(cls):
+            has_slots = not is_enum and any(
+                self.names.is_own(o) for o in kinds.slot_owners(cls).values()
+            )
+            return (
+                "keep the value in an attribute instead of deriving from its class"
+                if has_slots
+                else ""
+            )
+        return "" if issubclass(cls, tuple) else kinds.why_not_plain(cls)
+
+    def check(self, value: Any) -> Any:
+        """The function of an open place, for the values without a shape. Raises TypeError."""
+        cls = value.__class__
+        if isinstance(value, CODE) or cls is object or id(value) in self.names.constants:
+            self.names.name_of(value)
+        elif refusal := self.refusal_of(type(value)):
+            raise TypeError(f"a {cls.__qualname__} cannot be stored: {refusal}")
+        elif leaf := leaf_of(cls):
+            parts = leaf.parts(value)
+            if hasattr(value, "__args__"):  # It is a type hint.
+                for part in filter(None, parts):
+                    self.check(part)
+        else:
+            self.names.name_of(value)  # It is a constant of another app in this process.
+        return value
+
+    def _check_factory(self, mapping: defaultdict[Any, Any]) -> None:
+        factory: Any = mapping.default_factory
+        if factory is None:
+            return
+        is_bound = type(factory) is BuiltinFunctionType and not inspect.ismodule(factory.__self__)
+        if is_bound or not isinstance(factory, CODE):
+            raise TypeError(
+                f"a defaultdict whose factory is a {type(factory).__qualname__} cannot be stored: use "
+                "a class, a function or a lambda"
+            )
+        self.names.name_of(factory)
+
+
+def _remedy_for_library(cls: type) -> str:
+    remedy = kinds.remedy_for(cls)
+    package = cls.__module__.partition(".")[0]
+    is_installed = package not in ("leftfold", *sys.stdlib_module_names)
+    if remedy == kinds.GENERAL_REMEDY and is_installed and not kinds.why_not_plain(cls):
+        return f'{remedy}, or make its package a part of the build with App(packages=["{package}"])'
+    return remedy
+
+
+def method_parts(method: Any) -> tuple[object, str]:
+    """The object of a bound method, and the name that finds it again. Raises TypeError if none does."""
+    owner, name = method.__self__, method.__name__
+    is_built_in = type(method) is BuiltinFunctionType
+    is_of_container = owner.__class__ in (*CONTAINERS, OrderedDict)
+    if (
+        is_of_container or (is_built_in and isinstance(owner, dict))
+    ) and name not in READING_METHODS:
+        raise TypeError(
+            f"the method {name} of a {owner.__class__.__name__} cannot be stored: store the "
+            f"{owner.__class__.__name__}, and call the method on that"
+        )
+    if is_built_in:
+        return owner, name
+    cls = owner if isinstance(owner, type) else type(owner)
+    names = (name, *(each for base in cls.__mro__ for each in vars(base)))
+    for candidate in names:
+        if bound(owner, candidate) == method:
+            return owner, candidate
+    raise TypeError(
+        f"the method {method.__qualname__} cannot be stored, since its object has another under "
+        "that name: store a method of the object's own class"
+    )
+
+
+def bound(owner: object, name: str) -> object:
+    """A method of an object's class, whatever the object itself has under that name; or None."""
+    is_class = isinstance(owner, type)
+    cls = owner if is_class else type(owner)
+    member: Any = next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), None)
+    if not inspect.isroutine(member) or hasattr(member, "attrname"):
+        return None
+    return cast(Any, member).__get__(None if is_class else owner, cls)
+
+
+def _check_frozen(members: frozenset[Any]) -> None:
+    """Its order is that of its members' values, so those must not change."""
+    for member in member_order.ordered(members):
+        cls = member.__class__
+        is_value = leaf_of(cls) or member is None or isinstance(member, (tuple, frozenset, *CODE))
+        if not is_value and not kinds.is_changeless(cls):
+            raise TypeError(
+                f"a stored frozenset cannot hold a {cls.__qualname__}, which can change: use a set, "
+                "or a tuple"
+            )
+
+
+def _log_fields_set(model: Any) -> None:
+    """With `validate_assignment`, pydantic adds to `model_fields_set` past the undo log. So it gets
+    a new set each time."""
+    setter = model.__setattr__
+    if not model.model_config.get("validate_assignment") or hasattr(setter, "__logs__"):
+        return
+
+    @wraps(setter)
+    def set_attribute(self: Any, name: str, value: object) -> None:
+        known = getattr(self, "__pydantic_fields_set__", None)
+        if known is not None and name not in known:
+            object.__setattr__(self, "__pydantic_fields_set__", {*known})
+        setter(self, name, value)
+
+    set_attribute.__logs__ = True  # pyright: ignore[reportAttributeAccessIssue]
+    model.__setattr__ = set_attribute

@@ -1,0 +1,344 @@
+/* Tracks undeclared objects, and takes values of any shape apart; see graph.h.
+ *
+ * Python reports each write to the __dict__ of a stored object to a watcher, by whatever route it comes, and before it
+ * happens. So the instances outside of the state cost nothing, and their class needs no descriptors.
+ */
+#include "graph.h"
+
+#include "transaction.h"
+
+static int watcher = -1;
+static PyObject *order_members; /* of codec/member_order.py */
+
+/* Shapes */
+
+PyObject *bound_object(PyObject *method)
+{
+    if (PyMethod_Check(method))
+        return PyMethod_GET_SELF(method);
+    PyObject *object = PyCFunction_Check(method) ? PyCFunction_GET_SELF(method) : NULL;
+    return object && !PyModule_Check(object) ? object : NULL;
+}
+
+struct shape *open_shape_of(PyObject *shapes, PyObject *value)
+{
+    if (owner_number(value) == CONSTANT)
+        return NULL;
+    PyObject *class = (PyObject *)(is_tracked(value) ? shape_of(value)->type : Py_TYPE(value));
+    PyObject *shape = PyDict_GetItem(shapes, class);
+    if (!shape) {
+        shape = PyObject_GetItem(shapes, class);
+        if (!shape) { /* the place's function raises the error again */
+            PyErr_Clear();
+            return NULL;
+        }
+        Py_DECREF(shape); /* `shapes` keeps it */
+    }
+    if (shape == Py_None || (((struct shape *)shape)->kind == METHOD && !bound_object(value)))
+        return NULL;
+    return (struct shape *)shape;
+}
+
+/* Objects */
+
+PyObject *attributes_of(PyObject *object)
+{
+    PyObject *new_dict = PyObject_GenericGetDict(object, NULL);
+    if (!new_dict)
+        Py_FatalError("no memory for the attributes of an object");
+    Py_DECREF(new_dict);
+    return new_dict;
+}
+
+PyObject *new_empty(PyTypeObject *class)
+{
+    if (PyType_IsSubtype(class, &PyDict_Type))
+        return PyDict_Type.tp_new(class, Py_GetConstantBorrowed(Py_CONSTANT_EMPTY_TUPLE), NULL);
+    return PyType_GenericAlloc(class, 0);
+}
+
+PyObject *ordered_members(PyObject *set)
+{
+    if (is_tracked(set) && shape_of(set)->traits & IS_UNDECLARED)
+        return PySequence_List(set);
+    return PySet_GET_SIZE(set) ? PyObject_CallOneArg(order_members, set) : PyList_New(0);
+}
+
+/* Parts */
+
+/* A visit may run code of the app, which may drop the part. */
+static int visit_held(part_visitor visit, void *context, const struct shape *place, PyObject *part, const struct part *field)
+{
+    if (!part)
+        return 1;
+    Py_INCREF(part);
+    int done = visit(context, place, part, field);
+    Py_DECREF(part);
+    return done;
+}
+
+static int visit_entries(const struct shape *shape, PyObject *dict, part_visitor visit, void *context)
+{
+    PyObject *key, *value;
+    int done = 1;
+    for (Py_ssize_t at = 0; done && PyDict_Next(dict, &at, &key, &value);) {
+        const struct shape *place = value_place(shape, key);
+        Py_INCREF(value);
+        done = visit_held(visit, context, shape->parts[0].shape, key, NULL) && visit(context, place, value, NULL);
+        Py_DECREF(value);
+    }
+    return done;
+}
+
+static int visit_object(const struct shape *shape, PyObject *object, part_visitor visit, void *context)
+{
+    for (const struct part *field = shape->parts; field < shape->parts + shape->count; field++)
+        if (!visit_held(visit, context, field->shape, get_field(object, field), field))
+            return 0;
+    if (shape->traits & HAS_ATTRIBUTES && !visit_entries(shape->open_dict, attributes_of(object), visit, context))
+        return 0;
+    return !(shape->traits & HAS_ENTRIES) || visit_entries(shape->open_dict, object, visit, context);
+}
+
+/* The rows of a Table hold only scalars. */
+static int visit_table(const struct shape *shape, PyObject *table, part_visitor visit, void *context)
+{
+    const struct hash_table *items = items_of(table);
+    for (uint32_t at = items->first; at < items->end; at++)
+        if (!visit_held(visit, context, shape->parts[1].shape, object_in(items->records[at].value), NULL))
+            return 0;
+    return 1;
+}
+
+static int visit_items(const struct shape *shape, PyObject *container, part_visitor visit, void *context)
+{
+    PyObject *new_items;
+    if (PyList_Check(container) || PyTuple_Check(container))
+        new_items = Py_NewRef(container);
+    else
+        new_items = PyAnySet_Check(container) ? ordered_members(container) : PySequence_List(container);
+    int done = new_items != NULL;
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(new_items) && (shape->kind != TUPLE || at < shape->count); at++) {
+        const struct shape *place = shape->parts[shape->kind == TUPLE ? at : 0].shape;
+        done = visit_held(visit, context, place, PySequence_Fast_GET_ITEM(new_items, at), NULL);
+    }
+    Py_XDECREF(new_items);
+    return done;
+}
+
+int visit_parts_of(const struct shape *shape, PyObject *value, part_visitor visit, void *context)
+{
+    switch (shape->kind) {
+    case LEAF:
+        return 1;
+    case OBJECT:
+        return visit_object(shape, value, visit, context);
+    case METHOD:
+        return visit_held(visit, context, shape->parts[0].shape, bound_object(value), NULL);
+    case DICT:
+        return visit_entries(shape, value, visit, context);
+    case TABLE:
+        return visit_table(shape, value, visit, context);
+    default:
+        return visit_items(shape, value, visit, context);
+    }
+}
+
+/* The watcher */
+
+/* A watcher cannot refuse a write. So it logs one beyond the limit too, and leaves the failure to the commit. */
+static int on_dict_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *value)
+{
+    if (event == PyDict_EVENT_DEALLOCATED) {
+        forget_key_order(dict);
+        forget_object(dict);
+        return 0;
+    }
+    struct undo_log *log = active_log;
+    if (!log || !log->open_dict)
+        return 0;
+    log->is_unlimited++;
+    int done = log_dict_event(log, event, dict, key, value);
+    log->is_unlimited--;
+    if (!done)
+        Py_FatalError("a write to a stored object could not be logged");
+    return 0;
+}
+
+/* The garbage collector empties the dicts of a dropped cycle, which is no write. */
+static inquiry plain_dict_clear, plain_ordered_clear;
+
+static void unwatch_garbage(PyObject *dict)
+{
+    if (owner_number(dict))
+        PyDict_Unwatch(watcher, dict);
+    forget_key_order(dict);
+    forget_object(dict);
+}
+
+static int clear_garbage(PyObject *dict)
+{
+    unwatch_garbage(dict);
+    return plain_dict_clear(dict);
+}
+
+static int clear_ordered_garbage(PyObject *dict)
+{
+    unwatch_garbage(dict);
+    return plain_ordered_clear(dict);
+}
+
+void watch_dict(PyObject *dict, owner_id owner)
+{
+    if (owner) {
+        set_owner(dict, owner);
+        PyDict_Watch(watcher, dict);
+    } else {
+        forget_key_order(dict);
+        forget_object(dict);
+        PyDict_Unwatch(watcher, dict);
+    }
+}
+
+void keep_bare(PyObject *value) { watch_dict(attributes_of(value), CONSTANT); }
+
+/* Assignments to __dict__ */
+
+static int undo_replaced_attributes(struct change *change) { return PyObject_GenericSetDict(change->owner, change->old, NULL) == 0; }
+
+static int check_replaced_attributes(struct check *check, struct change *change)
+{
+    const struct shape *shape = class_shape(check->log, Py_TYPE(change->owner));
+    if (!shape || !is_actors(owner_number(change->owner)))
+        return 1;
+    return check->placement ? place_inside(check->placement, shape, change->owner) : check_object(check, shape, change->owner, 0);
+}
+
+static int adopt_replaced_attributes(struct undo_log *log, struct change *change)
+{
+    const struct shape *shape = class_shape(log, Py_TYPE(change->owner));
+    return !shape || adopt_attributes(shape, change->owner, 0);
+}
+
+int replace_attributes(struct undo_log *log, PyObject *object, PyObject *dict)
+{
+    static const struct change_kind replaced = {undo_replaced_attributes, check_replaced_attributes, adopt_replaced_attributes, NULL};
+    if (dict == attributes_of(object))
+        return 1;
+    if (!dict || !PyDict_CheckExact(dict) || owner_number(dict)) {
+        PyErr_Format(PyExc_TypeError, "a stored %s needs a __dict__ of its own: assign a copy", Py_TYPE(object)->tp_name);
+        return 0;
+    }
+    if (!watch_provisionally(log, dict))
+        return 0;
+    struct change *change = log_change(log, &replaced, object);
+    if (!change)
+        return 0;
+    change->old = Py_NewRef(attributes_of(object));
+    change->is_pending = 1;
+    return PyObject_GenericSetDict(object, dict, NULL) == 0;
+}
+
+/* Assignments to __class__ */
+
+static int undo_replaced_class(struct change *change)
+{
+    set_class(change->owner, (PyTypeObject *)change->old);
+    return 1;
+}
+
+static int log_class(struct undo_log *log, PyObject *object, PyTypeObject *class)
+{
+    static const struct change_kind class_replaced = {.undo = undo_replaced_class};
+    if (!log->keeps_graphs || !(owner_number(object) || PyDict_GetItem(log->classes, (PyObject *)Py_TYPE(object))))
+        return 1;
+    if (PyDict_GetItem(active_transaction()->actors_numbers, (PyObject *)Py_TYPE(object))) {
+        PyErr_SetString(PyExc_TypeError, "an actor cannot change its class: keep its stage in a field");
+        return 0;
+    }
+    if (log->open_dict) { /* this makes its slots tracked */
+        PyObject *new_shape = PyObject_GetItem(log->open_dict->parts[0].shape->open_shapes, (PyObject *)class);
+        if (!new_shape)
+            return 0;
+        Py_DECREF(new_shape);
+    }
+    struct change *change = log_change(log, &class_replaced, object);
+    if (!change)
+        return 0;
+    change->old = Py_NewRef(Py_TYPE(object));
+    log->has_new_class = 1;
+    return 1;
+}
+
+static int on_audit_event(const char *event, PyObject *arguments, void *Py_UNUSED(unused))
+{
+    if (strcmp(event, "object.__setattr__") != 0 || PyTuple_GET_SIZE(arguments) != 3)
+        return 0;
+    PyObject *object = PyTuple_GET_ITEM(arguments, 0), *name = PyTuple_GET_ITEM(arguments, 1), *class = PyTuple_GET_ITEM(arguments, 2);
+    if (!PyType_Check(class) || !PyUnicode_Check(name) || !PyUnicode_EqualToUTF8(name, "__class__"))
+        return 0;
+    free_alike(Py_TYPE(object), (PyTypeObject *)class);
+    return !active_log || log_class(active_log, object, (PyTypeObject *)class) ? 0 : -1;
+}
+
+/* For Python */
+
+static PyObject *prepare_graphs(PyObject *Py_UNUSED(module), PyObject *function)
+{
+    if (order_members)
+        Py_RETURN_NONE;
+    watcher = PyDict_AddWatcher(on_dict_event);
+    if (watcher < 0 || PySys_AddAuditHook(on_audit_event, NULL) < 0)
+        return NULL;
+    plain_dict_clear = PyDict_Type.tp_clear;
+    plain_ordered_clear = PyODict_Type.tp_clear;
+    PyDict_Type.tp_clear = clear_garbage;
+    PyODict_Type.tp_clear = clear_ordered_garbage;
+    order_members = Py_NewRef(function);
+    Py_RETURN_NONE;
+}
+
+static PyObject *mark_constant(PyObject *Py_UNUSED(module), PyObject *object)
+{
+    if (!PyType_IS_GC(Py_TYPE(object)) || is_actors(owner_number(object)))
+        Py_RETURN_NONE;
+    set_owner(object, CONSTANT);
+    if (Py_TYPE(object)->tp_dictoffset)
+        watch_dict(attributes_of(object), CONSTANT);
+    Py_RETURN_NONE;
+}
+
+static PyObject *runs_open_app(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    return PyBool_FromLong(active_log && active_log->open_dict);
+}
+
+static PyObject *is_undeclared_container(PyObject *Py_UNUSED(module), PyObject *value)
+{
+    return PyBool_FromLong(is_tracked(value) && shape_of(value)->traits & IS_UNDECLARED);
+}
+
+static PyObject *is_plain_object(PyObject *Py_UNUSED(module), PyObject *value)
+{
+    int has_dict = is_actors(owner_number(value)) && Py_TYPE(value)->tp_dictoffset;
+    return PyBool_FromLong(has_dict && owner_number(attributes_of(value)));
+}
+
+static PyObject *attributes_from_python(PyObject *Py_UNUSED(module), PyObject *value)
+{
+    return Py_TYPE(value)->tp_dictoffset ? PyObject_GenericGetDict(value, NULL) : PyDict_New();
+}
+
+int add_open_values(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"prepare_graphs", prepare_graphs, METH_O, "(function that lists a set's members in order): install the hooks."},
+        {"mark_constant", mark_constant, METH_O, "(object): the state refers to it by name, and no handler may change it."},
+        {"is_undeclared_container", is_undeclared_container, METH_O, "(value): whether it is a container in an open place."},
+        {"is_plain_object", is_plain_object, METH_O, "(value): whether it is stored as its __dict__, and not as declared fields."},
+        {"attributes_of", attributes_from_python, METH_O, "(object): its __dict__, past any descriptor; or an empty dict."},
+        {"runs_open_app", runs_open_app, METH_NOARGS, "Whether a handler of an app with open places is running."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

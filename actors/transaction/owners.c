@@ -1,0 +1,231 @@
+/* See owners.h. */
+#include "owners.h"
+
+#include "table.h"
+
+enum { CAPACITY_FIRST = 32 };
+
+owner_id **owners_by_region;
+int owners_repeat;
+static owner_id last_owner;
+static size_t owned_count; /* how many objects have an actor's number */
+static struct hash_table notes;
+
+/* Numbers */
+
+/* A commit cannot be undone, so a failure ends the process. */
+static void *zeroed(size_t count, size_t bytes)
+{
+    void *memory = calloc(count, bytes);
+    if (!memory)
+        Py_FatalError("no memory for the owners of objects");
+    return memory;
+}
+
+void set_owner(PyObject *object, owner_id owner)
+{
+    owner_id former = owner_number(object);
+    if (former == owner)
+        return;
+    if (!owners_by_region)
+        owners_by_region = zeroed((size_t)1 << (ADDRESS_BITS - REGION_BITS), sizeof *owners_by_region);
+    owner_id **region = &owners_by_region[region_of(object)];
+    if (!*region)
+        *region = zeroed((size_t)1 << (REGION_BITS - GRAIN_BITS), sizeof **region);
+    (*region)[grain_of(object)] = owner;
+    owned_count += (size_t)is_actors(owner) - (size_t)is_actors(former);
+    forget_when_freed(Py_TYPE(object));
+}
+
+void forget_object(PyObject *object)
+{
+    owner_id former = owner_number(object);
+    owned_count -= (size_t)is_actors(former);
+    if (former)
+        owners_by_region[region_of(object)][grain_of(object)] = 0;
+    set_note(object, NULL);
+}
+
+static void free_collected(void *object)
+{
+    forget_object(object);
+    PyObject_GC_Del(object);
+}
+
+void forget_when_freed(PyTypeObject *class)
+{
+    if (class->tp_free == PyObject_GC_Del && class->tp_flags & Py_TPFLAGS_HEAPTYPE)
+        class->tp_free = free_collected;
+}
+
+void free_alike(PyTypeObject *class, PyTypeObject *other)
+{
+    if (class->tp_free == free_collected || other->tp_free == free_collected) {
+        forget_when_freed(class);
+        forget_when_freed(other);
+    }
+}
+
+owner_id new_owner(void)
+{
+    if (last_owner == OWNER_MAX) {
+        last_owner = 0;
+        owners_repeat = 1;
+    }
+    return ++last_owner;
+}
+
+void skip_owners_of(PyObject *const *instances, size_t count)
+{
+    for (size_t at = 0; owners_repeat && at < count;) {
+        if (OWNER_MAX - last_owner < count)
+            last_owner = 0;
+        owner_id owner = owner_number(instances[at++]);
+        if (owner > last_owner && owner - last_owner <= count) {
+            last_owner = owner;
+            at = 0;
+        }
+    }
+}
+
+/* Notes */
+
+static struct record *find_note(const void *object, struct key *key)
+{
+    make_key(key, KEY_INT, &object, sizeof object);
+    return hash_table_find(&notes, key);
+}
+
+PyObject *note_of(const void *object)
+{
+    struct key key;
+    const struct record *record = notes.count ? find_note(object, &key) : NULL;
+    return record ? object_in(record->value) : NULL;
+}
+
+int set_note(const void *object, PyObject *new_note)
+{
+    if (!new_note && !notes.count)
+        return 1;
+    struct key key;
+    struct record *record = find_note(object, &key);
+    PyObject *former = record ? object_in(record->value) : NULL;
+    if (record && new_note) {
+        record->value = (uintptr_t)new_note;
+    } else if (record) {
+        hash_table_remove(&notes, record);
+    } else if (new_note && !hash_table_append(&notes, &key, (uintptr_t)new_note)) {
+        Py_DECREF(new_note);
+        PyErr_NoMemory();
+        return 0;
+    }
+    Py_XDECREF(former);
+    return 1;
+}
+
+/* Maps */
+
+static struct mapped *entry_for(const struct object_map *map, PyObject *object, owner_id owner, const void *tag)
+{
+    uint64_t mixed = ((uint64_t)(uintptr_t)object + owner) * UINT64_C(0x9e3779b97f4a7c15);
+    for (size_t at = (size_t)(mixed >> 32);; at++) {
+        struct mapped *entry = &map->all[at & (map->capacity - 1)];
+        if (!entry->object || (entry->object == object && entry->owner == owner && entry->tag == tag))
+            return entry;
+    }
+}
+
+struct mapped *find_object(const struct object_map *map, PyObject *object, owner_id owner, const void *tag)
+{
+    struct mapped *entry = map->count ? entry_for(map, object, owner, tag) : NULL;
+    return entry && entry->object ? entry : NULL;
+}
+
+static int grow_map(struct object_map *map)
+{
+    struct object_map grown = {.count = map->count, .capacity = map->capacity ? 2 * map->capacity : CAPACITY_FIRST};
+    grown.all = calloc(grown.capacity, sizeof *grown.all);
+    if (!grown.all) {
+        PyErr_NoMemory();
+        return 0;
+    }
+    for (size_t at = 0; at < map->capacity; at++) {
+        const struct mapped *entry = &map->all[at];
+        if (entry->object)
+            *entry_for(&grown, entry->object, entry->owner, entry->tag) = *entry;
+    }
+    free(map->all);
+    *map = grown;
+    return 1;
+}
+
+struct mapped *map_object(struct object_map *map, PyObject *object, owner_id owner, const void *tag)
+{
+    if (3 * map->count >= 2 * map->capacity && !grow_map(map))
+        return NULL;
+    struct mapped *entry = entry_for(map, object, owner, tag);
+    if (!entry->object) {
+        *entry = (struct mapped){.object = Py_NewRef(object), .tag = tag, .owner = owner};
+        map->count++;
+    }
+    return entry;
+}
+
+void clear_objects(struct object_map *map)
+{
+    for (struct mapped *entry = map->all; map->count; entry++) {
+        if (entry->object) {
+            map->count--;
+            Py_CLEAR(entry->object);
+            Py_CLEAR(entry->value);
+        }
+    }
+    if (map->capacity > CAPACITY_FIRST)
+        free_objects(map);
+}
+
+void free_objects(struct object_map *map)
+{
+    if (map->count)
+        clear_objects(map);
+    free(map->all);
+    *map = (struct object_map){0};
+}
+
+/* For Python */
+
+static PyObject *has_owner(PyObject *Py_UNUSED(module), PyObject *object) { return PyBool_FromLong(is_actors(owner_number(object))); }
+
+static PyObject *any_has_owner(PyObject *Py_UNUSED(module), PyObject *instances)
+{
+    if (!PyObject_TypeCheck(instances, table_type))
+        return PyErr_Format(PyExc_TypeError, "it takes a Table");
+    const struct hash_table *items = items_of(instances);
+    for (uint32_t at = items->first; owners_by_region && at < items->end; at++) {
+        PyObject *instance = object_in(items->records[at].value);
+        if (instance && owner_number(instance))
+            Py_RETURN_TRUE;
+    }
+    Py_RETURN_FALSE;
+}
+
+static PyObject *count_owned(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused)) { return PyLong_FromSize_t(owned_count); }
+
+static PyObject *repeat_owner(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    last_owner -= last_owner > 0;
+    owners_repeat = 1;
+    Py_RETURN_NONE;
+}
+
+int add_owners(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"has_owner", has_owner, METH_O, "(object): whether it is a graph, or a part of one."},
+        {"any_has_owner", any_has_owner, METH_O, "(actors by key): whether one of them is a graph."},
+        {"count_owned", count_owned, METH_NOARGS, "How many objects are in graphs, or were and are not freed yet."},
+        {"repeat_owner", repeat_owner, METH_NOARGS, "For tests: the next graph gets the number of the last."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}

@@ -1,0 +1,77 @@
+/* Which actor holds an object, so that a commit can tell a second place in one actor from a place in another.
+ *
+ * Most actors are trees of declared types, and have no number. One that is a *graph* has a number, and so has everything in
+ * it that can change. The numbers are kept in a map with four bytes for each 32 of the address space, whose pages exist only
+ * where such objects are. Freeing an object clears its number.
+ *
+ * The numbers are no state. Replicas differ in them, and in which trees have become graphs, so they only save work: no
+ * verdict depends on them.
+ */
+#pragma once
+#include "objects.h"
+
+typedef uint32_t owner_id;
+/* For a new object whose writes a savepoint needs, and for an object of a module, which no handler may change. */
+#define PROVISIONAL UINT32_MAX
+#define CONSTANT (UINT32_MAX - 1)
+/* The numbers above it are left for a check, which gives one to each tree that a command has touched. */
+#define OWNER_MAX (UINT32_MAX - (1u << 26))
+
+enum { ADDRESS_BITS = 48, REGION_BITS = 28, GRAIN_BITS = 5 };
+
+/* NULL until an object gets a number. */
+extern owner_id **owners_by_region;
+
+static inline size_t region_of(const void *object) { return (uint64_t)(uintptr_t)object % (UINT64_C(1) << ADDRESS_BITS) >> REGION_BITS; }
+static inline size_t grain_of(const void *object) { return (uintptr_t)object % (1 << REGION_BITS) >> GRAIN_BITS; }
+
+/* 0: it has none. */
+static inline owner_id owner_number(const void *object)
+{
+    const owner_id *region = owners_by_region ? owners_by_region[region_of(object)] : NULL;
+    return region ? region[grain_of(object)] : 0;
+}
+
+static inline int is_actors(owner_id owner) { return owner && owner < CONSTANT; }
+
+/* Freeing the object must clear it. This arranges that for instances, and the classes of containers do it themselves. */
+void set_owner(PyObject *object, owner_id owner);
+/* The object is being freed, or is no longer tracked. This also drops its note. */
+void forget_object(PyObject *object);
+/* From now on, freeing an instance of this class calls `forget_object`. */
+void forget_when_freed(PyTypeObject *class);
+/* The same for both classes if it holds for one, since Python compares them before it assigns to `__class__`. */
+void free_alike(PyTypeObject *class, PyTypeObject *other);
+
+owner_id new_owner(void);
+/* Whether the numbers have begun again, so that two actors may have the same. */
+extern int owners_repeat;
+/* None of these actors has any of the next `count` numbers. */
+void skip_owners_of(PyObject *const *instances, size_t count);
+
+/* A *note* is an object that is kept for another, which has no room for a pointer. Borrowed, or NULL. */
+PyObject *note_of(const void *object);
+/* Steals the note. NULL removes it, and cannot fail. */
+int set_note(const void *object, PyObject *new_note);
+
+/* Values by an object, an owner and a tag. It has a reference to each object, so that no address is reused. */
+struct object_map {
+    struct mapped {
+        PyObject *object;
+        const void *tag;
+        owner_id owner;
+        PyObject *value; /* a reference, or NULL */
+        size_t number;
+    } *all;
+    size_t count, capacity;
+};
+
+/* NULL: it is not there. */
+struct mapped *find_object(const struct object_map *map, PyObject *object, owner_id owner, const void *tag);
+/* The entry, which is added if it is missing. It is valid until the next is added. NULL: an exception is set. */
+struct mapped *map_object(struct object_map *map, PyObject *object, owner_id owner, const void *tag);
+/* A small map keeps its memory. */
+void clear_objects(struct object_map *map);
+void free_objects(struct object_map *map);
+
+int add_owners(PyObject *module);

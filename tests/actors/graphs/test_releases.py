@@ -1,0 +1,148 @@
+"""A release is judged by the classes and attributes that stored objects have."""
+
+import sys
+import warnings
+from textwrap import indent
+from types import ModuleType
+from typing import Any
+
+import pytest
+from samples.object_worlds import restart
+
+from leftfold import Folded
+from leftfold.testing import UpgradeRefused
+
+ORDER = """
+class Order:
+    {extra}
+    def __init__(self, size):
+        self.size, self.book = size, None
+        {init}
+"""
+REST = """
+class Book:
+    def __init__(self):
+        self.by_id, self.queue = {{}}, []
+
+    def add(self, size):
+        self.by_id[len(self.by_id)] = order = {order}(size)
+        order.book = self
+        self.queue.append(order)
+
+class Market(Actor[str]{options}):
+    book: Book = field(default_factory=Book)
+
+    @command
+    def add(self, size: int) -> None:
+        self.book.add(size)
+
+    @command
+    def grow(self) -> int:
+        self.book.by_id[0].size += 1
+        return self.book.queue[0].size
+{members}
+app = App(actors=[Market], name="market", removed={removed})
+"""
+HEAD = "from dataclasses import field\nfrom leftfold import Actor, App, command, upcast\n"
+
+
+@pytest.fixture
+def build(monkeypatch: pytest.MonkeyPatch) -> Any:
+    def build(
+        init: str = "self.note = 'n'",
+        extra: str = "",
+        options: str = "",
+        members: str = "",
+        order: str = "Order",
+        top: str = "",
+        removed: Any = (),
+    ) -> Any:
+        module = ModuleType("market")
+        monkeypatch.setitem(sys.modules, "market", module)
+        source = HEAD + ORDER.format(init=init, extra=extra).replace("Order", order) + top
+        source += REST.format(
+            options=options, members=indent(members, "    "), order=order, removed=removed
+        )
+        exec(source, vars(module))  # noqa: S102
+        return module
+
+    return build
+
+
+def filled(old: Any) -> Folded:
+    fold = Folded(old.app)
+    for size in (5, 7):
+        fold.at(old.Market, "m").add(size)
+    return fold
+
+
+WITH_FEE = "self.note, self.fee = 'n', 1"
+UPCASTER = """
+@upcast(from_version=0, of=Order)
+@staticmethod
+def _add_fee(old):
+    return old | {"fee": old["size"] * 2}
+"""
+
+
+@pytest.mark.parametrize(
+    ("change", "refusal"),
+    [
+        ({"init": WITH_FEE}, "fee"),
+        ({"init": ""}, r"Order\.note"),
+        ({"order": "Ticket"}, "Order"),
+    ],
+)
+def test_a_release_that_would_harm_stored_objects_is_refused(build, change, refusal):
+    old = build()
+    fold = filled(old)
+    with pytest.raises(UpgradeRefused, match=refusal):
+        fold.upgrade(build(**change).app)
+    assert fold.at(old.Market, "m").grow() == 6
+
+
+@pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
+@pytest.mark.parametrize(
+    ("change", "attributes"),
+    [
+        ({}, {"note": "n"}),
+        ({"init": WITH_FEE, "extra": "fee = 0"}, {"note": "n", "fee": 0}),
+        ({"init": "", "removed": ["Order.note"]}, {"note": None}),
+        ({"order": "Ticket", "top": "Order = Ticket\n"}, {"note": "n"}),
+        ({"init": WITH_FEE, "options": ", version=1", "members": UPCASTER}, {"fee": 10}),
+    ],
+)
+def test_a_release_keeps_identity_and_gives_objects_the_new_classes(build, change, attributes):
+    fold, new = filled(build()), build(**change)
+    fold.upgrade(new.app)
+    restart(fold)
+    assert fold.at(new.Market, "m").grow() == 6
+    book = fold.actor(new.Market, "m").book
+    assert type(book.queue[0]) is new.Order and book.queue[0].book is book
+    assert {name: getattr(book.queue[0], name, None) for name in attributes} == attributes
+    fold.check_replay()
+
+
+def test_a_rollback_loses_an_attribute_only_with_consent(build):
+    old = build()
+    fold, new = filled(old), build(init=WITH_FEE, extra="fee = 0")
+    fold.upgrade(new.app)
+    fold.at(new.Market, "m").add(9)
+    with pytest.raises(UpgradeRefused, match=r"Order\.fee"):
+        fold.roll_back()
+    with warnings.catch_warnings(action="ignore"):
+        fold.roll_back(drop_values=True)
+    assert fold.at(old.Market, "m").grow() == 6
+    last = fold.actor(old.Market, "m").book.queue[-1]
+    assert type(last) is old.Order and not hasattr(last, "fee")
+    fold.check_replay()
+
+
+def test_a_rollback_without_losses(build):
+    old = build()
+    fold, new = filled(old), build(extra="def half(self): return self.size / 2")
+    fold.upgrade(new.app)
+    fold.at(new.Market, "m").grow()
+    fold.roll_back()
+    assert fold.at(old.Market, "m").grow() == 7
+    fold.check_replay()
