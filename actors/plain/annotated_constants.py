@@ -7,6 +7,7 @@ An attribute that a method of the class assigns is a field, whatever it looks li
 import dataclasses
 import dis
 from collections.abc import Iterator, Sized
+from inspect import unwrap
 from types import CodeType, FunctionType
 from typing import Any, ClassVar, Final, get_origin
 
@@ -54,7 +55,8 @@ def _assigned_in(cls: type) -> set[str]:
     """The attributes that the methods of a class and of its bases assign, of any object."""
     members = (function_of(member) for base in cls.__mro__ for member in vars(base).values())
     functions = (each.fset if isinstance(each, property) else each for each in members)
-    codes = (each.__code__ for each in functions if isinstance(each, FunctionType))
+    written = (unwrap(each) for each in functions if isinstance(each, FunctionType))
+    codes = (each.__code__ for each in written if isinstance(each, FunctionType))
     return {name for code in codes for name in _stored_by(code)}
 
 

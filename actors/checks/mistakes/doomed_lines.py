@@ -32,9 +32,14 @@ def refuse_doomed_lines(app: DefinedApp, code: AppCode) -> None:
             heirs_by_base.setdefault(base, []).append(cls)
     for function in code.functions:
         heirs = heirs_by_base.get(code.owners.get(function))
-        if heirs and function.__code__.co_argcount:
+        if heirs and function.__code__.co_argcount and not _serves_others(code.owners[function]):
             _check_attributes(function, heirs, code)
             _check_messages(function, heirs[0])
+
+
+def _serves_others(base: type) -> bool:
+    """Whether it is a mixin that an ordinary class uses too."""
+    return any(_native.ActorBase not in heir.__mro__ for heir in type.__subclasses__(base))
 
 
 def _check_attributes(function: FunctionType, heirs: list[type], code: AppCode) -> None:

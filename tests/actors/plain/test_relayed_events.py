@@ -102,3 +102,37 @@ def test_an_actor_emits_through_the_context_of_another(release, emitter):
 
 def test_an_actor_that_is_only_named_gets_no_event(release):
     assert complete_declaration(foreign(release, "self", guard="").Account).emits == ()
+
+
+BYSTANDER = """
+@event(web=True, needs_key=True)
+class Sold:
+    count: int = 0
+
+@event
+class Logged: ...
+
+def announce(shop):
+    shop.context.emit(Sold(Stock.at("a").count))
+
+class Stock(Actor[str]):
+    count: int = 0
+
+    def note(self, sold: Sold) -> None:
+        self.context.emit(Logged())
+
+class Shop(Actor[str], allow="anyone"):
+    @command
+    def sell(self) -> None:
+        announce(self)
+        stock = Stock.at("a")
+        stock.note(Sold())
+        stock.context.emit(Logged())
+        self.context.emit(Sold())
+"""
+
+
+def test_an_actor_gets_no_event_that_it_only_reads_or_stands_beside(release):
+    module = release(BYSTANDER, "Stock, Shop")
+    assert complete_declaration(module.Stock).emits == (module.Logged,)
+    Folded(module.app).at(module.Shop, "a").sell()

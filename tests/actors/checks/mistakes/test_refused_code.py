@@ -226,6 +226,16 @@ REFUSED = {
 }
 
 ACCEPTED = {
+    "a field in capitals that a decorated method assigns": case(
+        "def logged(method): return functools.wraps(method)(lambda self: method(self))",
+        "XP: int = 0\n@logged\ndef gain(self): self.XP += 1",
+        "self.gain()",
+    ),
+    "a mixin's method for an ordinary class": case(
+        "class Counting:\n    def bump(self): self.seen = 1\nclass Tally(Counting): ...",
+        handler="Tally().bump()",
+        base="Counting, Actor[str]",
+    ),
     "a property's setter": case(
         member="total = property(None, lambda self, n: setattr(self, 'cents', n))",
         handler="self.total = 1",
