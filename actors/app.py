@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from copy import copy
 from functools import cached_property, lru_cache
 from types import NoneType
-from typing import Any
+from typing import Any, Literal
 
 import msgspec
 
@@ -25,7 +25,7 @@ from .checks.mistakes.result_methods import check_result_methods
 from .checks.mistakes.stray_migrations import mark_picked_up, stray_migrations
 from .checks.notices.limit_warnings import RESULT_REMEDY
 from .checks.notices.refusals import all_at_once, refuse_new_code, stop_if_refused
-from .codec.integers import decoder
+from .codec.integers import decoder, encode_as_request
 from .codec.set_order import holds_sets
 from .determinism.handler_code import check_method
 from .determinism.secure_random import uses_secure_rng
@@ -48,7 +48,7 @@ from .plain.migration_order import check_predecessors_exist, migrations_among
 from .post import KEY_TYPES, Returned, decode_post
 from .protocol import wordings
 from .protocol.assigned_ids import ACTOR, Claim, assign
-from .protocol.entry_rules import RUNNING_ENTRY
+from .protocol.entry_rules import RUNNING_ENTRY, making_utc
 from .protocol.rules import Definitions, Rules
 from .replies.rejections import name_of
 from .schema.access_rules import check_event_guards, has_rule_for_event
@@ -59,7 +59,6 @@ from .schema.routes import (
     Decode,
     Route,
     decode_key,
-    encode_body,
     known_fields_only,
     reply_types,
 )
@@ -78,6 +77,12 @@ def _checked_limits(**limits: int | None) -> dict[str, int]:
                 f"App({name}={value!r}): give an integer from 1 to {RAISED_MAX[name]:,}"
             )
     return given
+
+
+def _checked_choice(datetimes: str | None) -> str | None:
+    if datetimes not in (None, "as_sent", "utc"):
+        raise DefinitionError(f'App(datetimes={datetimes!r}): write "as_sent" or "utc"')
+    return datetimes
 
 
 def _checked_wait(wait_s: float | None) -> float | None:
@@ -126,6 +131,7 @@ class App:
         deny_by_default: bool | None = None,
         packages: str | Iterable[str] = (),
         wait_for_timers_s: float | None = None,
+        datetimes: Literal["as_sent", "utc"] | None = None,
     ) -> None:
         """Validate the classes in `actors` and create the app. Options include:
 
@@ -148,6 +154,8 @@ class App:
         - `wait_for_timers_s`: requests wait for the timers that were due before them, apart from
           ticks. With this, they overtake a backlog after so many seconds, and until then also wait
           for ticks that catch up. With 0, they never wait for a backlog.
+        - `datetimes`: with `"utc"`, they become UTC in messages, and fields take no others. The
+          default is `"as_sent"`, which an app must write if its datetimes have been in UTC so far.
         """
         if build is not None and not (build.isprintable() and 0 < len(build) <= BUILD_MAX):
             raise DefinitionError(
@@ -164,6 +172,7 @@ class App:
         self.name = name
         self.build = build
         self.wait_for_timers_s = _checked_wait(wait_for_timers_s)
+        self.datetimes = _checked_choice(datetimes) if Definitions.rules.zones_kept else "utc"
         self.corrections = corrections
         self.packages = listed_names(packages, "App(packages=...)")
         declare_own(self.packages)
@@ -182,7 +191,8 @@ class App:
             self._shapes = lazy_shapes([cls for cls, _ in self._contents.actors])
             self._connect(assign({}, self.claims))
             if Definitions.are_checked:
-                self._check_new_code()
+                with making_utc(self.makes_utc(Definitions.rules)):
+                    self._check_new_code()
             self._check_web()
             self._declare_releases(strict_releases, removed, past_migrations)
             self._check_imports()
@@ -267,6 +277,14 @@ class App:
         """Whether any of its records has both a hook and a field with `init=False`."""
         classes = (*(actor.cls for actor in self.actor_types.values()), *self.messages.values())
         return any("__has_computed__" in vars(cls) for cls in classes)
+
+    def keeps_zones(self, rules: Rules) -> bool:
+        """Whether its datetimes stay as they are under these rules."""
+        return rules.zones_kept and self.datetimes != "utc"
+
+    def makes_utc(self, rules: Rules) -> bool:
+        """Whether they become UTC only because it asks for that."""
+        return rules.zones_kept and self.datetimes == "utc"
 
     def is_strict_under(self, rules: Rules) -> bool:
         """Whether its release under these rules is judged by what it declares."""
@@ -411,7 +429,7 @@ class App:
         if id is None:
             problem = f"{type(message).__qualname__} is not a message of App {self.name!r}"
             raise self._unknown(type(message), problem)
-        return id, encode_body(message)
+        return id, encode_as_request(message)
 
     def decode(self, id: int, body: bytes | memoryview, version: int | None = None) -> Any:
         """Decode a message from its wire id and body, upcasting an older version. Id 0 is None."""

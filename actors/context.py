@@ -49,7 +49,7 @@ from .checks.notices.limit_warnings import (
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.read_time import ReadTime
 from .clock.schedules import mark_of, new_schedule
-from .codec.integers import encode_64_bits, encode_only_fields
+from .codec.integers import FormOf, encode_64_bits, encode_only_fields, usual_form
 from .codec.message_codec import codec_for
 from .codec.message_sizes import outside_bytes_max
 from .codec.records import may_hold_open_records
@@ -278,6 +278,7 @@ class Context:
     _encode_body: Callable[[object], bytes] = attrs.field(
         default=_by_rule("any_integer", encode_body, encode_64_bits), repr=False
     )
+    _form_of: FormOf = attrs.field(default=usual_form, init=False, repr=False)
     _own_timer_ids: bool = attrs.field(
         default=_by_rule("timer_ids_per_command", True, False), repr=False
     )
@@ -940,7 +941,7 @@ class Context:
             name = type(message).__qualname__
             raise Undecodable(f"{name} has a wrong value from a hook or a default") from error
         if may_hold_open_records(type(message)):
-            return encode_only_fields(message)
+            return encode_only_fields(message, self._form_of)
         return self._encode_body(message)
 
     def _check_constraints(self, message: object) -> None:

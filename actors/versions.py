@@ -41,7 +41,7 @@ from attrs import frozen
 from . import _native
 from .app_modules.class_scope import signature_of
 from .codec.former_names import former_names_of
-from .codec.integers import decoder, encode, read_extension
+from .codec.integers import decoder, encode, read_extension, with_offsets
 from .codec.records import field_names, is_record
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .fields.field_rules import check_types
@@ -263,7 +263,7 @@ class Versions:
 
     def lift_body(self, version: int, body: bytes) -> bytes:
         """The bytes of one value as the current version writes them."""
-        return encode(self.lift(version, _decode_fields(body)))
+        return encode(self.lift(version, _decode_fields(with_offsets(body))))
 
     def lift_bodies(self, version: int, payload: bytes) -> bytes:
         """The bytes of a run of values as the current version writes them."""

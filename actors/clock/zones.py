@@ -12,9 +12,9 @@ from datetime import UTC, tzinfo
 from functools import cache, lru_cache
 from io import BytesIO
 from struct import Struct, pack, unpack_from
-lazy from importlib.resources import files
-lazy from importlib.resources.abc import Traversable
-lazy from zoneinfo import ZoneInfo  # Few applications need it.
+from zoneinfo import ZoneInfo
+
+from ..codec.zone_names import tzdata_file, zone_names
 
 SINCE_S = 1_577_836_800
 HEADER = Struct(">4sc15x6L")
@@ -27,13 +27,13 @@ def zone_of(name: str, recorded: Mapping[str, bytes]) -> tzinfo | None:
         return UTC
     if recorded:
         return _read(recorded[name]) if name in recorded else None
-    return _read(_installed(name)) if name in _installed_names() else None
+    return _read(_installed(name)) if name in zone_names() else None
 
 
 @cache
 def installed_rules() -> dict[str, bytes]:
     """What the log records of the installed tzdata."""
-    return {name: _trimmed(_installed(name)) for name in sorted(_installed_names())}
+    return {name: _trimmed(_installed(name)) for name in sorted(zone_names())}
 
 
 @lru_cache(2_048)
@@ -41,24 +41,9 @@ def _read(tzif: bytes) -> tzinfo:
     return ZoneInfo.from_file(BytesIO(tzif))
 
 
-@cache
-def _installed_names() -> frozenset[str]:
-    return frozenset(_tzdata_file("zones").decode().split())
-
-
 @lru_cache(64)
 def _installed(name: str) -> bytes:
-    return _tzdata_file(f"zoneinfo/{name}")
-
-
-def _tzdata_file(path: str) -> bytes:
-    return _tzdata().joinpath(path).read_bytes()
-
-
-@cache
-def _tzdata() -> Traversable:
-    """Finding the package takes longer than reading a zone."""
-    return files("tzdata")
+    return tzdata_file(f"zoneinfo/{name}")
 
 
 def _trimmed(tzif: bytes) -> bytes:

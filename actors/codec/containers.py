@@ -5,12 +5,13 @@ msgspec does not know the first three. To it each is a custom type, a subclass o
 fields/annotations.py puts in the place of the annotation. A deque's `maxlen` and a defaultdict's
 factory are not encoded: they belong to the field, and `Collection.check` refuses a value with others.
 
-`described` gives all five a description that derives from that of their encoding, so whatever reads
-types needs a case for one only where it differs.
+`described` gives all five, and `ZoneInfo`, a description that derives from that of their encoding, so
+whatever reads types needs a case for one only where it differs.
 """
 
 from collections import Counter, defaultdict, deque
 from typing import Any, ClassVar, cast, get_origin
+from zoneinfo import ZoneInfo
 
 from msgspec import inspect
 
@@ -112,6 +113,10 @@ class TypedDictType(inspect.DataclassType):
     """A TypedDict. Its values are dicts, which may lack the fields that are not required."""
 
 
+class ZoneType(inspect.StrType):
+    """A ZoneInfo, which is encoded as its name."""
+
+
 def described(info: inspect.Type) -> inspect.Type:
     """One of the descriptions above, if msgspec's is of such a type; otherwise msgspec's."""
     if isinstance(info, inspect.NamedTupleType):
@@ -121,6 +126,8 @@ def described(info: inspect.Type) -> inspect.Type:
         names = list((get_origin(info.cls) or info.cls).__annotations__)
         fields = sorted(info.fields, key=lambda field: names.index(field.name))
         return TypedDictType(info.cls, tuple(fields))
+    if isinstance(info, inspect.CustomType) and info.cls is ZoneInfo:
+        return ZoneType()
     if not (isinstance(info, inspect.CustomType) and is_collection(info.cls)):
         return info
     collection = cast(type[Collection], info.cls)

@@ -11,12 +11,13 @@ from itertools import chain
 from types import NoneType
 from typing import Any, Final, Literal, cast
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import attrs
 from msgspec import inspect
 
 from ..table import Table, table_hint
-from .containers import DequeType, MappingType, NamedTupleType, TypedDictType
+from .containers import DequeType, MappingType, NamedTupleType, TypedDictType, ZoneType
 
 
 @attrs.frozen
@@ -51,6 +52,7 @@ _SCALARS = (
     FieldType("time", inspect.TimeType, time, "text"),
     FieldType("timedelta", inspect.TimeDeltaType, timedelta, "text"),
     FieldType("UUID", inspect.UUIDType, UUID, "text", can_be_actor_key=True),
+    FieldType("ZoneInfo", ZoneType, ZoneInfo, "text", can_be_member=False),
     FieldType("Decimal", inspect.DecimalType, Decimal, "text", can_be_member=False),
 )
 FIELD_TYPES: Final = (

@@ -8,20 +8,23 @@ Older cluster versions do not support such integers (rules.py): `encode_64_bits`
 OverflowError there, and a message with one is refused.
 
 A Table is written as the dict with the same items, and made from one. A set is written in sorted order
-(set_order.py), and a member of a union with its tag (unions.py).
+(set_order.py), a member of a union with its tag (unions.py), and a datetime with its zone (datetimes.py).
 """
 
 from collections import deque
 from collections.abc import Callable
 from datetime import date, datetime
+from functools import partial
 from struct import pack
 from typing import Any, TypeVar, cast
+from zoneinfo import ZoneInfo
 
 import msgspec
 
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table, dict_hint
+from . import datetimes
 from .containers import is_collection, is_encoded_deque
 from .former_names import Renamer, current_name, oldest_name, renamer_for
 from .object_keys import decode_with_object_keys
@@ -36,6 +39,9 @@ NUMPY_KINDS = "biufU"
 """Booleans, integers, floats and text."""
 NATIVE = (bytes, datetime)
 """Types that msgpack has and JSON lacks."""
+NAIVE_REFUSED = 'Expected `datetime` with a time zone, since the App has `datetimes="utc"`'
+_may_have_lost_zone = _native.may_have_lost_zone
+_marked_timestamps = _native.marked_timestamps
 
 
 def _from_table(value: Any) -> object:
@@ -43,6 +49,8 @@ def _from_table(value: Any) -> object:
         return dict(cast("Table[Any, Any]", value).items())  # Quoted, as subscripting is slow.
     if is_encoded_deque(value.__class__):
         return list(value)
+    if type(value) is ZoneInfo and RUNNING_ENTRY.rules.zones_kept:
+        return datetimes.zone_parts(value)
     if isinstance(value, date) and type(value).__module__ == "freezegun.api":
         return _real_date(value)
     if (
@@ -71,6 +79,8 @@ def _real_date(fake: date) -> date:
 
 
 def _decode_custom(hint: Any, items: object) -> object:
+    if hint is ZoneInfo:
+        return datetimes.zone_named(items)
     if is_tagged_union(hint):
         return decode_member(hint, items, _convert)
     if is_collection(hint):
@@ -85,34 +95,88 @@ def _convert(value: object, cls: Any) -> Any:
 encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_from_table).encode
 
 
-def encode(value: object) -> bytes:
+FormOf = Callable[[type], datetimes.Form | None]
+"""Chooses the form of the local datetimes in a value of a class; None makes them UTC."""
+
+
+def usual_form(cls: type) -> datetimes.Form | None:
+    """A message counts as a request, since every decoder reads that form."""
+    if not RUNNING_ENTRY.keeps_zones:
+        return None
+    return datetimes.as_marked_timestamp if hasattr(cls, "__message_id__") else datetimes.exactly
+
+
+def output_form(_: type) -> datetimes.Form | None:
+    """For what goes to clients and pages."""
+    return datetimes.with_offset if RUNNING_ENTRY.keeps_zones else None
+
+
+def _request_form(_: type) -> datetimes.Form:
+    return datetimes.as_marked_timestamp
+
+
+def encode(value: object, form_of: FormOf = usual_form) -> bytes:
     """Encode a value as msgpack."""
-    if Renamer.is_needed:
-        value = _with_oldest_names(value, _encode)
-    if RUNNING_ENTRY.sorts_sets:
-        return _native.with_sorted_sets(_encode, value)
-    if TaggedUnion.exists:
-        return _encode(value)
-    try:  # Most apps take this path, so it saves a call.
-        return encode_64_bits(value)
-    except OverflowError:
-        return _encode(value)
+    plain = _with_oldest_names(value, _encode_exactly) if Renamer.is_needed else value
+    try:
+        if RUNNING_ENTRY.sorts_sets:
+            body = _native.with_sorted_sets(_encode_in_one_pass, plain)
+        elif TaggedUnion.exists:
+            body = _encode_in_one_pass(plain)
+        else:  # Most apps take this path, so it saves a call.
+            body = encode_64_bits(plain)
+    except OverflowError:  # It has a large integer, or a datetime that UTC does not reach.
+        return _encode_piecewise(plain, form_of(type(value)))
+    if _may_have_lost_zone(plain, body) and (form := form_of(type(value))):
+        return _with_zones(plain, form) or body
+    return body
 
 
-def encode_sorted(value: object) -> bytes:
+def encode_as_request(value: object) -> bytes:
+    """As `encode`, whatever machine may have run in this process."""
+    return encode(value, _request_form)
+
+
+def encode_sorted(value: object, form_of: FormOf = usual_form) -> bytes:
     """As `encode`, with sets in the order that a replica gives them."""
-    return _native.with_sorted_sets(encode, value)
+    return _native.with_sorted_sets(partial(encode, form_of=form_of), value)
 
 
-def encode_only_fields(value: object) -> bytes:
+def encode_only_fields(value: object, form_of: FormOf = output_form) -> bytes:
     """As `encode_sorted`, without the other attributes of open records (records.py). It is slower."""
-    return _native.with_sorted_sets(_encode_by_field, _with_oldest_names(value, _encode_by_field))
+    form = form_of(type(value))
+    plain = _with_oldest_names(value, partial(_encode_by_field, form=form and datetimes.exactly))
+    return _native.with_sorted_sets(partial(_encode_by_field, form=form), plain)
 
 
-def _encode_by_field(value: object) -> bytes:
+def _encode_by_field(value: object, form: datetimes.Form | None) -> bytes:
     out = bytearray()
-    _write(tagged(value), out)
+    _write(tagged(value), out, form)
     return bytes(out)
+
+
+def _encode_exactly(value: object) -> bytes:
+    form = datetimes.exactly if RUNNING_ENTRY.rules.zones_kept else None
+    try:
+        body = _encode_in_one_pass(value)
+    except OverflowError:
+        return _encode_piecewise(value, form)
+    if form and _may_have_lost_zone(value, body):
+        return _with_zones(value, form) or body
+    return body
+
+
+def _with_zones(value: object, form: datetimes.Form) -> bytes | None:
+    """None if it has no local datetime after all. C also looks at attributes that are not encoded,
+    which may differ between replicas, and so must not decide how the rest is written."""
+    local: list[datetime] = []
+
+    def write_local(moment: datetime) -> bytes:
+        local.append(moment)
+        return form(moment)
+
+    body = _encode_piecewise(value, write_local)
+    return body if local else None
 
 
 def _with_oldest_names(value: object, write: Callable[[object], bytes]) -> object:
@@ -128,19 +192,25 @@ def _with_oldest_names(value: object, write: Callable[[object], bytes]) -> objec
     return renamer.renamed(decode_any(body), oldest_name)
 
 
-def _encode(value: object) -> bytes:
+def _encode_in_one_pass(value: object) -> bytes:
+    return encode_64_bits(tagged(value))
+
+
+def _encode_piecewise(value: object, form: datetimes.Form | None) -> bytes:
+    write = partial(_in_pieces, form=form)
+    return _native.with_sorted_sets(write, value) if RUNNING_ENTRY.sorts_sets else write(value)
+
+
+def _in_pieces(value: object, form: datetimes.Form | None) -> bytes:
     value = tagged(value)
+    out = bytearray()
     try:
-        return encode_64_bits(value)
-    except OverflowError:
-        out = bytearray()
-        try:
-            value = convert_sorted(_to_builtins, value)
-        except TypeError:  # A key has become a dict.
-            if not RUNNING_ENTRY.encodes_object_keys:
-                raise
-        _write(value, out)
-        return bytes(out)
+        value = convert_sorted(_to_builtins, value)
+    except TypeError:  # A key has become a dict.
+        if not RUNNING_ENTRY.encodes_object_keys:
+            raise
+    _write(value, out, form)
+    return bytes(out)
 
 
 def _to_builtins(value: object) -> Any:
@@ -152,14 +222,28 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
     decode_64_bits = msgspec.msgpack.Decoder(
         cls, dec_hook=_decode_custom, ext_hook=read_extension
     ).decode
+    is_message = hasattr(cls, "__message_id__")
 
     def decode(body: bytes) -> T:
+        if is_message and _marked_timestamps(body):
+            body = with_offsets(body, datetimes.with_offset)
         try:
-            return decode_64_bits(body)
+            value: T = decode_64_bits(body)
         except msgspec.ValidationError as error:
             if "`ext`" not in str(error):
                 raise
-            return _convert(decode_any(body), cls)
+            value = _convert(decode_any(body), cls)
+        if RUNNING_ENTRY.makes_utc and _native.may_hold_local_time(value):
+            return in_utc(value)
+        return value
+
+    def in_utc(value: T) -> T:
+        moments = [*datetimes.outside_utc(value)]
+        if any(moment.tzinfo is None for moment in moments):
+            raise msgspec.ValidationError(NAIVE_REFUSED)
+        if not moments:
+            return value
+        return _convert(decode_any(encode(value)), cls)
 
     renamer = renamer_for(cls)
     if renamer is None:
@@ -168,7 +252,7 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
     def decode_under_any_name(body: bytes) -> T:
         body = bytes(body)  # A memoryview cannot be searched.
         if renamer.may_find_names_in(body):
-            body = _encode(renamer.renamed(decode_any(body), current_name))
+            body = _encode_exactly(renamer.renamed(decode_any(body), current_name))
         return decode(body)
 
     return decode_under_any_name
@@ -176,6 +260,7 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
 
 def decode_any(body: bytes) -> Any:
     """Like `decode_untyped`, but the key of a dict may be an object."""
+    body = with_offsets(body)
     try:
         return decode_untyped(body)
     except TypeError, msgspec.DecodeError:
@@ -184,8 +269,16 @@ def decode_any(body: bytes) -> Any:
         return decode_with_object_keys(bytes(body), decode_untyped)
 
 
+def with_offsets(body: bytes, form: datetimes.Form = datetimes.exactly) -> bytes:
+    """A request whose marked timestamps msgspec reads as they were sent, if the app takes them so."""
+    starts = _marked_timestamps(body) if RUNNING_ENTRY.keeps_zones else None
+    return datetimes.unmarked(body, starts, form) if starts else body
+
+
 def read_extension(code: int, data: memoryview) -> object:
-    """The integer that an extension holds, for decoders of values of any type."""
+    """The integer or the datetime that an extension holds, for decoders of values of any type."""
+    if code == datetimes.EXTENSION and RUNNING_ENTRY.rules.zones_kept:
+        return datetimes.read_exactly(data)
     if code != EXTENSION:
         return msgspec.msgpack.Ext(code, bytes(data))
     return int.from_bytes(data, "little", signed=True)
@@ -195,26 +288,28 @@ decode_untyped = msgspec.msgpack.Decoder(ext_hook=read_extension).decode
 """The value as dicts, lists and so on."""
 
 
-def _write(value: Any, out: bytearray) -> None:
+def _write(value: Any, out: bytearray, form: datetimes.Form | None) -> None:
     """Encode a value piece by piece."""
     if type(value) is int and not LEAST <= value <= MOST:
         data = value.to_bytes(value.bit_length() // 8 + 1, "little", signed=True)
         out += encode_64_bits(msgspec.msgpack.Ext(EXTENSION, data))
+    elif form and isinstance(value, datetimes.MOMENTS) and datetimes.is_local(value):
+        out += form(value)
     elif is_record(value.__class__):
-        _write({name: getattr(value, name) for name in field_names(value.__class__)}, out)
+        _write({name: getattr(value, name) for name in field_names(value.__class__)}, out, form)
     elif isinstance(value, set | frozenset):
-        _write(in_order(list(cast(set[Any], value))), out)
+        _write(in_order(list(cast(set[Any], value))), out, form)
     elif isinstance(value, dict | Table):
         mapping = cast(dict[Any, Any], value)
         out += _head(len(mapping), 0x80, 0xDE)
         for key, item in mapping.items():
-            _write(key, out)
-            _write(item, out)
+            _write(key, out, form)
+            _write(item, out, form)
     elif isinstance(value, list | tuple | deque):
         items = cast(list[Any], value)
         out += _head(len(items), 0x90, 0xDC)
         for item in items:
-            _write(item, out)
+            _write(item, out, form)
     else:
         out += encode_64_bits(value)
 

@@ -13,13 +13,16 @@ from enum import Flag
 from functools import lru_cache, partial
 from itertools import chain, repeat
 from typing import Any, NamedTuple, NoReturn, TypeVar, cast
+from zoneinfo import ZoneInfo
 
 import msgspec
 from msgspec import inspect
 
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table, dict_hint, table_hint
 from .coercion import coerced
 from .containers import is_collection
+from .datetimes import read_text_with_zone, zone_named
 from .field_types import FIELD_TYPES, constants
 from .former_names import current_name, renamer_for
 from .message_codec import CLASSES_MAX
@@ -62,7 +65,7 @@ def _decoder(cls: type[T]) -> msgspec.json.Decoder[T]:
 
 
 def _decode_union(hint: Any, value: object) -> object:
-    if is_collection(hint):
+    if is_collection(hint) or hint is ZoneInfo:
         raise ValueError("it is read in the exact way")
     convert = partial(msgspec.convert, str_keys=True, dec_hook=_decode_union)
     return decode_member(hint, value, convert)
@@ -105,6 +108,8 @@ def from_bare_text(text: str, info: inspect.Type) -> object:
 
 
 def _decode_custom(hint: Any, value: object) -> object:
+    if hint is ZoneInfo:
+        return zone_named(value)
     if is_collection(hint):
         return hint.build(_convert(value, hint.plain))
     if plain := dict_hint(hint):
@@ -179,6 +184,8 @@ def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> obj
             return bytes.fromhex(scalar)
         except ValueError:
             raise msgspec.ValidationError("Expected bytes in hexadecimal") from None
+    if type(scalar) is str and _find(members, inspect.DateTimeType) and RUNNING_ENTRY.keeps_zones:
+        scalar = read_text_with_zone(scalar) or scalar
     if not how.strict:
         scalar = coerced(scalar, members)
     return _from_enum_name(scalar, members) if how.is_typed else scalar

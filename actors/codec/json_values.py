@@ -21,12 +21,14 @@ from enum import Enum
 from functools import lru_cache
 from types import MemberDescriptorType
 from typing import Any, Final, cast
+from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
 
 from .. import _native
 from ..table import Table
+from .datetimes import MOMENTS, rfc_3339, text_with_zone
 from .field_types import SCALARS
 from .integers import encode_64_bits
 from .message_codec import CLASSES_MAX
@@ -66,6 +68,8 @@ class JsonFormat:
     """
     as_pairs: frozenset[int] = frozenset()
     """The ids of further dicts to write as pairs (state_json.py)."""
+    names_zones: bool = False
+    """Whether a datetime ends with the name of its zone, which few parsers read."""
 
 
 STATE: Final = JsonFormat(bytes.hex, is_for_state=True)
@@ -143,6 +147,10 @@ def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> An
         return value if math.isfinite(value) else str(value)
     if cls is bytes:
         return format.bytes_text(value)
+    if cls in MOMENTS:
+        return text_with_zone(value) if format.names_zones else rfc_3339(value)
+    if cls is ZoneInfo:
+        return str(value)
     if cls in _TEXTS:
         return msgspec.to_builtins(value)
     if format.is_for_state and depth == DEPTH_MAX:

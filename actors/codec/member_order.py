@@ -18,6 +18,7 @@ from typing import Any
 from uuid import UUID
 
 from .. import _native
+from .datetimes import rank_in_set
 from .records import field_names, is_frozen, is_record
 
 SELF_ORDERED = frozenset((int, str, bytes, date, timedelta, UUID))
@@ -78,9 +79,9 @@ def _bare(value: Any) -> Any:
 
 
 def _clock_key(value: datetime | time) -> Key:
-    name = "datetime" if isinstance(value, datetime) else "time"
-    is_usual = (value.utcoffset() is not None) == (name == "datetime")
-    return name if is_usual else f"{name}~", value
+    if isinstance(value, datetime):
+        return rank_in_set(value)
+    return "time" if value.utcoffset() is None else "time~", value
 
 
 def _key_of_parts(value: Any) -> Key:

@@ -17,6 +17,7 @@ from typing import Any, cast
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table
+from .datetimes import MOMENTS, rank_in_set
 from .member_order import SELF_ORDERED, in_total_order
 from .records import field_names, is_record
 
@@ -74,6 +75,8 @@ def sort_key(value: Any) -> tuple[Any, ...]:
         return "tuple", *map(sort_key, cast(tuple[Any, ...], value))
     if is_record(cls):
         return cls.__name__, *(sort_key(getattr(value, name)) for name in field_names(cls))
+    if isinstance(value, MOMENTS) and RUNNING_ENTRY.rules.zones_kept:
+        return rank_in_set(value)
     return "datetime" if isinstance(value, datetime) else cls.__name__, value
 
 

@@ -28,7 +28,7 @@ def to_state(value: object, info: inspect.Type) -> Any:
         for items, mapping in _possible_pairs(value, info, 0)
         if not all(is_read_back(to_plain(key, STATE), mapping.key_type) for key in items)
     )
-    return to_plain(value, evolve(STATE, as_pairs=misread))
+    return to_plain(value, evolve(STATE, as_pairs=misread, names_zones=True))
 
 
 def to_argument(value: object, info: inspect.Type) -> Any:

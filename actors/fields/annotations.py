@@ -2,7 +2,7 @@
 
 A union of classes becomes a `TaggedUnion` (codec/unions.py), a deque, a defaultdict or a Counter
 becomes a `Collection` (codec/containers.py), and constraints get a note for msgspec (constraints.py).
-A `datetime` must have a time zone, and a `time` must have none.
+A `time` must have no time zone. Under older rules, and in leftfold's own classes, a `datetime` must have one.
 An alias is replaced by what it stands for, and `Was` moves to the class (codec/former_names.py).
 In the state, what no encoder could follow becomes an open place (open_hints.py). Every other annotation
 is left as it was written. In a message, generic classes and recursive aliases are refused here, since
@@ -51,6 +51,7 @@ from ..codec.records import (
 )
 from ..codec.unions import TaggedUnion, is_tagged_union
 from ..errors import DefinitionError
+from ..protocol.rules import Definitions
 from ..table import Table, dict_hint
 from .aliases import ALIAS, alias_in, subscripted, value_of
 from .collection_hints import Sample, collection_hint, default_of, item_of
@@ -87,6 +88,7 @@ class Contents:
     hides_classes: bool = False
     """Whether a NewType or a generic class leads to classes that are not among `classes`."""
     is_state: bool = True
+    may_be_naive: bool = False
     may_be_open: bool = False
     """Whether it is a part of the state, in a build that can store undeclared values."""
     has_open_place: bool = False
@@ -172,6 +174,7 @@ def _prepare(cls: type, may_be_open: bool) -> dict[str, Contents]:
         contents = fields[name] = Contents(
             is_state="__message_id__" not in vars(cls), may_be_open=may_be_open
         )
+        contents.may_be_naive = _may_be_naive(owner)
         where, sample = f"{cls.__qualname__}.{name}", partial(default_of, cls, name)
         rewritten = _without_was(owner, name, hint)
         if may_be_open and has_behavior_of_its_own(cls, name, rewritten, sample):
@@ -184,6 +187,11 @@ def _prepare(cls: type, may_be_open: bool) -> dict[str, Contents]:
             cast(Any, owner).__aliased__ = {*vars(owner).get("__aliased__", ()), name}
     _check_former_names(cls, {*fields})
     return fields
+
+
+def _may_be_naive(owner: type) -> bool:
+    """leftfold's own classes are defined once, for all cluster versions."""
+    return Definitions.rules.zones_kept and owner.__module__.partition(".")[0] != "leftfold"
 
 
 def _replace(owner: type, name: str, hint: Any, rewritten: Any) -> None:
@@ -350,7 +358,8 @@ def _rewrite(
     if origin is Iterable and not contents.is_state:
         return _rewrite(GenericAlias(list, arguments), where, contents, aliases, sample, notes)
     if hint in DATETIME:
-        return Annotated[hint, AWARE]
+        # msgspec refuses the two notes together: nothing would keep zones out of such a field.
+        return hint if contents.may_be_naive and NAIVE not in notes else Annotated[hint, AWARE]
     if hint is time:
         return Annotated[hint, NAIVE]
     if origin is Annotated:

@@ -14,12 +14,14 @@ other exception of a constructor, such as `Rejected`, passes through. Callers lo
 
 from collections.abc import Callable
 from typing import Any, TypeVar, cast
+from zoneinfo import ZoneInfo
 
 import msgspec
 from attrs import frozen
 from msgspec import inspect
 
 from ..codec.containers import NamedTupleType, TypedDictType, is_collection
+from ..codec.datetimes import zone_named
 from ..codec.json_input import (
     alternatives,
     decode_exactly,
@@ -153,6 +155,8 @@ class _Builder:
         return msgspec.convert(data, hint, builtin_types=self.native_types, dec_hook=self._custom)
 
     def _custom(self, hint: Any, data: object) -> object:
+        if hint is ZoneInfo:
+            return data if type(data) is ZoneInfo else zone_named(data)
         if is_collection(hint):
             return hint.build(self._convert(data, hint.plain))
         is_built = type(data) in hint.classes.values()

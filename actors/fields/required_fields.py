@@ -8,12 +8,13 @@ from contextlib import contextmanager
 from datetime import UTC, date, datetime
 from typing import Any, NoReturn, cast
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import attrs
 from msgspec import inspect
 
 from ..checks.notices.refusals import refuse
-from ..codec.containers import DequeType, MappingType, NamedTupleType
+from ..codec.containers import DequeType, MappingType, NamedTupleType, ZoneType
 from ..codec.field_types import BY_INFO
 from ..codec.unions import expanded
 from ..table import Table, table_hint
@@ -116,6 +117,8 @@ def _blank(info: inspect.Type) -> Any:
             return tuple(map(_blank, info.item_types))
         case inspect.IntType() | inspect.FloatType():
             return _number(info)
+        case ZoneType():
+            return ZoneInfo("UTC")
         case inspect.StrType() | inspect.BytesType():
             return ("0" if isinstance(info, inspect.StrType) else b"0") * least
         case inspect.CollectionType():

@@ -10,19 +10,19 @@ That is stored data, so a row never changes. It serves the app's subclasses of i
 import enum
 import operator
 from collections.abc import Callable
-from datetime import UTC, date, datetime, time, timedelta, timezone
+from datetime import date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from functools import cache
 from types import GenericAlias, NoneType
 from typing import Any, NamedTuple, TypeVar, Union
 from uuid import UUID
+from zoneinfo import ZoneInfo
 lazy import ipaddress
 lazy import re
 lazy from fractions import Fraction
 lazy from pathlib import PurePosixPath
-lazy from zoneinfo import ZoneInfo
 
-MICROSECOND = timedelta(microseconds=1)
+from ..codec.datetimes import zone_from, zone_parts
 
 
 class Leaf(NamedTuple):
@@ -34,32 +34,6 @@ class Leaf(NamedTuple):
     """Takes the class and the parts."""
     is_total: bool = True
     """Whether `parts` takes every value."""
-
-
-def zone_parts(zone: Any) -> str | int | tuple[int, str] | None:
-    """The name of a zone, or its offset in microseconds, with its name if it was given one."""
-    if zone is None:
-        return None
-    if type(zone) is timezone:
-        offset, *name = zone.__getinitargs__()  # pyright: ignore[reportAttributeAccessIssue]
-        return (offset // MICROSECOND, *name) if name else offset // MICROSECOND
-    if type(zone) is ZoneInfo and zone.key:
-        return zone.key
-    raise TypeError(
-        f"a time zone of the class {type(zone).__qualname__} cannot be stored without its name: "
-        'use ZoneInfo("Europe/Berlin") or datetime.timezone'
-    )
-
-
-def zone_from(parts: Any) -> Any:
-    """The inverse of `zone_parts`."""
-    if parts is None:
-        return None
-    if type(parts) is str:
-        return ZoneInfo(parts)
-    if type(parts) is tuple:
-        return timezone(parts[0] * MICROSECOND, parts[1])
-    return timezone(parts * MICROSECOND) if parts else UTC
 
 
 def _time_parts(at: time | datetime) -> tuple[Any, ...]:

@@ -3,6 +3,7 @@
  * tests/actors/indexes/test_plans.py compares the two.
  */
 #include "conditions.h"
+#include "local_times.h"
 
 enum { TEST_FIELD, TEST_OPERATION, TEST_WANTED, TEST_CONDITION, TEST_ITEMS };
 
@@ -59,23 +60,31 @@ int is_nan(const struct compared_types *types, PyObject *value)
     return answer;
 }
 
+/* Only its instant counts of a datetime, which Python does not always go by. */
+static int is_plain_scalar(const struct compared_types *types, PyObject *value)
+{
+    return is_outside_utc(value) ? 0 : PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
+}
+
 int is_plain_value(const struct compared_types *types, PyObject *value)
 {
     if (!PyTuple_CheckExact(value))
-        return PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
+        return is_plain_scalar(types, value);
     int is_plain = 1;
     for (Py_ssize_t at = 0; is_plain > 0 && at < Py_SIZE(value); at++) {
         PyObject *part = PyTuple_GetItem(value, at);
         if (kind_of(part))
             is_plain = (kind_of(part) & (HOLDS_INT | HOLDS_STR)) != 0;
         else
-            is_plain = Py_TYPE(part) == types->decimal_class ? 0 : PySet_Contains(types->plain, (PyObject *)Py_TYPE(part));
+            is_plain = Py_TYPE(part) == types->decimal_class ? 0 : is_plain_scalar(types, part);
     }
     return is_plain;
 }
 
 static enum finding compare(const struct compared_types *types, PyObject *value, int operation, PyObject *wanted)
 {
+    if (!kind_of(value) && is_outside_utc(value))
+        return UNDECIDED;
     int is_alike = operation != OPERATION_IN && Py_TYPE(value) == Py_TYPE(wanted);
     int is_plain = is_alike ? !PyTuple_CheckExact(value) || is_plain_value(types, value) > 0 : PySet_Contains(types->plain, (PyObject *)Py_TYPE(value));
     if (is_plain <= 0)

@@ -4,7 +4,7 @@ import operator
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import partial
@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from uuid import UUID
 
 from .. import _native
+from ..codec.datetimes import MOMENTS, at_fixed_offset
 from ..errors import ContextMisuse
 from ..fields.text_keys import text_of_key
 from ..protocol import wordings
@@ -217,7 +218,7 @@ def _have_uuid_keys(actors: list[Any]) -> bool:
 
 def _ranks(field: str, values: list[Any]) -> list[Any]:
     """Values that compare as the field's do, with None first."""
-    if {*map(type, values)} <= ORDERED_AS_THEY_ARE:
+    if {*map(type, values)} <= ORDERED_AS_THEY_ARE and not _native.may_hold_local_time(values):
         return values
     for value in values:
         check_has_order(field, value)
@@ -238,7 +239,9 @@ def check_has_order(field: str, value: object) -> None:
 
 
 def comparable(value: Any) -> Any:
-    """An enum compares as its value does, also inside a tuple."""
+    """An enum compares as its value does, and a datetime as its instant, also inside a tuple."""
+    if value.__class__ in MOMENTS and value.tzinfo is not UTC and RUNNING_ENTRY.keeps_zones:
+        return at_fixed_offset(value)
     if issubclass(value.__class__, tuple) and RUNNING_ENTRY.rules.lookups_by_item:
         return tuple(map(comparable, value))
     return value.value if isinstance(value, Enum) else value

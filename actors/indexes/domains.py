@@ -23,6 +23,7 @@ from ..codec.json_input import alternatives
 from ..codec.message_codec import CLASSES_MAX, MOMENT
 from ..errors import ContextMisuse
 from ..fields.required_fields import Unset
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..transaction.conversion import is_namesake
 from .sortable import ENCODERS, is_nan
@@ -101,7 +102,8 @@ class Domain(NamedTuple):
             return True
         if isinstance(value, date):
             cls: type = MOMENT if isinstance(value, MOMENT) else date
-            return cls in self.classes and getattr(value, "tzinfo", True) is not None
+            is_naive = getattr(value, "tzinfo", True) is None
+            return cls in self.classes and (not is_naive or RUNNING_ENTRY.keeps_zones)
         if isinstance(value, tuple(self.classes)):
             return True
         if isinstance(value, float | Decimal) and self.classes & NUMBERS:

@@ -10,6 +10,8 @@ from typing import Any
 from uuid import UUID
 
 from .. import _native
+from ..codec.datetimes import at_fixed_offset
+from ..protocol.entry_rules import RUNNING_ENTRY
 
 ABSENT, PRESENT, END = b"\0", b"\1", b"\xff"
 """The first byte of None, that of most other values, and a bound above all entries."""
@@ -66,6 +68,8 @@ def _decimal(number: Decimal) -> bytes:
 
 
 def _datetime(moment: datetime) -> int:
+    if moment.tzinfo is None and RUNNING_ENTRY.keeps_zones:
+        moment = at_fixed_offset(moment)
     if moment.tzinfo is None:
         raise ValueError("a datetime needs a time zone")
     return (moment - EPOCH) // MICROSECOND

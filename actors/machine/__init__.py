@@ -15,6 +15,7 @@ execution.py             `Executor`: one command, timer or query, from its bytes
 answers.py               its refusals, and the limits on keys and replies
 committer.py             gives effect to a handler's outputs, and parks the timers that fail
 transaction_executor.py  the executor that runs each as a transaction
+message_encoding.py      encodes what its handlers send, emit and return
 transaction_context.py   the context of its handlers
 
 The rest of the Python

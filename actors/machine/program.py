@@ -69,7 +69,9 @@ class Program:
             seed=seed,
             is_watched=strict,
             checks_calls=checks_calls,
-            entry_rules=EntryRules(rules, sorts_sets, encodes_deques, rules.object_keys_encoded),
+            entry_rules=EntryRules(
+                rules, sorts_sets, encodes_deques, rules.object_keys_encoded, app.makes_utc(rules)
+            ),
             query_mode=_query_mode(state, rules, sorts_sets, checks_calls),
             calls_max=stack_allowance.calls_max(recursion_limit, state.writer_python, rules),
         )

@@ -29,8 +29,8 @@ from ..checks.notices.limit_warnings import (
     near_limit,
 )
 from ..checks.warnings import strict_mode
+from ..codec.integers import encode
 from ..codec.message_codec import codec_for
-from ..codec.subclasses import holds_subclass, may_hold_subclasses, refuse_subclasses
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, NoFinalMethod, Output, SetTimer, hash_of
 from ..determinism.secure_random import secret_uuid
@@ -47,7 +47,7 @@ from ..limits import LARGE_OUTPUTS_BYTES_MAX, OUTPUTS_MAX, SMALL_MESSAGE_BYTES_M
 from ..machine_state.jobs import Origin
 from ..machine_state.pending_effects import EFFECT
 from ..machine_state.timers import Timer
-from ..message import is_boxed, is_message
+from ..message import is_boxed
 from ..plain.missing_actor import MissingActor
 from ..plain.unsent import unsent_error
 from ..protocol.client_errors import Forbidden
@@ -55,14 +55,19 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.error_texts import is_nested_too_deeply
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
-from ..schema.declared_values import may_gain_fields, without_subclasses
-from ..schema.routes import ActorType, Route, decode_key, encode_body, key_and_message
+from ..schema.declared_values import may_gain_fields
+from ..schema.routes import ActorType, Route, decode_key, key_and_message
 from ..transaction.finalizers import release_locals
-from ..transaction.sent_values import refuse_mistaken
 from ..transaction.shapes import message_shape
 from . import lost_writes
 from .cancellations import Cancellations
 from .jobs.starting import JobStarter
+from .message_encoding import (
+    encode_records,
+    encode_unmistaken,
+    form_in_handler,
+    passed_classes,
+)
 from .nested_guards import admits, not_allowed_to_call
 from .recording.creation_log import CreationLog
 
@@ -121,11 +126,14 @@ class TransactionContext(Context):
 
     def __attrs_post_init__(self) -> None:
         self._has_reserve, self._asking = False, None
+        if self._app.keeps_zones(self._rules):
+            self._form_of = form_in_handler(self._app)
+            self._encode_body = partial(encode, form_of=self._form_of)
         if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
-            passed = _passed_classes(self._app) if self._rules.values_unchanged else set[type]()
-            self._encode_body = partial(_encode_records, passed)
+            passed = passed_classes(self._app) if self._rules.values_unchanged else set[type]()
+            self._encode_body = partial(encode_records, passed, self._form_of)
         if self._rules.mistaken_values_refused:
-            self._encode_body = partial(_encode_unmistaken, self._encode_body)
+            self._encode_body = partial(encode_unmistaken, self._encode_body)
         if self._checks_outgoing:
             classes = (cls for cls in _outgoing_classes(self._app) if _may_need_python(cls))
             self._message_shapes = {cls: message_shape(cls) for cls in classes}
@@ -683,34 +691,6 @@ def _may_need_python(cls: type) -> bool:
     """Whether C lacks a codec for such messages, or their containers may be too large for it."""
     codec = codec_for(cls)
     return codec is None or codec.has_containers
-
-
-def _passed_classes(app: App) -> set[type]:
-    """The messages that a method gets, as opposed to replies and events."""
-    routes = (app.commands | app.queries | app.timers).values()
-    return {route.message for route in (*routes, *app.results.values())}
-
-
-def _encode_records(passed: set[type], message: object) -> bytes:
-    """For an app whose messages may hold an instance of a subclass. In those that are not `passed`,
-    it is written as the declared class."""
-    body = encode_body(message)
-    if type(message) in passed:
-        refuse_subclasses(message, WrongValue)
-        return body
-    if not may_hold_subclasses(type(message)):
-        return body
-    reduced = without_subclasses(message)
-    # Unlike the classes that a process has loaded, the instances are the same on each replica.
-    return encode_body(reduced) if reduced is not message and holds_subclass(message) else body
-
-
-def _encode_unmistaken(encode: Callable[[object], bytes], message: object) -> bytes:
-    """A boxed reply was checked when its method returned."""
-    body = encode(message)
-    if is_message(cls := type(message)) and not is_boxed(cls):
-        refuse_mistaken(message, body, WrongValue)
-    return body
 
 
 def _unboxed(reply: Any) -> Any:

@@ -24,6 +24,7 @@
  *   Table           table/table.c                     a dict for large state; machine/prefetch.c prefetches from it
  *   MessageCodec    codec/message_codec.c             reads and writes messages of simple fields
  *   mark_defaults   codec/default_marks.c             the arguments that a request's sender has omitted
+ *   marked_timestamps  codec/local_times.c            finds the datetimes that are not in UTC
  *   Message         codec/message_base.c              the base of all message classes: fast construction
  *   convert_instances  releases/converting/build_change.c         actors for another build of the application
  *   take_commands   machine/recording/slot_columns.c            an entry's commands and events in columns, for the tools
@@ -47,6 +48,7 @@
 #include "fix_layout.h"
 #include "heap.h"
 #include "in_place.h"
+#include "local_times.h"
 #include "message_base.h"
 #include "plain.h"
 #include "recording.h"
@@ -107,7 +109,8 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &actor_base_spec, &actor_base_type) && add_type(module, &method_spec, &method_type) &&
         add_type(module, &index_spec, &index_type) && add_actor_functions(module) && add_method_functions(module) &&
         add_index_functions(module) && add_condition_functions(module) && add_reader(module) && add_reducers(module) &&
-        add_build_change(module) && add_in_place(module) && add_default_marks(module) && add_arguments_type(module) &&
+        add_build_change(module) && add_in_place(module) && add_default_marks(module) && add_local_times(module) &&
+        add_arguments_type(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_pop_orders(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
         add_fix_writing(module) && add_fix_splitting(module) && add_fix_reading(module) && add_fix_framing(module) &&

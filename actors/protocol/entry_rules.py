@@ -5,6 +5,9 @@ knows nothing of a machine. One thread runs all handlers of a process, so they r
 A machine sets it before each entry, which lets several machines take turns in one process.
 """
 
+from collections.abc import Generator
+from contextlib import contextmanager
+
 from attrs import define
 
 from .rules import NEWEST, Rules
@@ -20,12 +23,30 @@ class EntryRules:
     encodes_deques: bool = True
     """Under older rules, a deque where none is declared fails its command."""
     encodes_object_keys: bool = True
+    makes_utc: bool = False
+    """Whether the App has asked for datetimes in UTC, under rules that would keep their zones."""
+
+    @property
+    def keeps_zones(self) -> bool:
+        """Whether a datetime stays as it is."""
+        return self.rules.zones_kept and not self.makes_utc
 
     def become(self, other: EntryRules) -> None:
         """Take all of another's values."""
         self.rules, self.sorts_sets = other.rules, other.sorts_sets
         self.encodes_deques = other.encodes_deques
         self.encodes_object_keys = other.encodes_object_keys
+        self.makes_utc = other.makes_utc
 
 
 RUNNING_ENTRY = EntryRules()
+
+
+@contextmanager
+def making_utc(makes_utc: bool) -> Generator[None]:
+    """For the checks of an App, which no machine runs yet."""
+    before, RUNNING_ENTRY.makes_utc = RUNNING_ENTRY.makes_utc, makes_utc
+    try:
+        yield
+    finally:
+        RUNNING_ENTRY.makes_utc = before

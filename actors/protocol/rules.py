@@ -547,6 +547,11 @@ class Rules:
     (transaction/sent_values.py). So does a lookup by a member of another enum, and a range or an order
     that would ignore an enum's own. Before, only the values and the fields counted."""
 
+    zones_kept = Rule(17)
+    """A datetime keeps its hour and its date, and may be naive, unless the App asks for UTC
+    (codec/datetimes.py). Before, it became UTC in a message, and failed a command that stored it. A
+    release must choose between the two (releases/judging/zone_changes.py). A `ZoneInfo` is encoded."""
+
     sources_logged = Rule(17)
     """The log answers the app's calls of the clock, `random` and `uuid4` (determinism/logged_sources.py).
     Before, they failed a command, and a query read its machine's clock.

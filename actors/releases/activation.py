@@ -18,7 +18,7 @@ from attrs import Factory, define, evolve, frozen
 from ..app import App
 from ..clock.schedules import changes_zones, check_zones
 from ..context import Output
-from ..errors import ActorDoesNotFit, ActorsError
+from ..errors import ActorDoesNotFit, ActorsError, BuildRefused
 from ..limits import MIGRATION_OUTPUTS_MAX, Limits
 from ..machine import adoption
 from ..machine.execution import Executor
@@ -45,6 +45,7 @@ from .judges import compares_values, goes_back, transfer_for, try_upcasters
 from .judging.build_pair import BuildPair
 from .judging.message_rewrites import MessageRewrites
 from .judging.refusals import fitting
+from .judging.zone_changes import zone_faults
 from .predicting.refusal_reasons import RefusalReasons
 from .predicting.skipped_hooks import skipped_hook_warnings
 from .report import ReleaseReport, counted
@@ -264,6 +265,7 @@ class Activation:
         check_jobs_can_continue(self.old_state.jobs, machine.active_rules, request.rules)
         is_same_app = app.written is self.old_app.written
         if is_same_app and not build_change.resets_fields(app, machine.active_rules, request.rules):
+            self._check_datetimes(app)
             return
 
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
@@ -304,6 +306,15 @@ class Activation:
         state = transfer.begin(self.verdict.plan)
         self._plan_rewrites(judge)
         return state
+
+    def _check_datetimes(self, app: App) -> None:
+        """For the same App, which gets no judge."""
+        request = self.request
+        is_rollback = goes_back(request.record, self.old_state)
+        for fault in zone_faults(
+            self.old_app, app, self.old_state, request.rules, is_rollback=is_rollback
+        ):
+            raise BuildRefused(fault)
 
     def _plan_rewrites(self, judge: Judge) -> None:
         rules = self.request.rules

@@ -18,7 +18,13 @@ import msgspec
 from .. import _native
 from ..app_modules.class_scope import signature_of
 from ..checks.notices.app_warnings import warn
-from ..codec.integers import decode_untyped, decoder, encode, encode_64_bits
+from ..codec.integers import (
+    decode_untyped,
+    decoder,
+    encode_64_bits,
+    encode_sorted,
+    output_form,
+)
 from ..codec.json_values import to_plain
 from ..codec.message_codec import CLASSES_MAX, codec_for
 from ..errors import Rejected, annotated_fields, is_field_name
@@ -46,7 +52,7 @@ class FieldCodec(NamedTuple):
         boxed = self.box(value)
         body = self.in_c and self.in_c.encode(boxed)  # C writes no wrong value.
         if body is None:
-            body = _native.with_sorted_sets(encode, boxed)
+            body = encode_sorted(boxed, output_form)
             self.decode_box(body)
             if is_filtered and (reply_filter := filter_for(self.box)):
                 body = reply_filter.filtered(boxed, body)

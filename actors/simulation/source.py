@@ -10,6 +10,7 @@ from enum import Enum
 from functools import lru_cache
 from typing import Any, cast
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import attrs
 from attrs import define, field
@@ -89,6 +90,8 @@ class FunctionText:
             return repr(value) if {"'", '"'} & set(value) else f'"{repr(value)[1:-1]}"'
         if isinstance(value, timedelta):
             return f"{self.name('datetime', 'timedelta')}({_units_of(value)})"
+        if cls is ZoneInfo or isinstance(getattr(value, "tzinfo", None), ZoneInfo):
+            self.module("zoneinfo")
         if isinstance(value, date | time):
             self.module("datetime")
         elif cls in (Decimal, UUID):

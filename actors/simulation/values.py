@@ -16,6 +16,7 @@ from random import Random
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import attrs
 import msgspec
@@ -305,6 +306,7 @@ LEAVES: dict[type, tuple[Strategy, ...]] = {
     Decimal: (st.integers(-100, 10_000).map(lambda cents: Decimal(cents).scaleb(-2)),),
     UUID: (st.sampled_from(KEYS[UUID]),),
     datetime: (st.integers(-24, 72).map(_hours_later),),
+    ZoneInfo: (st.sampled_from(("UTC", "Europe/Berlin", "America/New_York")).map(ZoneInfo),),
     date: (st.integers(-48, 240).map(lambda hours: _hours_later(hours).date()),),
     time: (st.builds(time, st.integers(0, 23), st.sampled_from((0, 30))),),
     timedelta: (st.sampled_from(PAUSES_S).map(lambda seconds: timedelta(seconds=seconds)),),

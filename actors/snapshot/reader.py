@@ -71,6 +71,7 @@ def read(
     gc.disable()
     try:
         RUNNING_ENTRY.rules = Rules(FIRST)
+        RUNNING_ENTRY.makes_utc = False
         reader = Reader(app, seed, empty(limits), warn, load, is_upgrade, compares_types)
         with more_depth(), reader.stack:
             reader.read(chunks, is_digested)
@@ -216,6 +217,7 @@ class Reader:
             RUNNING_ENTRY.rules = self._rules
             if self.load is not None:
                 self.app = self.load(build)
+            RUNNING_ENTRY.makes_utc = self.app.makes_utc(self._rules)
         self.app = self.app.numbered(state.ids)
 
     def _header(self, payload: memoryview) -> None:

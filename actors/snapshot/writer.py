@@ -144,6 +144,7 @@ class Writer:
         build = BuildRecord.read(state.build)
         RUNNING_ENTRY.rules = rules = Rules(build.rules if build else FIRST)
         RUNNING_ENTRY.sorts_sets = self.app.sorts_sets(rules)
+        RUNNING_ENTRY.makes_utc = self.app.makes_utc(rules)
         if state.build:
             optional = [
                 state.unchecked_build,

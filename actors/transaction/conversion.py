@@ -12,13 +12,15 @@ from collections.abc import Callable, Iterator
 from datetime import UTC, datetime, time, timedelta
 from enum import Enum
 from functools import cache
-from itertools import repeat
+from itertools import chain, repeat
 from typing import Annotated, Any, Union, cast, get_args, get_origin
 
 import msgspec
+from msgspec import inspect
 
 from .. import _native
 from ..checks.notices.app_warnings import running_handler
+from ..codec.datetimes import check_zone_is_kept, is_restored_as_it_is
 from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import field_names, is_record
@@ -45,6 +47,23 @@ def takes_moments(hint: Any) -> bool:
     return hint is MOMENT or (get_origin(hint) is Union and MOMENT in get_args(hint))
 
 
+def zones_needed(info: inspect.Type) -> tuple[bool, ...]:
+    """For each datetime in a type, outside of its records, whether it must have a zone."""
+    match info:
+        case inspect.DateTimeType():
+            return (bool(info.tz),)
+        case inspect.Metadata():
+            return zones_needed(info.type)
+        case inspect.CollectionType():
+            return zones_needed(info.item_type)
+        case inspect.DictType():
+            return zones_needed(info.key_type) + zones_needed(info.value_type)
+        case inspect.TupleType(item_types=parts) | inspect.UnionType(types=parts):
+            return tuple(chain.from_iterable(map(zones_needed, parts)))
+        case _:
+            return ()
+
+
 def _bounded_integers(hint: Any) -> range:
     """If the type is an `int` with bounds: those of its values that fit into 64 bits. Else empty."""
     match get_args(hint) if get_origin(hint) is Annotated else ():
@@ -61,17 +80,26 @@ def _bounded_integers(hint: Any) -> range:
 
 
 def converter(
-    hint: Any, is_state: bool = True, *, is_field: bool = True, makes_floats: bool = False
+    hint: Any,
+    is_state: bool = True,
+    *,
+    is_field: bool = True,
+    makes_floats: bool = False,
+    needs_zone: bool = False,
 ) -> Callable[[Any], Any]:
     """Returns a value as a snapshot would restore it: the value itself, if the two are the same.
-    `makes_floats`: the place takes an integer of any size as a float."""
+    `makes_floats`: the place takes an integer of any size as a float. `needs_zone`: it takes no
+    naive datetime, even in an app that keeps zones."""
     decode = cache(lambda: decoder(hint))  # Most types never need one.
     moment, is_for_moments = cast(type[datetime], MOMENT), takes_moments(hint)
     integers = _bounded_integers(hint)
 
     def is_settled(value: Any) -> bool:
-        if type(value) is not moment or value.tzinfo is not UTC:
+        if type(value) is not moment:
             return False
+        if value.tzinfo is not UTC:
+            is_allowed = RUNNING_ENTRY.keeps_zones and not (needs_zone and value.tzinfo is None)
+            return is_allowed and is_restored_as_it_is(value)
         return not (value.fold and RUNNING_ENTRY.rules.datetime_folds_dropped)
 
     def restored(value: Any) -> Any:
@@ -84,6 +112,8 @@ def converter(
             raise TypeError(f"{shown(value)}, of type {kind}, does not fit: {error}") from None
         if decoded.__class__ is time and any(getattr(t, "tzinfo", None) for t in (value, decoded)):
             raise TypeError(f"{shown(value)} has a time zone: keep its name in another field")
+        if type(decoded) is moment and is_settled(decoded):
+            return value if is_settled(value) else decoded
         if type(decoded) is moment:
             if decoded.tzinfo is None:
                 raise TypeError(f"{shown(value)} has no time zone: use context.now, or add tzinfo")
@@ -123,7 +153,9 @@ def check_unchanged(value: Any, stored: Any, *, is_field: bool) -> None:
     """Raise TypeError, with the remedy, if a later command could tell the two apart."""
     for before, after, is_whole_field in _pairs(value, stored, is_field):
         if before.__class__ is after.__class__:
-            if before.__class__ is MOMENT and _is_local(before):
+            if before.__class__ is MOMENT and RUNNING_ENTRY.keeps_zones:
+                check_zone_is_kept(before.tzinfo or UTC)
+            elif before.__class__ is MOMENT and _is_local(before):
                 raise TypeError(
                     f"a datetime in {before.tzinfo} would be stored in UTC, with another hour and "
                     "perhaps another date: store `value.astimezone(UTC)`, and convert it back for "

@@ -13,7 +13,7 @@ from numbers import Number
 from msgspec import inspect
 
 from ..codec.field_types import has_only_scalars
-from ..codec.integers import decoder, encode
+from ..codec.integers import decoder, encode_as_request
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
 from ..codec.subclasses import refuse_subclasses
@@ -38,7 +38,7 @@ def may_be_mistaken(cls: type) -> bool:
 def encode_request(message: object) -> bytes:
     """Encode a client's command or query. Raises TypeError if an argument would not stay itself."""
     refuse_subclasses(message)
-    body = encode(message)
+    body = encode_as_request(message)
     refuse_mistaken(message, body)
     return body
 

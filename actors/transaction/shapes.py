@@ -20,7 +20,14 @@ from msgspec import inspect
 from .. import _native
 from .._native import Shape
 from ..codec import member_order
-from ..codec.containers import DequeType, MappingType, NamedTupleType, TypedDictType, described
+from ..codec.containers import (
+    DequeType,
+    MappingType,
+    NamedTupleType,
+    TypedDictType,
+    ZoneType,
+    described,
+)
 from ..codec.field_types import class_of_values, scalar_class
 from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
 from ..codec.records import is_frozen
@@ -39,7 +46,7 @@ from ..protocol.plain_text import shown
 from ..table import Table, table_hint
 from . import tracked
 from .attributes import check_attributes, is_undeclared, watch_own_setter
-from .conversion import converter, has_own_behavior, takes_moments
+from .conversion import converter, has_own_behavior, takes_moments, zones_needed
 from .definitions import (
     CONTAINERS,
     HAS_CONTAINERS,
@@ -213,7 +220,7 @@ class Shapes:
 
     def _declared(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
         hint = hint_of(info)
-        key = Kind.PLACE, hint, is_field
+        key = Kind.PLACE, hint, is_field, zones_needed(info)
         if key in self._known:
             return self._known[key]
         choices = members(info)
@@ -227,7 +234,7 @@ class Shapes:
             self.has_constraints = True
         for choice in choices:
             member, cls = choice.info, scalar_class(choice.info)
-            has_zone = isinstance(member, inspect.DateTimeType | inspect.TimeType)
+            has_zone = isinstance(member, inspect.DateTimeType | inspect.TimeType | ZoneType)
             if has_zone or (cls is not None and _limits(member)):
                 continue  # Each value is converted, which checks it.
             if cls in KINDS:
@@ -243,8 +250,13 @@ class Shapes:
         parts: list[Part] = [(value, "", None) for value in (*values, *subclasses)]
         moment = MOMENT if takes_moments(hint) else None
         takes_floats = holds & KINDS[float] and not holds & KINDS[int]
+        needs_zone = any(getattr(choice.info, "tz", None) for choice in choices)
         convert = converter(
-            hint, self._is_state, is_field=is_field, makes_floats=bool(takes_floats)
+            hint,
+            self._is_state,
+            is_field=is_field,
+            makes_floats=bool(takes_floats),
+            needs_zone=needs_zone,
         )
         if self._names is not None:
             found = (
@@ -305,7 +317,7 @@ class Shapes:
     def _value(self, info: inspect.Type, choice: Member | None = None) -> Shape:
         is_container = class_of_values(info) in CONTAINERS
         constraints = choice.constraints if choice and is_container else ()
-        key = hint_of(info), constraints
+        key = hint_of(info), constraints, zones_needed(info)
         if key in self._known:
             return self._known[key]
         shape = self._known[key] = Shape()

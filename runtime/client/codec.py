@@ -22,7 +22,7 @@ from attrs import define, evolve, field, frozen
 
 from ...actors import _native
 from ...actors.access.private_events import has_current_audience
-from ...actors.codec.integers import decoder
+from ...actors.codec.integers import decoder, encode_as_request
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.parser_limits import too_deep
 from ...actors.errors import Rejected, UnreadableVersion, UpcastFailed
@@ -43,7 +43,7 @@ from ...actors.post import KEY_TYPES, POST
 from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.slot_layout import Status
 from ...actors.replies.rejections import decode_rejection
-from ...actors.schema.routes import decode_key, encode_body, encode_key, reply_types
+from ...actors.schema.routes import decode_key, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
 from ...actors.transaction.sent_values import may_be_mistaken
 from ..protocol import client_frames as frames
@@ -215,7 +215,7 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         encoded.version,
         encoded.key_type,
         _native_codec(cls),
-        encode_with_carried_fields if holds_classes else encode_body,
+        encode_with_carried_fields if holds_classes else encode_as_request,
         _reply_readers(cls),
         evolve(encoded, key=b"", body=b""),
         _key_encoder(cls, key),

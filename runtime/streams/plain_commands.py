@@ -5,12 +5,14 @@ knows all such commands. Whatever it does not take is left to records.py, which 
 """
 
 from collections.abc import Callable, Iterable
+from datetime import UTC
 from decimal import Decimal
 from typing import Any, Union, cast
 
 import attrs
 import msgspec
 
+from ...actors.codec.datetimes import MOMENTS
 from ...actors.codec.field_types import has_only_scalars
 from ...actors.codec.former_names import renamer_for
 from ...actors.codec.integers import encode_64_bits
@@ -76,10 +78,14 @@ def _encoder(route: Route) -> Callable[[Any, Any], EncodedCommand | None]:
     empty = by_name(EncodedCommand(key_type, b"", route.message_id, version, b""), route.message)
     id, name = empty.message_id, empty.body
     decimals = [field.name for field in attrs.fields(route.message) if field.type is Decimal]
+    moments = [field.name for field in attrs.fields(route.message) if field.type in MOMENTS]
 
     def encode(key: Any, arguments: Any) -> EncodedCommand | None:
         for each in decimals:
             if not getattr(arguments, each).is_finite():
+                return None
+        for each in moments:
+            if getattr(arguments, each).tzinfo is not UTC:
                 return None
         encoded_key = key.encode() if kind is str else encode_key(kind, key)
         command: Any = _Command(

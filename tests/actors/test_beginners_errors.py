@@ -102,12 +102,12 @@ def test_a_failure_is_explained_outside_of_the_log(fold, call, advice):
 
 
 def test_a_default_of_the_declared_class():
-    with pytest.raises(DefinitionError, match=r"Alarm\.at_time: .*no time zone: add tzinfo=UTC"):
+    with pytest.raises(DefinitionError, match=r"Alarm\.at_time: .*with a time zone"):
 
         class Alarm(Actor[str]):
             at_time: datetime = datetime.min
 
-        App(actors=[Alarm])
+        App(actors=[Alarm], datetimes="utc")
 
 
 def test_at_outside_of_a_handler():

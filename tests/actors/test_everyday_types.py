@@ -33,7 +33,6 @@ from leftfold import (
     Actor,
     ActorFailed,
     App,
-    BadRequest,
     Command,
     Context,
     Folded,
@@ -80,13 +79,6 @@ def test_values_survive_messages_events_and_snapshots(payment: Any) -> None:
     fold.check_replay()
 
 
-def test_a_stored_datetime_is_in_utc() -> None:
-    in_gmt = NOON.astimezone(timezone(timedelta(0), "GMT"))
-    fold = run_action(lambda order, _: setattr(order, "paid", in_gmt))
-    assert fold.actor(Order, KEY).paid.tzinfo is UTC
-    assert fold.actor(Order, KEY).paid.isoformat() == "2026-03-01T11:00:00.000250+00:00"
-
-
 @event
 class Noted:
     at: datetime
@@ -119,14 +111,6 @@ def test_a_stored_datetime_has_the_fold_that_a_snapshot_restores(rules: int, exp
     diary = Folded(App(actors=[Diary]), rules=rules, strict=False).at(Diary, "a")
     diary.note()
     assert diary.folds() == {expected}
-
-
-def test_a_naive_datetime_is_refused() -> None:
-    naive = NOON.replace(tzinfo=None)
-    with pytest.raises(BadRequest, match=r"timezone.*\$\.at"):
-        Folded(app).ask(KEY, Pay(None, naive))
-    with pytest.raises(ActorFailed, match=r"\.paid: .* has no time zone"):
-        run_action(lambda order, _: setattr(order, "paid", naive))
 
 
 @pytest.mark.parametrize(

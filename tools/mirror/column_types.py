@@ -15,11 +15,13 @@ from functools import partial
 from types import NoneType
 from typing import Any, cast, get_origin
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import msgspec
 from attrs import frozen
 from msgspec import inspect as info
 
+from ...actors.codec.datetimes import at_fixed_offset
 from ...actors.codec.field_types import scalar_class
 from ...actors.codec.json_values import DEPTH_MAX, STATE, encode_json, to_plain
 from ...actors.codec.records import field_names, is_open, is_record
@@ -133,7 +135,10 @@ def _float(value: float) -> str:
 
 def _instant(value: datetime) -> str:
     """Python allows offsets that PostgreSQL refuses. A value without one counts as UTC."""
-    return (value.astimezone(UTC) if value.tzinfo else value.replace(tzinfo=UTC)).isoformat()
+    try:
+        return at_fixed_offset(value).astimezone(UTC).isoformat()
+    except OverflowError:  # In UTC, its year is 0 or 10000.
+        raise Misfit from None
 
 
 def _time_of_day(value: time) -> str:
@@ -184,7 +189,7 @@ def _is_as_in_messages(kind: info.Type, outer: tuple[type, ...] = ()) -> bool:
         case info.EnumType():
             return _is_as_in_messages(common_type(member.value for member in kind.cls))
         case _:
-            return scalar_class(kind) in SCALARS.keys() - {bytes, float}
+            return scalar_class(kind) in SCALARS.keys() - {bytes, float, ZoneInfo}
 
 
 def _is_of_subclass(value: object, kind: info.DataclassType) -> bool:
@@ -219,6 +224,7 @@ _SCALARS = (
     ColumnType("timestamp with time zone", (datetime,), _instant),
     ColumnType("time without time zone", (time,), _time_of_day),
     ColumnType("interval", (timedelta,), _interval),
+    ColumnType("text", (ZoneInfo,), str),
     ColumnType("uuid", (UUID,), str, lambda values: map(str, values)),
 )
 SCALARS: dict[type | None, ColumnType] = {each.classes[0]: each for each in _SCALARS}

@@ -90,6 +90,7 @@ CONVERTERS: dict[str, Callable[[Sequence[Any]], Array]] = {
     "time": _plain(pa.time64("us")),
     "timedelta": _timedeltas,
     "UUID": _uuids,
+    "ZoneInfo": lambda zones: strings([zone and zone.key for zone in zones]),
 }
 """By the name of a scalar type. A Decimal's column depends on the statement, and None is JSON."""
 

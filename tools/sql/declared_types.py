@@ -4,6 +4,7 @@ from collections.abc import Iterable, Sequence
 from operator import attrgetter
 from types import NoneType
 from typing import Any
+from zoneinfo import ZoneInfo
 
 from msgspec import inspect as info
 
@@ -21,7 +22,7 @@ def simplified(kind: info.Type) -> info.Type:
     match kind:
         case info.Metadata():
             return simplified(kind.type)
-        case info.CustomType() if is_collection(kind.cls):
+        case info.CustomType() if is_collection(kind.cls) or kind.cls is ZoneInfo:
             return described(kind)
         case info.NamedTupleType():
             return info.DataclassType(kind.cls, kind.fields)

@@ -1,4 +1,4 @@
-"""Refuses code that sets the context's time, stores its local time as UTC, or has a hook send things."""
+"""Refuses code that sets the context's time or has a hook send things."""
 
 import ast
 from collections.abc import Iterator
@@ -13,25 +13,23 @@ from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode, syntax_of
 from ..reading.defined_app import DefinedApp
-from ..reading.references import References
 from ..reading.writes import Write, writes_in
 
 SENDING_METHODS = ("emit", "send", "post", "start", "set_timer", "schedule", "for_each")
 
 
 def refuse_context_misuse(app: DefinedApp, code: AppCode) -> None:
-    """Check the hooks of the stored classes, and each function that names one of the two times."""
+    """Check the hooks of the stored classes, and each function that names the context's time."""
     for hook in filter(None, map(hook_of, app.shapes.classes)):
         if hook.function in code.functions:
             _check_hook(cast(FunctionType, hook.function))
     for function in code.functions:
-        if {"time_ns", "local_due"}.isdisjoint(names_in(function.__code__)):
+        if "time_ns" not in names_in(function.__code__):
             continue
         if (definition := syntax_of(function)) is None:
             continue
-        references = References(function, definition, code)
         for write in writes_in(definition):
-            _check_write(write, references, Place(function.__code__.co_filename, write.node.lineno))
+            _check_write(write, Place(function.__code__.co_filename, write.node.lineno))
 
 
 def _check_hook(hook: FunctionType) -> None:
@@ -53,19 +51,11 @@ def _never_returns(statement: ast.stmt) -> bool:
     return not any(isinstance(node, ast.Return) for node in ast.walk(statement))
 
 
-def _check_write(write: Write, references: References, place: Place) -> None:
+def _check_write(write: Write, place: Place) -> None:
     if _is_of_context(write.target, "time_ns"):
         refuse_new_code(
             "context.time_ns is the time of the log entry, which other commands share",
             "Keep your own time in a variable. In a test, move the clock with `fold.advance`",
-            at=place,
-        )
-    is_on_self = references.path_from_self(write.target) is not None
-    values = map(references.origin, write.values)
-    if is_on_self and any(_is_of_context(value, "local_due") for value in values):
-        refuse_new_code(
-            "context.local_due would be stored in UTC, where it may have another date",
-            "Store `local_due.date()`, or `context.due`",
             at=place,
         )
 

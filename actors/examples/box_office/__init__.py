@@ -187,4 +187,4 @@ def each_seat_is_free_or_in_one_order() -> None:
         assert 0 <= show.free == show.seats - taken[show.key]
 
 
-app = App(actors=[Show, Order], name="box_office")
+app = App(actors=[Show, Order], name="box_office", datetimes="utc")

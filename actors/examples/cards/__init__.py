@@ -216,4 +216,4 @@ def reason(hands: dict[str, list[str]]) -> str:
     return f"{describe(best)} each, then {' over '.join(RANK_NAMES[rank] for rank in ranks)}"
 
 
-app = App(actors=[Wallet, CardTable], name="showdown")
+app = App(actors=[Wallet, CardTable], name="showdown", datetimes="utc")

@@ -549,4 +549,4 @@ def each_currency_sums_to_zero() -> bool:
     return not any(totals.values())
 
 
-app = App(actors=[Member, Pair, Credit, Rfq], name="fx")
+app = App(actors=[Member, Pair, Credit, Rfq], name="fx", datetimes="utc")

@@ -22,11 +22,14 @@ Instances = Table[bytes, Any]
 
 
 @contextmanager
-def converting(old_schema: Schema, rules: Rules, *, sorts_sets: bool) -> Generator[None]:
+def converting(
+    old_schema: Schema, rules: Rules, *, sorts_sets: bool, makes_utc: bool = False
+) -> Generator[None]:
     """Set up for some actors what the writer and the reader set up for a whole snapshot."""
     running = attrs.evolve(RUNNING_ENTRY)
     RUNNING_ENTRY.rules = rules
     RUNNING_ENTRY.sorts_sets = sorts_sets
+    RUNNING_ENTRY.makes_utc = makes_utc
     try:
         with more_depth(), decoding_other_build(old_schema):
             yield

@@ -57,7 +57,10 @@ class BuildPair:
 
     def converting(self) -> AbstractContextManager[None]:
         """The setting in which the new build's upcasters and decoders run."""
-        return converting(self.old_classes.schema, self.rules, sorts_sets=self._sorts_sets)
+        makes_utc = self.new.makes_utc(self.rules)
+        return converting(
+            self.old_classes.schema, self.rules, sorts_sets=self._sorts_sets, makes_utc=makes_utc
+        )
 
     def may_load_differently(self, kind: str, id: int) -> bool:
         """Whether an "actor" or a "message" class needs a comparison even if its schema is the same."""

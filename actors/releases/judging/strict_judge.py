@@ -61,6 +61,7 @@ from .refusals import (
     upcasting,
 )
 from .unique_values import broken_indexes
+from .zone_changes import zone_faults
 
 
 class StrictJudge:
@@ -189,7 +190,17 @@ class StrictJudge:
 
     def _faults(self) -> list[str]:
         classes = filter(None, map(self._fault_of_class, sorted(self.old.actor_types)))
-        return [*classes, *self._unawaited_effects(), *self._migrations.faults()]
+        return [
+            *classes,
+            *self._unawaited_effects(),
+            *self._migrations.faults(),
+            *self._zone_faults,
+        ]
+
+    @cached_property
+    def _zone_faults(self) -> list[str]:
+        rules = self._builds.rules
+        return [*zone_faults(self.old, self.new, self.state, rules, is_rollback=self._is_rollback)]
 
     def _broken_indexes(self) -> Iterator[str]:
         for id in self._shared_types:

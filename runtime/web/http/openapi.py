@@ -9,6 +9,7 @@ from copy import deepcopy
 from enum import Flag
 from typing import Any, get_origin
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import msgspec
 from attrs import Factory, define
@@ -224,6 +225,8 @@ def _schema_components(
         return deepcopy(dict(zip(listed, references, strict=False)).get(hint, {}))
 
     def union_schema(union: type) -> dict[str, Any]:
+        if union is ZoneInfo:
+            return {"type": "string", "examples": ["Europe/Berlin"]}
         if issubclass(union, Collection):
             return schema_of(union.plain) or {"not": {}}  # Until the next pass.
         assert issubclass(union, TaggedUnion)

@@ -16,7 +16,7 @@ from attrs import define, field
 from ....actors.app import App
 from ....actors.codec.client_json import encode_for_clients
 from ....actors.codec.field_types import scalar_class
-from ....actors.codec.integers import encode_only_fields, encode_sorted
+from ....actors.codec.integers import encode_only_fields, encode_sorted, output_form
 from ....actors.codec.json_input import type_info
 from ....actors.codec.message_codec import CLASSES_MAX, codec_for
 from ....actors.codec.records import may_hold_open_records
@@ -148,7 +148,7 @@ class Exposure:
         value, cls = self.decode(id, version, body), self.app.messages[id]
         encode = encode_only_fields if may_hold_open_records(cls) else encode_sorted
         try:
-            return encode(cls(value) if is_boxed(cls) else value)
+            return encode(cls(value) if is_boxed(cls) else value, output_form)
         except Exception as error:  # A hook or a default may have left any value in a field.
             raise Unreadable(self.name_of(id)) from error
 

@@ -2,7 +2,8 @@
 
 Guarantees: if a class in the message has code of its own, the cluster gets only what the constructors
 have built (actors/fields/arguments.py). A field that this build lacks then fails the request, since it
-would be lost here. A body with a local time is built in the same way, so that its handler gets UTC.
+would be lost here. A body with a local time is built in the same way, so that the cluster decides whether
+its handler gets UTC (actors/codec/datetimes.py).
 Any other body passes unchanged, and the cluster checks its types.
 """
 

@@ -135,7 +135,7 @@ export class Writer {
   done() { return this.bytes.slice(0, this.length); }
 }
 
-const TEXTS = new Set(["str", "date", "datetime", "time", "timedelta", "UUID", "Decimal"]);
+const TEXTS = new Set(["str", "date", "datetime", "time", "timedelta", "UUID", "ZoneInfo", "Decimal"]);
 const parts = type => (Array.isArray(type) ? type : [type]);
 const LISTS = ["list", "sequence", "tuple", "set", "frozenset"];
 const isSet = kind => kind === "set" || kind === "frozenset";

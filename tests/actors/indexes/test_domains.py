@@ -59,7 +59,6 @@ pytestmark = pytest.mark.parametrize("call", ["find", "count"])
         ("tags__contains=1", 0),
         ("spot=['a', 1]", 0),
         ("spot=('a', '1')", 0),
-        ("since=datetime(2027, 1, 1)", 0),
         ("since=self.since.date()", 0),
         ("price=0.1", 0),
     ],

@@ -44,6 +44,7 @@ def has_large_integer(body):
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
 def test_every_type_is_written_in_place_with_the_bytes_of_msgspec(sample):
     values = [value for value in sample.values if not has_large_integer(integers.encode(value))]
+    values = [value for value in values if not _native.may_hold_local_time(value)]
     for hint, value in nestings(sample._replace(values=values)) if values else ():
         cls = holder_of(hint)
         table = Table({1: integers.decoder(cls)(integers.encode(cls(value)))})

@@ -152,7 +152,7 @@ class Shop(Actor[str]):
         return str(reading)
 
 
-app = App(actors=[Shop])
+app = App(actors=[Shop], datetimes="utc")
 FILL = """
 self.orders += [Order(n) for n in range(100)]
 self.by_id.update({n: Order(n) for n in range(100)})
@@ -286,7 +286,7 @@ def test_a_default_that_would_change_is_refused(hint, default):
         item: hint = default
 
     with pytest.raises(DefinitionError, match=r"The default of .*Box.item would change"):
-        App(actors=[Box])
+        App(actors=[Box], datetimes="utc")
 
 
 @pytest.mark.parametrize(

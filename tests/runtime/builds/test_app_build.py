@@ -122,7 +122,7 @@ SHIPPED_CODE = {
     "exchange": "4ded9715a4207999",
     "cache": "f983520a39756635",
     "fix": "b8e355cf56a22835",
-    "fx": "af7cdace58d1ed38",
+    "fx": "9557d3663bc6025a",
 }
 
 

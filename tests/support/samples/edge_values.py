@@ -4,12 +4,13 @@ import dataclasses
 import math
 from collections import Counter, defaultdict, deque
 from collections.abc import Iterator
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag
 from types import NoneType
 from typing import Any, Literal, NamedTuple, NotRequired, TypedDict
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 import attrs
 
@@ -75,6 +76,10 @@ def sample(name: str, hint: Any, values: list[Any], *, can_be_key: bool = True) 
 
 
 MOMENTS = [datetime.min.replace(tzinfo=UTC), datetime.max.replace(tzinfo=UTC)]
+LOCAL_TIMES = [
+    datetime(1, 1, 2, tzinfo=timezone(timedelta(hours=14))),
+    datetime(9999, 12, 30, 0, 0, 0, 999_999, timezone(-timedelta(hours=23, minutes=59))),
+]
 SAMPLES = [
     sample("None", NoneType, [None]),
     sample("bool", bool, [True, False]),
@@ -86,6 +91,9 @@ SAMPLES = [
     sample("bytes", bytes, [b"", b"\xff\xfe\0"]),
     sample("date", date, [date.min, date.max]),
     sample("datetime", datetime, MOMENTS),
+    sample("datetime", datetime, LOCAL_TIMES),
+    sample("datetime", datetime, [datetime.min, datetime.max]),
+    sample("ZoneInfo", ZoneInfo, [ZoneInfo("UTC"), ZoneInfo("America/Argentina/La_Rioja")]),
     sample("time", time, [time.min, time.max]),
     sample("timedelta", timedelta, [timedelta.min, timedelta.max, -timedelta.resolution]),
     sample("UUID", UUID, [UUID(int=0), UUID(int=2**128 - 1)]),

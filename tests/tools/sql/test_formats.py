@@ -85,7 +85,7 @@ def test_no_value_is_lost_in_any_format(database, sample):
 
 @pytest.mark.parametrize("name", ["bool", "str", "bytes", "date", "datetime"])
 def test_parquet_gives_these_back_as_they_were(database, name):
-    (sample,) = (sample for sample in SAMPLES if sample.name == name)
+    sample = next(sample for sample in SAMPLES if sample.name == name)
 
     _, _, row, notes = written(database, (list[sample.hint], sample.values))
 

@@ -1,6 +1,7 @@
 """How the web server builds arguments, and what it shows. test_declared_types.py compares all ways."""
 
 import json
+from datetime import UTC, datetime
 
 import pytest
 from jsonschema import Draft202012Validator
@@ -10,6 +11,7 @@ from leftfold import App, BadRequest, Folded, Rejected
 from leftfold.actors.access.private_events import may_receive
 from leftfold.actors.codec.integers import encode
 from leftfold.actors.protocol import slot_layout
+from leftfold.actors.protocol.entry_rules import making_utc
 from leftfold.actors.protocol.rules import code_of_a_log
 from leftfold.actors.protocol.slot_layout import SlotType, Status
 from leftfold.actors.schema.routes import reply_types
@@ -88,10 +90,12 @@ def received(module, frame):
         ("Visit | Call", lambda text: {"$type": "Visit", "at": text}),
     ],
 )
-def test_a_local_time_from_a_page_arrives_in_utc(release, hint, wrap, text):
-    module = taking(release, TIMED, hint)
-    value = received(module, from_page(module, wrap(text)))
-    assert "(2025, 12, 31, 22, 30, tzinfo=datetime.timezone.utc)" in repr(value)
+def test_a_local_time_from_a_page_keeps_its_offset_or_is_read_in_utc(release, hint, wrap, text):
+    module, sent = taking(release, TIMED, hint), datetime.fromisoformat(text)
+    frame = from_page(module, wrap(text))
+    assert repr(sent) in repr(received(module, frame))
+    with making_utc(True):
+        assert repr(sent.astimezone(UTC)) in repr(received(module, frame))
 
 
 @pytest.mark.parametrize(

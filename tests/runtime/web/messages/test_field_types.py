@@ -34,7 +34,7 @@ from leftfold import (
     message,
     query,
 )
-from leftfold.actors.codec.integers import encode
+from leftfold.actors.codec.integers import encode, output_form
 from leftfold.actors.codec.json_values import encode_json
 from leftfold.actors.protocol.slot_layout import RawEvent
 from leftfold.actors.schema.extreme_numbers import extreme_number
@@ -251,7 +251,9 @@ def test_an_apps_own_problem_class_keeps_its_schema():
 @each_sample
 def test_an_event_is_exported_and_a_command_imported(at):
     app, sent = case(at)
-    record = EventRecords(app)(RawEvent((1, 0, 0), 0, 1, b"a", 1, 0, encode(sent), b""))
+    record = EventRecords(app)(
+        RawEvent((1, 0, 0), 0, 1, b"a", 1, 0, encode(sent, output_form), b"")
+    )
     exported = json.loads(record.line)
     assert exported["fields"] == json.loads(encode_json(sent))
 

@@ -1,0 +1,257 @@
+"""Datetimes that keep their hour and their date, which a timestamp of msgpack does not.
+
+One in UTC is a timestamp, and a naive one is text, as msgspec writes them. Any other is *local*, and has
+one of three *forms*, depending on who reads it:
+
+`exactly`, in the state, in timers and between actors
+    An extension of type 2, with the wall clock, `fold` and the zone's name. So stored bytes do not depend
+    on the rules of a zone, and 09:00 stays 09:00 when those change.
+`with_offset`, in replies, events and effects
+    RFC 3339 text, which every client and page reads.
+`as_marked_timestamp`, in requests
+    A sender does not know whether the app takes datetimes as sent or in UTC. So it sends a timestamp that
+    has the offset in its nanoseconds, where a datetime has no digits. The mark is a length that is written
+    in 16 bits, although 8 would do. A decoder that does not look for it gets the instant in UTC.
+"""
+
+import re
+from collections import deque
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from struct import Struct
+from typing import Any, cast
+from zoneinfo import ZoneInfo
+
+import msgspec
+
+from .. import _native
+from ..table import Table
+from .records import field_names, is_record
+from .zone_names import zone_names
+
+Form = Callable[[datetime], bytes]
+"""Encodes a local datetime."""
+
+MOMENTS: tuple[type[datetime]] = (datetime,)
+"""In a tuple, because freezegun patches module-level names."""
+EXTENSION = 2
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+MICROSECOND = timedelta(microseconds=1)
+SECOND = timedelta(seconds=1)
+MINUTE = timedelta(minutes=1)
+MARK = b"\xc8\x00\x0c\xff"
+MARKED = Struct(">4sIq")
+"""The mark, the nanoseconds and the seconds."""
+OFFSET_STEP = timedelta(minutes=5)
+OFFSET_STEPS = range(-250, 250)
+"""Their positions are the spare nanoseconds. With more, a decoder would round the microseconds up."""
+
+BEYOND_RFC_3339 = re.compile(
+    r"(?P<time>[^\[]{10,50})\[(?P<zone>.{1,80})\]|.{19,26}[+-]\d\d:\d\d:[\d.]{2,9}"
+)
+"""A time with the name of a zone, or with seconds in its offset."""
+
+ZoneParts = str | int | tuple[int, str] | None
+_Parts = tuple[int, int, int, int, int, int, int, ZoneParts, int]
+_encode = msgspec.msgpack.Encoder().encode
+_decode_parts = msgspec.msgpack.Decoder(_Parts).decode
+
+
+# Zones
+
+
+def zone_parts(zone: Any) -> ZoneParts:
+    """The name of a zone, or its offset in microseconds, with its name if it was given one."""
+    if zone is None:
+        return None
+    if type(zone) is timezone:
+        offset, *name = cast(Any, zone).__getinitargs__()
+        return (offset // MICROSECOND, *name) if name else offset // MICROSECOND
+    if type(zone) is ZoneInfo and zone.key in zone_names():
+        return zone.key
+    raise TypeError(
+        f"a time zone of the class {type(zone).__qualname__} cannot be stored without its name: "
+        'use ZoneInfo("Europe/Berlin") or datetime.timezone'
+    )
+
+
+def zone_from(parts: Any) -> tzinfo | None:
+    """The inverse of `zone_parts`."""
+    if parts is None:
+        return None
+    if type(parts) is str:
+        return zone_named(parts)
+    if type(parts) is tuple:
+        offset, name = cast("tuple[int, str]", parts)
+        return timezone(offset * MICROSECOND, name)
+    return timezone(parts * MICROSECOND) if parts else UTC
+
+
+def zone_named(name: object) -> ZoneInfo:
+    """Raises ValueError for a name that some replica may not know."""
+    if type(name) is not str or name not in zone_names():
+        raise ValueError('Expected the name of a time zone, such as "Europe/Berlin"')
+    return ZoneInfo(name)
+
+
+def check_zone_is_kept(zone: tzinfo) -> None:
+    """Raise TypeError if only the offset of the moment would be stored, and not the zone's rules."""
+    try:
+        is_fixed = zone.utcoffset(None) is not None
+    except AttributeError, TypeError:
+        is_fixed = False
+    if not is_fixed:
+        zone_parts(zone)
+
+
+def is_restored_as_it_is(moment: datetime) -> bool:
+    """For one that is not in UTC. Zones are compared by identity, so that counts too."""
+    zone = moment.tzinfo
+    if type(zone) is ZoneInfo:
+        return zone.key in zone_names() and zone is ZoneInfo(zone.key or "")
+    return type(zone) is timezone or (zone is None and not moment.fold)
+
+
+def at_fixed_offset(moment: datetime) -> datetime:
+    """The same instant, which compares as one. In a zone, the two times of a repeated hour are equal,
+    and neither equals any time in another zone. A naive one is in UTC, as a replica's local time is."""
+    return moment.replace(tzinfo=timezone(moment.utcoffset() or timedelta(0)), fold=0)
+
+
+def rank_in_set(moment: datetime) -> tuple[Any, ...]:
+    """Orders any two that are not equal."""
+    if moment.tzinfo is UTC:
+        return "datetime", moment
+    if moment.tzinfo is None:
+        return "datetime~", moment
+    return "datetime", at_fixed_offset(moment), str(moment.tzinfo), moment.isoformat()
+
+
+def text_with_zone(moment: datetime) -> str:
+    """As RFC 9557 writes it: 2030-07-01T10:00:00+02:00[Europe/Berlin]."""
+    name = getattr(moment.tzinfo, "key", None)
+    text = moment.isoformat() if is_local(moment) else rfc_3339(moment)
+    return f"{text}[{name}]" if name else text
+
+
+def read_text_with_zone(text: str) -> datetime | None:
+    """The inverse of `text_with_zone`; None for text that msgspec reads as well."""
+    if not (match := BEYOND_RFC_3339.fullmatch(text)):
+        return None
+    try:
+        moment = MOMENTS[0].fromisoformat(match["time"] or text)
+        if match["zone"] is None:
+            return moment
+        zone = zone_named(match["zone"])
+    except ValueError as error:
+        raise msgspec.ValidationError(str(error)) from None
+    for fold in 0, 1:
+        local = moment.replace(tzinfo=zone, fold=fold)
+        if moment.tzinfo is None or local.utcoffset() == moment.utcoffset():
+            return local
+    raise msgspec.ValidationError(f"{zone} does not have this offset at that time: leave it out")
+
+
+# The forms
+
+
+def is_local(moment: datetime) -> bool:
+    """Whether it needs one of the forms."""
+    return moment.tzinfo is not UTC and moment.utcoffset() is not None
+
+
+def exactly(moment: datetime) -> bytes:
+    """A zone of another library leaves only its offset."""
+    try:
+        zone = zone_parts(moment.tzinfo)
+    except TypeError:
+        moment = at_fixed_offset(moment)
+        zone = zone_parts(moment.tzinfo)
+    if zone == 0:
+        return _encode(MOMENTS[0].combine(moment, moment.timetz()))
+    day = moment.year, moment.month, moment.day
+    clock = moment.hour, moment.minute, moment.second, moment.microsecond
+    return _encode(msgspec.msgpack.Ext(EXTENSION, _encode((*day, *clock, zone, moment.fold))))
+
+
+def with_offset(moment: datetime) -> bytes:
+    """It keeps the instant."""
+    return _encode(rfc_3339(moment))
+
+
+def rfc_3339(moment: datetime) -> str:
+    """The format has no seconds in an offset, as zones had before they were standardized. Such an offset
+    is rounded up, so that midnight keeps its date."""
+    offset = moment.utcoffset()
+    if offset is not None and (excess := -offset % MINUTE):
+        moment = (moment + excess).replace(tzinfo=timezone(offset + excess))
+    return msgspec.to_builtins(moment)
+
+
+def as_marked_timestamp(moment: datetime) -> bytes:
+    """An offset that no zone has today needs the extension, which older cluster versions refuse."""
+    moment = at_fixed_offset(moment)
+    steps, rest = divmod(cast(timedelta, moment.utcoffset()), OFFSET_STEP)
+    if rest or steps not in OFFSET_STEPS or not steps:
+        return exactly(moment)
+    nanoseconds = 1_000 * moment.microsecond + OFFSET_STEPS.index(steps)
+    return MARKED.pack(MARK, nanoseconds, (moment - EPOCH) // SECOND)
+
+
+# Reading
+
+
+def read_exactly(data: memoryview) -> datetime:
+    """The content of the extension, which anybody may have sent."""
+    try:
+        *numbers, zone, fold = _decode_parts(data)
+        return cast(Any, MOMENTS[0])(*numbers, zone_from(zone), fold=fold)
+    except (ValueError, OverflowError) as error:
+        raise msgspec.ValidationError(f"Invalid datetime: {error}") from None
+
+
+def unmarked(body: bytes, starts: list[int], form: Form) -> bytes:
+    """The body with another form in the place of the marked timestamps that start there."""
+    result = bytearray()
+    end = 0
+    for start in starts:
+        result += body[end:start]
+        result += form(_read_marked(body, start))
+        end = start + MARKED.size
+    result += body[end:]
+    return bytes(result)
+
+
+def _read_marked(body: bytes, start: int) -> datetime:
+    _, nanoseconds, seconds = MARKED.unpack_from(body, start)
+    microseconds, position = divmod(int(nanoseconds), 1_000)
+    try:
+        offset = OFFSET_STEPS[position] * OFFSET_STEP
+        clock = EPOCH + (timedelta(0, seconds, microseconds) + offset)
+    except IndexError, OverflowError:
+        raise msgspec.ValidationError("Invalid datetime: it is out of range") from None
+    return clock.replace(tzinfo=timezone(offset))
+
+
+def outside_utc(root: object) -> Iterator[datetime]:
+    """The local and the naive datetimes in a value's containers and fields."""
+    waiting: list[Any] = [root] if _native.may_hold_local_time(root) else []
+    seen = set[int]()
+    while waiting:
+        value = waiting.pop()
+        cls = value.__class__
+        if issubclass(cls, MOMENTS):
+            if value.tzinfo is not UTC:
+                yield value
+        elif id(value) not in seen:
+            seen.add(id(value))
+            waiting += _parts_of(value)
+
+
+def _parts_of(value: Any) -> list[Any]:
+    cls = value.__class__
+    if issubclass(cls, dict | Table):
+        return [*value.keys(), *value.values()]
+    if issubclass(cls, list | tuple | set | frozenset | deque):
+        return [*value]
+    return [getattr(value, name, None) for name in field_names(cls)] if is_record(cls) else []

@@ -1,0 +1,101 @@
+/* Finds the datetimes that are not in UTC: in a value, and in the bytes of a request. datetimes.py does all the rest.
+ *
+ * No code of the app runs here.
+ */
+#include "local_times.h"
+#include "msgpack_reader.h"
+
+#include <datetime.h>
+
+int is_outside_utc(PyObject *value) { return PyDateTime_Check(value) && PyDateTime_DATE_GET_TZINFO(value) != PyDateTime_TimeZone_UTC; }
+
+/* A cycle ends here too. */
+enum { DEPTH_MAX = 64 };
+
+/* Whatever can be called is code, such as an instance's class, and leads to all of its module. */
+static int may_hold_data(PyObject *value) { return PyObject_IS_GC(value) && !Py_TYPE(value)->tp_call && !PyModule_Check(value); }
+
+static int may_be_local(PyObject *value, void *depth)
+{
+    if (PyUnicode_CheckExact(value) || PyLong_CheckExact(value))
+        return 0;
+    if (is_outside_utc(value))
+        return 1;
+    if (!may_hold_data(value))
+        return 0;
+    if ((uintptr_t)depth == DEPTH_MAX)
+        return 1;
+    return Py_TYPE(value)->tp_traverse(value, may_be_local, (void *)((uintptr_t)depth + 1));
+}
+
+static PyObject *may_hold_local_time(PyObject *Py_UNUSED(module), PyObject *value) { return PyBool_FromLong(may_be_local(value, NULL)); }
+
+enum { TIMESTAMP_TYPE = 0xff };
+
+static PyObject *may_have_lost_zone(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
+{
+    if (count != 2 || !PyBytes_Check(arguments[1]))
+        return PyErr_Format(PyExc_TypeError, "it takes a value and its bytes");
+    PyObject *value = arguments[0], *body = arguments[1];
+    int may_have_timestamp = memchr(PyBytes_AS_STRING(body), TIMESTAMP_TYPE, (size_t)PyBytes_GET_SIZE(body)) != NULL;
+    return PyBool_FromLong(may_have_timestamp && may_be_local(value, NULL));
+}
+
+static const uint8_t MARKED_HEAD[] = {0xc8, 0, 12, TIMESTAMP_TYPE};
+enum { MARKED_BYTES = sizeof MARKED_HEAD + 12 };
+
+static int starts_with_mark(const uint8_t *at, const uint8_t *end)
+{
+    return end - at >= MARKED_BYTES && memcmp(at, MARKED_HEAD, sizeof MARKED_HEAD) == 0;
+}
+
+/* Faster than reading the values, but it also finds such bytes inside one. */
+static int may_have_mark(const uint8_t *at, const uint8_t *end)
+{
+    for (; at < end && (at = memchr(at, MARKED_HEAD[0], (size_t)(end - at))); at++)
+        if (starts_with_mark(at, end))
+            return 1;
+    return 0;
+}
+
+static PyObject *new_offsets_of_marks(const uint8_t *start, const uint8_t *end)
+{
+    PyObject *new_offsets = PyList_New(0);
+    struct reader reader = {start, end};
+    for (const uint8_t *head; new_offsets && (head = next(&reader, 1));) {
+        uint64_t count;
+        if (starts_with_mark(head, end)) {
+            PyObject *new_offset = PyLong_FromSsize_t(head - start);
+            if (!new_offset || PyList_Append(new_offsets, new_offset) < 0)
+                Py_CLEAR(new_offsets);
+            Py_XDECREF(new_offset);
+        }
+        if (!next_array(&reader, *head, &count) && !next_map(&reader, *head, &count) && !skip_scalar(&reader, *head))
+            break; /* its decoder says what is wrong */
+    }
+    return new_offsets;
+}
+
+static PyObject *marked_timestamps(PyObject *Py_UNUSED(module), PyObject *body)
+{
+    Py_buffer view;
+    if (PyObject_GetBuffer(body, &view, PyBUF_SIMPLE) < 0)
+        return NULL;
+    const uint8_t *start = view.buf, *end = start + view.len;
+    PyObject *new_offsets = may_have_mark(start, end) ? new_offsets_of_marks(start, end) : Py_NewRef(Py_None);
+    PyBuffer_Release(&view);
+    return new_offsets;
+}
+
+int add_local_times(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"may_hold_local_time", may_hold_local_time, METH_O, "(value): false if all its datetimes are in UTC."},
+        {"may_have_lost_zone", (PyCFunction)(void (*)(void))may_have_lost_zone, METH_FASTCALL,
+         "(value, its msgpack): false if each timestamp there stands for a datetime in UTC."},
+        {"marked_timestamps", marked_timestamps, METH_O, "(body): a list of where they start, or None."},
+        {NULL, NULL, 0, NULL},
+    };
+    PyDateTime_IMPORT;
+    return PyDateTimeAPI && PyModule_AddFunctions(module, functions) == 0;
+}
