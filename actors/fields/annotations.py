@@ -5,8 +5,8 @@ becomes a `Collection` (codec/containers.py), and constraints get a note for msg
 A `time` must have no time zone. Under older rules, and in leftfold's own classes, a `datetime` must have one.
 An alias is replaced by what it stands for, and `Was` moves to the class (codec/former_names.py).
 In the state, what no encoder could follow becomes an open place (open_hints.py). Every other annotation
-is left as it was written. In a message, generic classes and recursive aliases are refused here, since
-msgspec would fail on them without naming the field.
+is left as it was written. In a message, recursive aliases and most generic classes are refused here,
+since msgspec would fail on them without naming the field.
 """
 
 import builtins
@@ -29,6 +29,7 @@ from typing import (
     get_origin,
 )
 
+import attrs
 import msgspec
 from attrs import Factory, define, frozen
 
@@ -175,6 +176,7 @@ def _prepare(cls: type, may_be_open: bool) -> dict[str, Contents]:
             is_state="__message_id__" not in vars(cls), may_be_open=may_be_open
         )
         contents.may_be_naive = _may_be_naive(owner)
+        contents.has_union = "__is_parametrized__" in vars(cls)  # An argument may hold one.
         where, sample = f"{cls.__qualname__}.{name}", partial(default_of, cls, name)
         rewritten = _without_was(owner, name, hint)
         if may_be_open and has_behavior_of_its_own(cls, name, rewritten, sample):
@@ -377,6 +379,8 @@ def _rewrite(
         inner = partial(item_of, sample)
         parts = _rewrite_parts(hint, where, contents, aliases, inner)
         return collection_hint(origin or hint, parts, notes, sample(), contents.is_state)
+    if is_generic_dataclass(hint):
+        return _rewrite_generic(hint, where, contents, aliases)
     if _has_fields(origin or hint):
         contents.classes += [] if origin else [hint]
         contents.hides_classes |= origin is not None
@@ -463,6 +467,22 @@ def _outline(hint: Any) -> Any:
     if origin in (list, set, frozenset, tuple):
         return origin[Annotated[Any, id(hint)]]  # pyright: ignore
     return dict if origin is dict else hint
+
+
+def is_generic_dataclass(hint: Any) -> bool:
+    """Whether it is a dataclass with type arguments, such as `Page[Order]`."""
+    cls = get_origin(hint)
+    return isinstance(cls, type) and is_record(cls) and not attrs.has(cls)
+
+
+def _rewrite_generic(hint: Any, where: str, contents: Contents, aliases: tuple[Any, ...]) -> Any:
+    """Only a message's own field may have such a type: a record may be a part of the state too."""
+    if contents.is_state:
+        raise DefinitionError(f"{where}: {GENERIC}")
+    cls: Any = get_origin(hint)
+    cls.__is_parametrized__ = True
+    contents.classes.append(cls)
+    return cls[tuple(_rewrite(part, where, contents, aliases) for part in get_args(hint))]
 
 
 def _rewrite_annotated(
@@ -552,6 +572,8 @@ def generic_fields(root: type) -> Iterator[str]:
 
 def _is_generic(hint: Any) -> bool:
     origin = get_origin(hint)
-    if isinstance(hint, TypeVar) or (_has_fields(origin)):
+    if isinstance(hint, TypeVar) or (
+        _has_fields(origin) and "__is_parametrized__" not in vars(origin)
+    ):
         return True
     return any(map(_is_generic, get_args(hint)))

@@ -24,7 +24,7 @@ from ..codec.unions import expanded
 from ..errors import DefinitionError
 from ..protocol.rules import Definitions
 from ..table import Table, table_hint
-from .annotations import GENERIC, generic_fields, prepare_annotations
+from .annotations import GENERIC, generic_fields, is_generic_dataclass, prepare_annotations
 from .default_values import DefaultValue, can_change
 from .open_hints import Undeclared, note_on
 
@@ -242,12 +242,14 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         if info.cls in seen:
             return
         seen.add(info.cls)
-        if get_origin(info.cls) and not attrs.has(info.cls):
+        if is_generic_dataclass(info.cls) and "__is_parametrized__" not in vars(
+            get_origin(info.cls)
+        ):
             raise DefinitionError(f"{where}: {GENERIC}")
         if attrs.has(info.cls):
             check_fields(info.cls, info.cls.__qualname__)
         else:
-            _check_dataclass(info.cls)
+            _check_dataclass(get_origin(info.cls) or info.cls)
         for field in info.fields:
             if table_hint(field.type) and _makes_dict(field.default_factory):
                 raise DefinitionError(

@@ -40,6 +40,7 @@ from ..codec.containers import NamedTupleType
 from ..codec.field_types import SCALARS
 from ..codec.former_names import former_names_of
 from ..codec.unions import expanded
+from ..fields.annotations import is_generic_dataclass
 from ..fields.constraints import members
 from ..message import is_boxed, message_versions
 from ..table import table_hint
@@ -223,7 +224,8 @@ class Description:
 
     def _class(self, info: msgspec.inspect.DataclassType) -> str:
         cls: Any = info.cls
-        shown = cls.__name__ if isinstance(cls, type) else str(cls).rpartition(".")[2]
+        is_named = isinstance(cls, type) or is_generic_dataclass(cls)
+        shown = cls.__name__ if is_named else str(cls).rpartition(".")[2]
         name, is_new = self._name(cls, shown, self.classes)
         if is_new:
             self.classes[name] = {}  # It may contain itself.

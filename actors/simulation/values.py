@@ -14,7 +14,7 @@ from enum import EnumType
 from functools import partial
 from random import Random
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -27,6 +27,7 @@ from ..codec.containers import is_collection, is_named_tuple, is_typed_dict
 from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
 from ..fields.constraints import KEY, note_for
+from ..fields.constructors import field_hints
 from ..fields.text_keys import Key
 from ..limits import SECOND_NS
 from ..message import is_boxed, message_class
@@ -137,7 +138,7 @@ class Values:
         """Copies of a record in which one field, possibly of a nested record, has another value.
         `others` gets its type and value. What the user's strategies have generated stays."""
         cls: Any = record.__class__
-        if cls in self._strategies or not is_record(cls):
+        if cls in self._strategies or not is_record(cls) or getattr(cls, "__parameters__", ()):
             return
         fields = {name: getattr(record, name) for name in self._fields_of(cls)}
         for name, hint in self._fields_of(cls).items():
@@ -188,10 +189,8 @@ class Values:
 
     def _fields_of(self, cls: Any) -> dict[str, Any]:
         if cls not in self._fields:
-            hints = get_type_hints(cls, include_extras=True)
-            self._fields[cls] = {
-                field.name: hints[field.name] for field in fields_of(cls) if field.init
-            }
+            hints, fields = field_hints(cls), fields_of(_class_of(cls))
+            self._fields[cls] = {field.name: hints[field.name] for field in fields if field.init}
         return self._fields[cls]
 
     def pool(self, hint: Any) -> list[Any]:
@@ -235,14 +234,14 @@ class Values:
             if origin is tuple and Ellipsis not in arguments:
                 return st.tuples(*parts)
             return st.lists(parts[0], max_size=ITEMS_MAX).map(cast(Any, origin))
-        if is_record(hint):
+        if is_record(origin or hint):
             if outer.count(hint) > 1:
                 return st.nothing()
             fields = self._fields_of(hint).items()
             by_name = {name: self._strategy(part, (*outer, hint)) for name, part in fields}
             return (
                 st.fixed_dictionaries(by_name)
-                .map(lambda values: _built(hint, values))
+                .map(lambda values: _built(origin or hint, values))
                 .filter(_is_valid)
             )
         return st.from_type(hint)

@@ -1,7 +1,6 @@
 """Mistakes that a new user makes fail their command, with the cause and the remedy."""
 
 from collections import deque
-from dataclasses import dataclass
 from typing import Generic, NamedTuple, TypedDict, TypeVar
 
 import attrs
@@ -87,11 +86,6 @@ Json = int | list["Json"]
 Tree = dict[str, "Tree"]
 
 
-@dataclass
-class Box(Generic[T]):
-    item: T
-
-
 @attrs.define
 class Crate(Generic[T]):
     item: T
@@ -121,8 +115,7 @@ def test_every_field_of_a_generic_event_is_refused_as_generic():
 @pytest.mark.parametrize(
     ("hint", "remedy"),
     [
-        (Box[int], "generic classes .* write one for each type"),
-        (list[Box[int]], "generic classes .* write one for each type"),
+        (list[Crate[int]], "generic classes .* write one for each type"),
         (Crate[int], "generic classes .* write one for each type"),
         (Entry[int], "generic classes .* write one for each type"),
         (Row[int], "generic classes .* write one for each type"),
