@@ -176,3 +176,21 @@ def test_a_field_that_needs_a_zone_never_holds_a_naive_datetime(books):
     with pytest.raises(ActorFailed, match="has no time zone"):
         fold.at(strict.Account, "a").keep(naive)
     fold.check_replay()
+
+
+MIGRATING = """
+@migration
+def localize(context: Context) -> None:
+    Account.at("a").localize()
+"""
+
+
+def test_the_migrations_of_a_release_follow_its_own_choice(books, older):
+    _, fold = older
+    fold.upgrade((module := books("as_sent", BOOKS + MIGRATING)).app)
+    assert fold.actor(module.Account, "a").when.tzinfo is ZoneInfo("Asia/Tokyo")
+    fold.check_replay()
+
+    fold = Folded(books().app)
+    with pytest.raises(UpgradeRefused, match="would be stored in UTC"):
+        fold.upgrade(books("utc", BOOKS + MIGRATING).app)
