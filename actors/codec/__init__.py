@@ -17,6 +17,8 @@ client_json.py     JSON with all the names of such a field
 records.py         attrs classes and dataclasses alike
 subclasses.py      instances of subclasses in messages
 containers.py      deque, defaultdict, Counter, NamedTuple and TypedDict
+model_texts.py     the secrets and URLs in pydantic's models
+extensions.py      values that msgpack must show without a declared type, such as secrets
 set_order.py       sets in sorted order
 member_order.py    that order, for members that cannot be compared
 unfolding.py       shared and undeclared objects as a tree, for the tools

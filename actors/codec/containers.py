@@ -16,6 +16,8 @@ from zoneinfo import ZoneInfo
 from msgspec import inspect
 
 from ..protocol.entry_rules import RUNNING_ENTRY
+from .model_texts import is_model_text
+from .records import GIVEN
 
 COLLECTIONS = (deque, defaultdict, Counter)
 
@@ -128,6 +130,11 @@ def described(info: inspect.Type) -> inspect.Type:
         return TypedDictType(info.cls, tuple(fields))
     if isinstance(info, inspect.CustomType) and info.cls is ZoneInfo:
         return ZoneType()
+    if isinstance(info, inspect.DataclassType) and hasattr(info.cls, GIVEN):
+        fields = (field for field in info.fields if field.name != GIVEN)
+        return inspect.DataclassType(info.cls, tuple(fields))
+    if isinstance(info, inspect.CustomType) and is_model_text(info.cls):
+        return cast(Any, info.cls).info
     if not (isinstance(info, inspect.CustomType) and is_collection(info.cls)):
         return info
     collection = cast(type[Collection], info.cls)

@@ -18,6 +18,7 @@ from msgspec import inspect
 
 from ..table import Table, table_hint
 from .containers import DequeType, MappingType, NamedTupleType, TypedDictType, ZoneType
+from .model_texts import SecretType, UrlType
 
 
 @attrs.frozen
@@ -55,7 +56,12 @@ _SCALARS = (
     FieldType("ZoneInfo", ZoneType, ZoneInfo, "text", can_be_member=False),
     FieldType("Decimal", inspect.DecimalType, Decimal, "text", can_be_member=False),
 )
+_MODEL_TEXTS = (
+    FieldType("SecretStr", SecretType, str, "text", can_be_member=False),
+    FieldType("URL", UrlType, str, "text", can_be_member=False),
+)
 FIELD_TYPES: Final = (
+    *_MODEL_TEXTS,  # They come first, so that `str` has its own row in a dict by class.
     *_SCALARS,
     FieldType("enum", inspect.EnumType, None, None),
     FieldType("literal", inspect.LiteralType, None, None),
@@ -78,7 +84,7 @@ FIELD_TYPES: Final = (
 BY_NAME: Final = {row.name: row for row in FIELD_TYPES}
 BY_INFO: Final[dict[type, FieldType]] = {row.info: row for row in FIELD_TYPES}
 _SCALAR_CLASSES: Final = frozenset(row.cls for row in _SCALARS)
-SCALARS: Final[dict[type, FieldType]] = {row.info: row for row in _SCALARS}
+SCALARS: Final[dict[type, FieldType]] = {row.info: row for row in (*_SCALARS, *_MODEL_TEXTS)}
 """The types that have neither parts nor declared values, by the class of msgspec's description."""
 
 

@@ -16,7 +16,7 @@ from collections.abc import Callable
 from datetime import date, datetime
 from functools import partial
 from struct import pack
-from typing import Any, TypeVar, cast
+from typing import Any, ClassVar, TypeVar, cast
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -26,9 +26,11 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table, dict_hint
 from . import datetimes
 from .containers import is_collection, is_encoded_deque
+from .extensions import BY_CODE, Typed, encodable, restored
 from .former_names import Renamer, current_name, oldest_name, renamer_for
+from .model_texts import is_model_text
 from .object_keys import decode_with_object_keys
-from .records import field_names, is_record
+from .records import is_record, written_names
 from .set_order import convert_sorted, in_order
 from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 
@@ -37,11 +39,17 @@ EXTENSION = 1
 LEAST, MOST = -(1 << 63), (1 << 64) - 1
 NUMPY_KINDS = "biufU"
 """Booleans, integers, floats and text."""
-NATIVE = (bytes, datetime)
+NATIVE = (bytes, datetime, msgspec.msgpack.Ext)
 """Types that msgpack has and JSON lacks."""
 NAIVE_REFUSED = 'Expected `datetime` with a time zone, since the App has `datetimes="utc"`'
 _may_have_lost_zone = _native.may_have_lost_zone
 _marked_timestamps = _native.marked_timestamps
+
+
+class Untyped:
+    """Whether any message of this process declares `Any` (fields/untyped_values.py)."""
+
+    exists: ClassVar[bool] = False
 
 
 def _from_table(value: Any) -> object:
@@ -58,6 +66,11 @@ def _from_table(value: Any) -> object:
         and (plain := _equal_plain_value(value)) is not None
     ):
         return plain
+    if (
+        RUNNING_ENTRY.rules.models_sent
+        and (extension := encodable(value, _encode_exactly)) is not None
+    ):
+        return extension
     return msgspec.msgpack.encode(value)  # It raises, with the text that replies have always had.
 
 
@@ -85,6 +98,8 @@ def _decode_custom(hint: Any, items: object) -> object:
         return decode_member(hint, items, _convert)
     if is_collection(hint):
         return hint.build(_convert(items, hint.plain))
+    if is_model_text(hint):
+        return hint.build(items)
     return Table(_convert(items, dict_hint(hint)))
 
 
@@ -117,6 +132,8 @@ def _request_form(_: type) -> datetimes.Form:
 
 def encode(value: object, form_of: FormOf = usual_form) -> bytes:
     """Encode a value as msgpack."""
+    if Untyped.exists:
+        value = _lowered(value)
     plain = _with_oldest_names(value, _encode_exactly) if Renamer.is_needed else value
     try:
         if RUNNING_ENTRY.sorts_sets:
@@ -144,6 +161,7 @@ def encode_sorted(value: object, form_of: FormOf = usual_form) -> bytes:
 
 def encode_only_fields(value: object, form_of: FormOf = output_form) -> bytes:
     """As `encode_sorted`, without the other attributes of open records (records.py). It is slower."""
+    value = _lowered(value)
     form = form_of(type(value))
     plain = _with_oldest_names(value, partial(_encode_by_field, form=form and datetimes.exactly))
     return _native.with_sorted_sets(partial(_encode_by_field, form=form), plain)
@@ -177,6 +195,11 @@ def _with_zones(value: object, form: datetimes.Form) -> bytes | None:
 
     body = _encode_piecewise(value, write_local)
     return body if local else None
+
+
+def _lowered(value: object) -> object:
+    lower = vars(type(value)).get("__lowered__")
+    return value if lower is None else lower(value)
 
 
 def _with_oldest_names(value: object, write: Callable[[object], bytes]) -> object:
@@ -220,7 +243,7 @@ def _to_builtins(value: object) -> Any:
 def decoder(cls: type[T]) -> Callable[[bytes], T]:
     """Reads values of this class from msgpack."""
     decode_64_bits = msgspec.msgpack.Decoder(
-        cls, dec_hook=_decode_custom, ext_hook=read_extension
+        cls, dec_hook=_decode_custom, ext_hook=_read_value
     ).decode
     is_message = hasattr(cls, "__message_id__")
 
@@ -232,7 +255,7 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
         except msgspec.ValidationError as error:
             if "`ext`" not in str(error):
                 raise
-            value = _convert(decode_any(body), cls)
+            value = _from_plain(decode_any(body), cls)
         if RUNNING_ENTRY.makes_utc and _native.may_hold_local_time(value):
             return in_utc(value)
         return value
@@ -243,7 +266,7 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
             raise msgspec.ValidationError(NAIVE_REFUSED)
         if not moments:
             return value
-        return _convert(decode_any(encode(value)), cls)
+        return _from_plain(decode_any(encode(value)), cls)
 
     renamer = renamer_for(cls)
     if renamer is None:
@@ -256,6 +279,10 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
         return decode(body)
 
     return decode_under_any_name
+
+
+def _from_plain(plain: object, cls: type[T]) -> T:
+    return _convert(restored(plain) if hasattr(cls, "__lowered__") else plain, cls)
 
 
 def decode_any(body: bytes) -> Any:
@@ -279,9 +306,16 @@ def read_extension(code: int, data: memoryview) -> object:
     """The integer or the datetime that an extension holds, for decoders of values of any type."""
     if code == datetimes.EXTENSION and RUNNING_ENTRY.rules.zones_kept:
         return datetimes.read_exactly(data)
+    if code in BY_CODE and RUNNING_ENTRY.rules.models_sent:
+        return BY_CODE[code](decode_untyped(data))
     if code != EXTENSION:
         return msgspec.msgpack.Ext(code, bytes(data))
     return int.from_bytes(data, "little", signed=True)
+
+
+def _read_value(code: int, data: memoryview) -> object:
+    value = read_extension(code, data)
+    return restored(value) if type(value) is Typed else value
 
 
 decode_untyped = msgspec.msgpack.Decoder(ext_hook=read_extension).decode
@@ -296,7 +330,7 @@ def _write(value: Any, out: bytearray, form: datetimes.Form | None) -> None:
     elif form and isinstance(value, datetimes.MOMENTS) and datetimes.is_local(value):
         out += form(value)
     elif is_record(value.__class__):
-        _write({name: getattr(value, name) for name in field_names(value.__class__)}, out, form)
+        _write({name: getattr(value, name) for name in written_names(value.__class__)}, out, form)
     elif isinstance(value, set | frozenset):
         _write(in_order(list(cast(set[Any], value))), out, form)
     elif isinstance(value, dict | Table):

@@ -26,6 +26,7 @@ from .datetimes import read_text_with_zone, zone_named
 from .field_types import FIELD_TYPES, constants
 from .former_names import current_name, renamer_for
 from .message_codec import CLASSES_MAX
+from .model_texts import is_model_text
 from .unions import TAG, decode_member, expanded, tag_of
 
 T = TypeVar("T")
@@ -65,7 +66,7 @@ def _decoder(cls: type[T]) -> msgspec.json.Decoder[T]:
 
 
 def _decode_union(hint: Any, value: object) -> object:
-    if is_collection(hint) or hint is ZoneInfo:
+    if is_collection(hint) or hint is ZoneInfo or is_model_text(hint):
         raise ValueError("it is read in the exact way")
     convert = partial(msgspec.convert, str_keys=True, dec_hook=_decode_union)
     return decode_member(hint, value, convert)
@@ -112,6 +113,8 @@ def _decode_custom(hint: Any, value: object) -> object:
         return zone_named(value)
     if is_collection(hint):
         return hint.build(_convert(value, hint.plain))
+    if is_model_text(hint):
+        return hint.build(value)
     if plain := dict_hint(hint):
         return Table(_convert(value, plain))
     return decode_member(hint, value, _convert)
@@ -149,7 +152,7 @@ def may_be_pairs(info: inspect.DictType) -> bool:
     keys = alternatives(info.key_type)
     if isinstance(keys[0], inspect.LiteralType) and len(set(map(type, keys[0].values))) > 1:
         return True
-    unnamed = (*_ARRAYS, inspect.NoneType, inspect.DataclassType)
+    unnamed = (*_ARRAYS, inspect.NoneType, inspect.DataclassType, inspect.AnyType)
     return len(keys) > 1 or isinstance(keys[0], (*unnamed, inspect.FloatType, inspect.DecimalType))
 
 
@@ -160,6 +163,8 @@ def _find(members: list[inspect.Type], kind: type[T] | tuple[type[T], ...]) -> T
 def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = False) -> Any:
     """What msgspec accepts for this data. Data that does not fit is left for it to refuse."""
     members = alternatives(info)
+    if isinstance(members[0], inspect.AnyType) and not how.is_typed:
+        return _with_floats(data)
     if type(data) is list:
         return _from_array(cast(list[Any], data), members, how, is_key)
     if type(data) is dict:
@@ -169,6 +174,15 @@ def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = 
     if type(scalar) is float and not how.is_typed and _stands_for_integer(scalar, data, members):
         return int(scalar)
     return _finished(scalar, members, how)
+
+
+def _with_floats(data: Any) -> Any:
+    """Nothing under `Any` is guessed at, so its numbers are those of any parser."""
+    if type(data) is list:
+        return [*map(_with_floats, cast(list[Any], data))]
+    if type(data) is dict:
+        return {name: _with_floats(item) for name, item in cast(dict[str, Any], data).items()}
+    return _float(data) if type(data) is Decimal else data
 
 
 def _stands_for_integer(number: float, sent: object, members: list[inspect.Type]) -> bool:

@@ -29,6 +29,7 @@ import msgspec
 from .. import _native
 from ..table import Table
 from .datetimes import MOMENTS, rfc_3339, text_with_zone
+from .extensions import MASK, Given, Typed, is_secret, is_url, ordinary
 from .field_types import SCALARS
 from .integers import encode_64_bits
 from .message_codec import CLASSES_MAX
@@ -167,6 +168,12 @@ def _plain(value: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> An
         members = in_order(list(value)) if issubclass(cls, (set, frozenset)) else value
         items = [_plain(member, format, may_have_tag, depth) for member in members]
         return tuple(items) if issubclass(cls, tuple) and not format.is_for_state else items
+    if cls is Typed:
+        return _plain(ordinary(value), format, False, depth)
+    if is_secret(value):
+        return MASK
+    if is_url(cls):
+        return str(value)
     try:
         return msgspec.to_builtins(value)
     except TypeError:
@@ -205,6 +212,7 @@ def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int
     pairs = [
         [_plain(key, format, False, depth), _plain(item, format, may_have_tag, depth)]
         for key, item in mapping.items()
+        if type(item) is not Given
     ]
     by_text = {str(key): item for key, item in pairs if isinstance(key, str | int | float)}
     if len(by_text) < len(pairs) or id(mapping) in format.as_pairs:

@@ -1,6 +1,7 @@
 """Treats attrs classes and dataclasses alike. Both are *records*: objects made of named fields."""
 
 import dataclasses
+import sys
 from collections.abc import Hashable
 from inspect import getattr_static
 from typing import Any, cast
@@ -11,6 +12,8 @@ from ..protocol.rules import Definitions
 
 HOOKS = ("__attrs_post_init__", "__post_init__")
 """What msgspec calls when it has decoded a record."""
+GIVEN = "__given__"
+"""The hidden field in which a model's `model_fields_set` travels (fields/models.py)."""
 _ABSENT = object()
 
 
@@ -22,7 +25,39 @@ def is_record(cls: type) -> bool:
 def field_names(cls: type) -> list[str]:
     """The fields of a record class, in the order of their declaration."""
     fields = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
-    return [field.name for field in fields]
+    return [field.name for field in fields if field.name != GIVEN]
+
+
+def written_names(cls: Any) -> list[str]:
+    """The fields that msgpack has of a record."""
+    return [*cls.__dataclass_fields__] if hasattr(cls, GIVEN) else field_names(cls)
+
+
+def is_model(cls: object) -> bool:
+    """Whether it is a subclass of pydantic's BaseModel."""
+    base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
+    return base is not None and isinstance(cls, type) and issubclass(cls, base)
+
+
+def holds_models(message: type) -> bool:
+    """Whether a message class declares a model, at any depth (fields/field_rules.py)."""
+    return "__holds_models__" in vars(message)
+
+
+def holds_any(message: type) -> bool:
+    """Whether a message class declares `Any`, at any depth."""
+    return "__lowered__" in vars(message)
+
+
+def copy_as(cls: Any, original: object, fields: dict[str, Any]) -> Any:
+    """A record with these fields in the place of the original. No code of the app runs."""
+    record: Any = object.__new__(cls)
+    for name, item in fields.items():
+        object.__setattr__(record, name, item)
+    if hasattr(cls, GIVEN):
+        object.__setattr__(record, GIVEN, getattr(original, GIVEN, None))
+        cls.__post_init__(record)
+    return record
 
 
 def slots_of(cls: type) -> list[str]:

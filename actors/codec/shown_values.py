@@ -15,6 +15,8 @@ lazy from zoneinfo import ZoneInfo
 
 import msgspec
 
+from .extensions import MASK, is_secret, is_url
+
 CLASS, ITEMS, VALUE = "$class", "$items", "$value"
 WITH_TEXT = (
     "builtins",
@@ -43,6 +45,10 @@ def text_of_leaf(value: Any) -> str | None:
         return (
             base.isoformat(value) + (f"[{zone}]" if zone else "") + (SECOND if value.fold else "")
         )
+    if is_secret(value):
+        return MASK
+    if is_url(value.__class__):
+        return str(value)
     if isinstance(value, bytes):
         return bytes.hex(value)
     if isinstance(value, timedelta):

@@ -13,7 +13,7 @@ import msgspec.inspect
 
 from ..table import Table, table_hint
 from .containers import described, is_encoded_deque
-from .records import field_names
+from .records import written_names
 
 TAG = "$type"
 DATES: dict[type, msgspec.inspect.Type] = {
@@ -101,7 +101,7 @@ def _tagged(value: Any, above: set[int], is_member: bool = True) -> Any:
         holding = vars(cls).get("__union_fields__", ())
         if tag or holding:
             result = {TAG: tag} if tag else {}
-            for name in field_names(cls):
+            for name in written_names(cls):
                 field = getattr(value, name)
                 result[name] = _tagged(field, above) if name in holding else field
     above.remove(identity)

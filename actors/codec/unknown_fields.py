@@ -17,6 +17,7 @@ from .json_input import (
     type_info,
     with_current_names,
 )
+from .records import GIVEN
 from .unions import TAG, tag_of
 
 CONTAINERS = (dict, list, tuple)
@@ -57,6 +58,8 @@ def unknown_fields(data: object, cls: type) -> Iterator[UnknownField]:
             continue
         known = [field.name for field in record.fields]
         for name, item in fields.items():
+            if name == GIVEN and hasattr(record.cls, GIVEN):
+                continue
             if name not in known and not (name == TAG and item and item == tag_of(record.cls)):
                 yield UnknownField(path, name, known, record.cls)
 

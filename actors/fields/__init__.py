@@ -8,6 +8,8 @@ subclasses.py       how a subclass of a declared record is stored
 constraints.py      the constraints of annotated_types and pydantic
 wrapped_constraints.py  finds those inside a NewType
 aliases.py          what the alias of a `type` statement stands for
+models.py           lets messages hold pydantic's models
+untyped_values.py   what a message may hold under `Any`
 default_values.py   gives each object its own copy of a default value
 required_fields.py  actors' fields without a default
 hooks.py            what `__post_init__` may change when an object is decoded

@@ -46,6 +46,7 @@ from ..codec.former_names import Renamer, Was, former_names_of
 from ..codec.records import (
     encode_private_fields,
     field_names,
+    is_model,
     is_open,
     is_record,
     store_defaults_in_instances,
@@ -58,6 +59,7 @@ from .aliases import ALIAS, alias_in, subscripted, value_of
 from .collection_hints import Sample, collection_hint, default_of, item_of
 from .constraints import annotated, note_for, shadowed_notes
 from .hooks import divert_hooks
+from .models import adapt_model
 from .open_hints import (
     BARE,
     has_behavior_of_its_own,
@@ -67,6 +69,7 @@ from .open_hints import (
     open_hint,
 )
 from .open_hints import is_open as is_open_hint
+from .untyped_values import is_json_alias
 from .wrapped_constraints import WrappedConstraints
 
 AWARE, NAIVE = msgspec.Meta(tz=True), msgspec.Meta(tz=False)
@@ -75,7 +78,7 @@ DATETIME = (datetime,)
 PLAIN = (int, str, bytes, bool, float)
 """The most common types. They need no work, and looking for some would slow every start."""
 GENERIC = "generic classes and methods are not supported; write one for each type"
-RECURSIVE = "are not supported; use a @state class that holds itself, or keep JSON as a str"
+RECURSIVE = "are not supported; use a @state class that holds itself, or Any"
 
 
 @define
@@ -93,6 +96,8 @@ class Contents:
     may_be_open: bool = False
     """Whether it is a part of the state, in a build that can store undeclared values."""
     has_open_place: bool = False
+    is_sent: bool = False
+    """Whether it is a part of a message that `takes_models`."""
 
 
 @frozen
@@ -102,6 +107,13 @@ class _RecordedWas:
     names: tuple[str, ...]
 
 
+def takes_models(root: type) -> bool:
+    """Whether a class is a message that may hold models and `Any`. A rejection's field of such a type
+    stays out of the reply, so that no page gets to see what its author took for private."""
+    is_message = "__message_id__" in vars(root) and "__of_rejection__" not in vars(root)
+    return is_message and Definitions.rules.models_sent
+
+
 def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
     """Rewrite the annotations. Raises NameError if a type is not defined yet; retry later."""
     fields: dict[type, dict[str, Contents]] = {}
@@ -109,7 +121,7 @@ def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
     while waiting:
         cls = waiting.pop()
         if cls not in fields:
-            fields[cls] = _prepare(cls, may_be_open)
+            fields[cls] = _prepare(cls, may_be_open, takes_models(root))
             # msgspec finds a field whose name is not ASCII only once the name has cached its UTF-8.
             msgspec.msgpack.encode(list(fields[cls]))
             if is_record(cls):
@@ -169,11 +181,11 @@ def _reaches(field: Contents, holders: dict[type, frozenset[str]]) -> bool:
     return field.has_union or any(cls in holders for cls in field.classes)
 
 
-def _prepare(cls: type, may_be_open: bool) -> dict[str, Contents]:
+def _prepare(cls: type, may_be_open: bool, is_sent: bool) -> dict[str, Contents]:
     fields: dict[str, Contents] = {}
     for name, owner, hint in _hints(cls):
         contents = fields[name] = Contents(
-            is_state="__message_id__" not in vars(cls), may_be_open=may_be_open
+            is_state="__message_id__" not in vars(cls), may_be_open=may_be_open, is_sent=is_sent
         )
         contents.may_be_naive = _may_be_naive(owner)
         contents.has_union = "__is_parametrized__" in vars(cls)  # An argument may hold one.
@@ -328,7 +340,9 @@ def _rewrite(
     the default for this part of the field, and `notes` are the metadata around the hint."""
     if hint in PLAIN:
         return hint
-    if contents.may_be_open and (opened := _opened(hint, aliases)) is not None:
+    if contents.is_sent and is_model(hint):
+        adapt_model(hint)
+    if (opened := _untyped(hint, contents, aliases)) is not None:
         contents.has_open_place = True
         return opened
     origin, arguments = get_origin(hint), get_args(hint)
@@ -393,6 +407,13 @@ def _rewrite(
     if is_union:
         return _rewrite_union(hint, where, contents, aliases, inner)
     return _with_parts(hint, _rewrite_parts(hint, where, contents, aliases, inner))
+
+
+def _untyped(hint: Any, contents: Contents, aliases: tuple[Any, ...]) -> Any:
+    """What stands for a hint whose values have no declared type; None for any other hint."""
+    if (contents.is_sent or contents.may_be_open) and (hint is object or is_json_alias(hint)):
+        return Any  # It is the same for both, since a class may be in the state and in a message.
+    return _opened(hint, aliases) if contents.may_be_open else None
 
 
 def _opened(hint: Any, aliases: tuple[Any, ...]) -> Any:

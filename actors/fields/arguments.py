@@ -33,6 +33,7 @@ from ..codec.json_input import (
     type_info,
     with_current_names,
 )
+from ..codec.model_texts import is_model_text
 from ..codec.records import field_names, is_pydantic_field, is_record
 from ..codec.unions import decode_member
 from ..errors import Rejected
@@ -159,6 +160,8 @@ class _Builder:
             return data if type(data) is ZoneInfo else zone_named(data)
         if is_collection(hint):
             return hint.build(self._convert(data, hint.plain))
+        if is_model_text(hint):
+            return data if isinstance(data, hint.cls) else hint.build(data)
         is_built = type(data) in hint.classes.values()
         return data if is_built else decode_member(hint, data, self._convert)
 

@@ -19,7 +19,7 @@ from ..codec.containers import NamedTupleType, TypedDictType, is_named_tuple
 from ..codec.field_types import has_only_scalars
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
-from ..codec.records import HOOKS, field_names, is_pydantic_field
+from ..codec.records import GIVEN, HOOKS, field_names, is_pydantic_field
 from .constraints import all_members
 from .default_values import DefaultValue
 
@@ -55,7 +55,7 @@ def class_of(info: inspect.Type) -> Any:
 
 
 def is_pydantic(cls: object) -> bool:
-    """Whether this is a pydantic dataclass."""
+    """Whether this is a pydantic dataclass, or a model."""
     return hasattr(cls, "__pydantic_validator__")
 
 
@@ -104,18 +104,25 @@ def _matched(cls: type, function: Any, wanted: dict[str, str]) -> Constructor | 
 
 
 def _pydantic_constructor(cls: Any) -> Constructor | None:
-    takes_aliases = getattr(cls, "__pydantic_config__", {}).get("validate_by_alias", True)
+    takes_aliases = pydantic_config(cls).get("validate_by_alias", True)
     parameters: dict[str, str] = {}
     for field in dataclasses.fields(cls):
         described = cls.__pydantic_fields__.get(field.name)
-        if not field.init or getattr(described, "init", None) is False:
+        if field.name == GIVEN or not field.init or getattr(described, "init", None) is False:
             continue
         alias = (takes_aliases and getattr(described, "validation_alias", None)) or field.name
         names = [name for name in getattr(alias, "choices", [alias]) if isinstance(name, str)]
         if not names:
             return None
         parameters[field.name] = names[0]
-    return Constructor(cls, parameters)
+    described = cls.__pydantic_fields__
+    optional = (parameters[name] for name in parameters if not described[name].is_required())
+    return Constructor(cls, parameters, frozenset(optional if hasattr(cls, GIVEN) else ()))
+
+
+def pydantic_config(cls: Any) -> dict[str, Any]:
+    """That of a pydantic dataclass, or of a model."""
+    return getattr(cls, "__pydantic_config__", None) or getattr(cls, "model_config", {})
 
 
 @lru_cache(CLASSES_MAX)

@@ -19,21 +19,31 @@ from ..app_modules.class_scope import own_annotations
 from ..checks.notices.refusals import going_on, refuse, refuse_new_code
 from ..codec.containers import MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import FIELD_TYPES, SCALARS, has_only_scalars
-from ..codec.records import field_names, is_frozen
+from ..codec.integers import Untyped
+from ..codec.records import field_names, is_frozen, is_model
 from ..codec.unions import expanded
 from ..errors import DefinitionError
 from ..protocol.rules import Definitions
 from ..table import Table, table_hint
-from .annotations import GENERIC, generic_fields, is_generic_dataclass, prepare_annotations
+from .annotations import (
+    GENERIC,
+    generic_fields,
+    is_generic_dataclass,
+    prepare_annotations,
+    takes_models,
+)
 from .default_values import DefaultValue, can_change
 from .open_hints import Undeclared, note_on
+from .untyped_values import lowered
 
 LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
 
 REMEDIES: dict[str, str] = {
     "AnyType": "Any and object lose the type; name the type",
     "StructType": "use a dataclass or a @state class instead of a msgspec.Struct",
-    "BaseModel": "use a dataclass with Annotated constraints, or a pydantic dataclass as an argument",
+    "BaseModel": "use a dataclass",
+    "SecretStr": "make it a field of a BaseModel",
+    "SecretBytes": "use a SecretStr, as a field of a BaseModel",
     "ByteArrayType": "use bytes",
     "MemoryViewType": "use bytes",
     "Iterator": "declare an Iterable, which arrives as a list",
@@ -60,9 +70,18 @@ NO_MEMBERS = tuple(
 )
 
 
+class _Sent:
+    """Among the classes that a check has seen, it says that models and `Any` are allowed."""
+
+
 def check_body(cls: type, kind: str) -> None:
     """Refuse what attrs would silently accept or drop, before attrs sees the class."""
     name = cls.__qualname__
+    if is_model(cls):
+        raise DefinitionError(
+            f"{name}: @{kind} cannot take a BaseModel; remove the decorator, and write another "
+            f"class that has it, with a field of type {cls.__name__}"
+        )
     if "__attrs_attrs__" in vars(cls):
         raise DefinitionError(f"{name}: @{kind} applies attrs itself; remove attrs' decorator")
     if "__del__" in vars(cls):
@@ -182,6 +201,8 @@ def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False)
         return  # Its definition has left nothing open.
     may_be_open = is_state and Definitions.rules.graphs_kept
     seen: set[type] = {Undeclared} if may_be_open else set()
+    if takes_models(cls):
+        seen.add(_Sent)
     try:
         prepare_annotations(cls, may_be_open=may_be_open)
         if not is_flat_message:
@@ -201,6 +222,11 @@ def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False)
         raise DefinitionError(f"{_culprit(cls)}: {error}; {_remedy_for(error)}") from error
     if Table in seen and "__message_id__" in vars(cls):
         raise DefinitionError(f"{cls.__qualname__}: a Table is for state; in a message, use a dict")
+    if any(map(is_model, seen)):
+        cast(Any, cls).__holds_models__ = True
+    if Untyped in seen:
+        cast(Any, cls).__lowered__ = staticmethod(lowered)
+        Untyped.exists = True
 
 
 def _remedy_for(error: TypeError) -> str:
@@ -220,15 +246,24 @@ def _culprit(cls: type) -> str:
     return cls.__qualname__
 
 
+def _admits_any(info: msgspec.inspect.Type, seen: set[type]) -> bool:
+    """Whether it is `Any` where that is allowed. For a message, it notes that in `seen`."""
+    if not isinstance(info, msgspec.inspect.AnyType):
+        return False
+    if _Sent in seen:
+        seen.add(Untyped)
+    return _Sent in seen or Undeclared in seen
+
+
 def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None:
     is_custom = isinstance(getattr(info, "type", info), msgspec.inspect.CustomType)
     if (note := note_on(info)) and Undeclared not in seen:
         raise DefinitionError(f"{where}: only the state can hold a {note.text}: {MESSAGE_REMEDY}")
     info = expanded(info)
-    if isinstance(info, LEAVES) or (
-        isinstance(info, msgspec.inspect.AnyType) and Undeclared in seen
-    ):
+    if isinstance(info, LEAVES) or _admits_any(info, seen):
         return
+    if is_model(getattr(info, "cls", None)) and _Sent not in seen:
+        raise DefinitionError(f"{where}: a model is refused here: {REMEDIES['BaseModel']}")
     if isinstance(info, NamedTupleType | TypedDictType):
         if get_origin(info.cls):
             raise DefinitionError(f"{where}: {GENERIC}")
@@ -286,8 +321,8 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         name = type(info).__name__
         if isinstance(info, msgspec.inspect.CustomType):
             name = getattr(get_origin(info.cls) or info.cls, "__name__", name)
-        is_model = hasattr(getattr(info, "cls", None), "model_fields")
-        remedy = REMEDIES.get("BaseModel" if is_model else name, ANY_REMEDY)
+        is_of_model = is_model(getattr(info, "cls", None))
+        remedy = REMEDIES.get("BaseModel" if is_of_model else name, ANY_REMEDY)
         raise DefinitionError(f"{where}: {name.removesuffix('Type')} is refused: {remedy}")
     for part in parts:
         _check_type(part, where, seen)

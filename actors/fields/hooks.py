@@ -21,7 +21,7 @@ from msgspec import inspect
 from .. import _native
 from ..codec.former_names import former_names_of
 from ..codec.integers import decoder, encode
-from ..codec.records import HOOKS, field_names
+from ..codec.records import GIVEN, HOOKS, field_names
 from ..protocol.entry_rules import RUNNING_ENTRY
 from .default_values import can_change
 
@@ -231,7 +231,7 @@ def hook_of(cls: type) -> Hook | None:
     if hook := cls.__dict__.get("__hook__"):
         return hook
     name = next((name for name in HOOKS if hasattr(cls, name)), None)
-    if name is None:
+    if name is None or hasattr(cls, GIVEN):  # That of a model is our own.
         return None
     function = getattr(cls, name)
     hook = cast(Any, cls).__hook__ = Hook(cls, getattr(function, "written", function))

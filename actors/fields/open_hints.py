@@ -24,9 +24,9 @@ from attrs import frozen
 
 from ..codec.containers import COLLECTIONS, is_collection, is_named_tuple, is_typed_dict
 from ..codec.field_types import FIELD_TYPES
-from ..codec.records import HOOKS, field_names, is_frozen, is_record, slots_of
+from ..codec.records import HOOKS, field_names, is_frozen, is_model, is_record, slots_of
 from ..codec.unions import is_tagged_union
-from ..graphs.kinds import is_model, why_not_plain
+from ..graphs.kinds import why_not_plain
 from ..graphs.leaves import leaf_of
 from .aliases import alias_in
 

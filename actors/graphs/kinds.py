@@ -5,7 +5,6 @@ from dict.
 """
 
 import dataclasses
-import sys
 from collections import (
     ChainMap,
     Counter,
@@ -23,7 +22,7 @@ from typing import Any
 import attrs
 
 from ..app_modules.class_scope import own_annotations
-from ..codec.records import field_names, is_frozen, is_record
+from ..codec.records import field_names, is_frozen, is_model, is_record
 from .stand_ins import StoredOrder
 
 IS_IMMUTABLE_TYPE, IS_HEAP_TYPE = 1 << 8, 1 << 9
@@ -93,12 +92,6 @@ REMEDIES = {
 """By the name of a class that cannot be stored."""
 VIEW_REMEDY = "store a list of its items"
 GENERAL_REMEDY = "store the data that it is made from"
-
-
-def is_model(cls: object) -> bool:
-    """Whether it is a subclass of pydantic's BaseModel."""
-    base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
-    return base is not None and isinstance(cls, type) and issubclass(cls, base)
 
 
 def is_of_library(cls: type) -> bool:

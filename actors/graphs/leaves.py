@@ -23,6 +23,7 @@ lazy from fractions import Fraction
 lazy from pathlib import PurePosixPath
 
 from ..codec.datetimes import zone_from, zone_parts
+from ..codec.extensions import is_url
 
 
 class Leaf(NamedTuple):
@@ -172,6 +173,18 @@ def _text(text: str) -> str:
     return str.__str__(text)
 
 
+def _pydantic_leaf(cls: type) -> Leaf | None:
+    """They are not among `leaves`, since an app may import pydantic at any time, or never."""
+    if (cls.__module__, cls.__name__) == ("pydantic.types", "SecretStr"):
+        return Leaf(lambda secret: _text(secret.get_secret_value()), _called, is_total=False)
+    return Leaf(str, _called) if cls.__module__ == "pydantic.networks" and is_url(cls) else None
+
+
+def has_own_row(cls: type) -> bool:
+    """Whether it is a leaf, and not only a subclass of one."""
+    return cls in leaves() or _pydantic_leaf(cls) is not None
+
+
 def leaf_of(cls: type) -> Leaf | None:
     """The row of a class, or of its nearest base that has one."""
     if issubclass(cls, enum.Flag):
@@ -179,4 +192,4 @@ def leaf_of(cls: type) -> Leaf | None:
     if issubclass(cls, enum.Enum):
         return Leaf(_member_parts, _member)
     rows = leaves()
-    return next((rows[base] for base in cls.__mro__ if base in rows), None)
+    return next((rows[base] for base in cls.__mro__ if base in rows), None) or _pydantic_leaf(cls)

@@ -26,6 +26,8 @@ MAPPINGS = (dict, getattr(builtins, "frozendict", dict))
 TABLES = (*MAPPINGS, list, tuple)
 DEAD_ENDS = (str, NoneType, bool, int, MemberDescriptorType)
 """A value of these classes leads to no other. Most members of a class are such values."""
+PLACEHOLDERS = "pydantic._internal._mock_val_ser"
+"""The module of what a model holds until it is complete. Reading any attribute of that raises."""
 
 
 def messages_named_by(roots: Iterable[object]) -> list[type]:
@@ -57,6 +59,8 @@ def reached_from(roots: Iterable[object], skipped: Container[object] = ()) -> li
 def _is_dead_end(thing: object) -> bool:
     """A class is entered even if it is opaque, as it was for the builds in existing logs."""
     cls = type(thing)
+    if cls.__module__ == PLACEHOLDERS:
+        return True
     return not issubclass(cls, type) and (is_opaque(thing) or cls in DEAD_ENDS)
 
 
@@ -74,7 +78,7 @@ def wraps_any(thing: object, functions: Container[object]) -> bool:
 def packages_of(roots: Iterable[object]) -> set[str]:
     """The packages of the application that defines these classes and functions."""
     packages = {_package(base) for root in roots for base in getattr(root, "__mro__", (root,))}
-    return packages - {OWN, *sys.stdlib_module_names}
+    return packages - {OWN, "pydantic", *sys.stdlib_module_names}
 
 
 def _module(thing: object) -> str:

@@ -161,7 +161,7 @@ struct unpacking {
     struct message_class *box_class;
     size_t box_offset, count, offsets[ARGUMENTS_MAX];
     unsigned int holds;           /* the replies that need no check */
-    const struct shape *declared; /* of the box's field */
+    const struct shape *declared; /* of the box's field; NULL if only `box_reply` can check it */
     int takes_actor, takes_context;
 };
 
@@ -181,7 +181,9 @@ PyObject *call_unpacked(PyObject *self, PyObject *const *passed, size_t flagged_
     PyObject *new_reply = PyObject_Vectorcall(unpacking->function, arguments, total, unpacking->keywords);
     if (!new_reply || !unpacking->box)
         return new_reply;
-    int is_plain = kind_of(new_reply) & unpacking->holds || fits_exactly(unpacking->declared, new_reply);
+    int is_plain = kind_of(new_reply) & unpacking->holds;
+    if (!is_plain && unpacking->declared)
+        is_plain = fits_exactly(unpacking->declared, new_reply);
     if (!is_plain && PyErr_Occurred()) {
         Py_DECREF(new_reply);
         return NULL;
@@ -251,10 +253,11 @@ static PyObject *new_unpacking(PyObject *module, PyObject *arguments)
         unpacking.keywords = NULL;
     if (PyType_Check(box) && !(unpacking.box_offset = slot_offset(unpacking.box = (PyTypeObject *)box, "value")))
         return NULL;
-    if (unpacking.box) {
+    if (unpacking.box)
+        unpacking.box_class = message_class_of(unpacking.box);
+    if (unpacking.box && shape != Py_None) {
         if (Py_TYPE(shape) != shape_type || ((struct shape *)shape)->count != 1)
             return PyErr_Format(PyExc_TypeError, "a box needs its shape");
-        unpacking.box_class = message_class_of(unpacking.box);
         unpacking.declared = ((struct shape *)shape)->parts[0].shape;
     }
     struct unpacking *self = new_instance(unpacking_type);

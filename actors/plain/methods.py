@@ -34,7 +34,7 @@ from ..actor import Mark, Method, check_plain_function
 from ..app_modules.class_scope import signature_of, type_parameters
 from ..checks.notices.refusals import refuse_new_code
 from ..codec.message_codec import kinds_of
-from ..codec.records import field_names
+from ..codec.records import field_names, holds_any, holds_models
 from ..context import Context
 from ..determinism.handler_code import check_method
 from ..errors import DefinitionError, Rejected
@@ -47,6 +47,7 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.failure import WrongReply
 from ..schema.declared_values import without_subclasses
 from ..schema.routes import reply_types
+from ..transaction.sent_values import refuse_unreadable
 from ..transaction.shapes import Shapes
 from .loose_arguments import collected, constructor_for, field_hint, taking_fields
 from .pickling import make_picklable
@@ -443,7 +444,8 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
     has_own_init = is_handwritten(method.message.__init__)  # Finding a signature is slow.
     box = next(filter(is_boxed, reply_types(method.message)), None)
     holds = kinds_of(get_type_hints(box, include_extras=True)["value"]) if box else 0
-    shape = Shapes([box]).classes[box] if box else None
+    has_shape = box and not (holds_models(box) or holds_any(box))
+    shape = Shapes([box]).classes[box] if box and has_shape else None
     return _native.unpacking(
         taking_fields(method.function, signature_of(method.function))
         if has_own_init
@@ -455,23 +457,23 @@ def as_handler(method: Method) -> Callable[[Any, Any, Any], Any]:
         keywords,
         box,
         holds,
-        box and shape and _boxing(box, shape),
+        box and _boxing(box, shape.check if shape else refuse_unreadable),
         shape,
     )
 
 
-def _boxing(box: type, shape: _native.Shape) -> Callable[[object], object]:
+def _boxing(box: type, check: Callable[[Any], object]) -> Callable[[object], object]:
     def checked(reply: object) -> object:
         if RUNNING_ENTRY.rules.ordinary_values_taken:
             reply = collected(reply)
         boxed = box(reply)
         try:
-            shape.check(boxed)
+            check(boxed)
         except TypeError as error:
             reduced: Any = without_subclasses(boxed)
             if reduced is not boxed:
                 with suppress(TypeError):
-                    shape.check(reduced)
+                    check(reduced)
                     return reduced
             raise WrongReply(wordings.WRONG_REPLY.text(RUNNING_ENTRY.rules, error=error)) from None
         return boxed

@@ -570,6 +570,9 @@ class Rules:
     only those that its code names."""
     field_defaults_read = Rule(17)
     """A pydantic dataclass's `Field(default=...)` gives that default. Before, it was itself the default."""
+    models_sent = Rule(17)
+    """A message may hold pydantic's models (fields/models.py) and `Any` (fields/untyped_values.py). Before,
+    their secrets and URLs could not be encoded, and the extensions of codec/extensions.py were unknown."""
 
     graphs_kept = Rule(17)
     """An object may have several places in an actor, at any depth, and an assignment to its `__class__`

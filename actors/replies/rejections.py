@@ -65,6 +65,7 @@ class FieldCodec(NamedTuple):
 
 def _codec(module: str, name: str, hint: object) -> FieldCodec:
     body = {"__module__": module, "__annotations__": {"value": hint}, "__boxed__": True}
+    body["__of_rejection__"] = True
     with code_of_a_log():  # The verdict must not depend on where this replica got the code.
         box = make_message(type(name, (), body), None, (name,))
         check_types(box, is_last_try=True)

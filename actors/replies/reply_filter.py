@@ -22,7 +22,7 @@ from ..codec.integers import map_head
 from ..codec.json_input import alternatives, type_info
 from ..codec.message_codec import CLASSES_MAX
 from ..codec.object_keys import ARRAY_STARTS, MAP_STARTS, head_of, split_array, split_map
-from ..codec.records import has_other_slots, is_open
+from ..codec.records import GIVEN, has_other_slots, is_open
 from ..codec.unions import TAG
 from ..transaction.shapes import message_shape
 
@@ -96,6 +96,8 @@ class ReplyFilter:
     def _fields_of(self, info: inspect.DataclassType) -> Fields:
         if info.cls not in self._records:
             fields: Fields = {ENCODED_TAG: None}
+            if hasattr(info.cls, GIVEN):
+                fields[encode(GIVEN)] = None
             self._records[info.cls] = fields  # It is noted first, since a class may contain itself.
             former = former_names_of(get_origin(info.cls) or info.cls)
             for field in info.fields:

@@ -20,8 +20,8 @@ from ..codec.containers import NamedTupleType, TypedDictType
 from ..codec.field_types import has_only_scalars
 from ..codec.json_input import alternatives, item_types, type_info
 from ..codec.message_codec import CLASSES_MAX
-from ..codec.records import is_record
-from ..codec.unions import UNTOUCHED
+from ..codec.records import copy_as, is_record
+from ..codec.unions import UNTOUCHED, expanded
 from ..fields.constraints import all_members
 from ..fields.constructors import EMPTY_FACTORIES, needs_constructors
 from ..message import is_boxed
@@ -73,7 +73,7 @@ def _has_nested_default(field: inspect.Field) -> bool:
 def _reduced(value: Any, info: inspect.Type) -> Any:
     """Returns the value itself if it has nothing to lose."""
     cls = value.__class__
-    if cls in UNTOUCHED or issubclass(cls, Enum) or isinstance(info, inspect.AnyType):
+    if cls in UNTOUCHED or issubclass(cls, Enum) or isinstance(expanded(info), inspect.AnyType):
         return value
     if issubclass(cls, list | tuple | set | frozenset | deque):
         return _reduced_items(value, alternatives(info))
@@ -127,7 +127,4 @@ def _reduced_record(value: Any, info: inspect.DataclassType) -> Any:
     cls: Any = get_origin(info.cls) or info.cls
     if type(value) is cls and all(item is getattr(value, name) for name, item in fields.items()):
         return value
-    record: Any = object.__new__(cls)
-    for name, item in fields.items():
-        object.__setattr__(record, name, item)
-    return record
+    return copy_as(cls, value, fields)

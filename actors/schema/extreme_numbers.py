@@ -25,7 +25,7 @@ from ..codec.containers import is_collection, is_typed_dict
 from ..codec.field_types import has_only_scalars, scalar_class
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
-from ..codec.records import field_names, is_record
+from ..codec.records import field_names, holds_any, is_record
 from ..codec.unions import is_tagged_union
 from ..fields.constraints import all_members
 from ..protocol.entry_rules import RUNNING_ENTRY
@@ -44,6 +44,8 @@ def may_be_extreme(cls: type) -> bool:
     """Whether messages of this class need the check."""
     if has_only_scalars(cls):  # msgspec takes long to describe a class.
         return any(field.type in FRACTIONAL for field in attrs.fields(cls))
+    if holds_any(cls):
+        return bool(_checked_fields(cls))
     infos = (member.info for member in all_members(type_info(cls)))
     return any(scalar_class(info) in FRACTIONAL for info in infos) and bool(_checked_fields(cls))
 

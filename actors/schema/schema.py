@@ -39,6 +39,7 @@ from attrs import Factory, define
 from ..codec.containers import NamedTupleType
 from ..codec.field_types import SCALARS
 from ..codec.former_names import former_names_of
+from ..codec.records import is_model
 from ..codec.unions import expanded
 from ..fields.annotations import is_generic_dataclass
 from ..fields.constraints import members
@@ -165,9 +166,8 @@ class Description:
                 entry["validator"] = True
             fields.append(entry)
         body: dict[str, Any] = {"fields": fields}
-        if hooks := [
-            hook for hook in (HOOKS if attrs.has(cls) else ("__post_init__",)) if hasattr(cls, hook)
-        ]:
+        names = HOOKS if attrs.has(cls) else () if is_model(cls) else ("__post_init__",)
+        if hooks := [hook for hook in names if hasattr(cls, hook)]:
             body["hooks"] = hooks
         return body
 

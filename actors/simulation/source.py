@@ -16,6 +16,7 @@ import attrs
 from attrs import define, field
 
 from ..codec.containers import is_named_tuple
+from ..codec.records import GIVEN
 from ..table import Table
 
 PUBLIC = ("Table", "GaveUp", "Cancelled", "Rejected", "ActorFailed")
@@ -30,7 +31,9 @@ def is_record(cls: Any) -> bool:
 
 def fields_of(cls: Any) -> Sequence[Any]:
     """The fields of an attrs class or a dataclass."""
-    return attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cls)
+    if attrs.has(cls):
+        return attrs.fields(cls)
+    return [field for field in dataclasses.fields(cls) if field.name != GIVEN]
 
 
 @define

@@ -24,10 +24,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from ..codec.containers import is_collection, is_named_tuple, is_typed_dict
+from ..codec.model_texts import is_model_text
+from ..codec.records import is_model
 from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
 from ..fields.constraints import KEY, note_for
-from ..fields.constructors import field_hints
+from ..fields.constructors import constructor_of, field_hints
 from ..fields.text_keys import Key
 from ..limits import SECOND_NS
 from ..message import is_boxed, message_class
@@ -53,6 +55,16 @@ POOL_SIZE = 64
 DRAWS_MAX = 4 * POOL_SIZE
 DRAW_BYTES = 4_096
 ITEMS_MAX = 3
+URLS = ("https://example.com/a", "https://example.com/b")
+UNTYPED: dict[object, object] = {
+    Any: int | str | list[int] | dict[str, str] | None,
+    list: list[Any],
+    dict: dict[str, Any],
+    set: set[str],
+    frozenset: frozenset[str],
+    tuple: tuple[Any, ...],
+}
+"""What is generated where a message leaves the type open."""
 
 
 class Values:
@@ -213,6 +225,10 @@ class Values:
             )
         if is_collection(hint):
             return self._strategy(hint.plain, outer).map(hint.build)
+        if is_model_text(hint):
+            return st.sampled_from((*KEYS[str], *URLS)).map(partial(_text, hint)).filter(_is_valid)
+        if hint is Any or hint in (list, dict, set, frozenset, tuple):
+            return self._strategy(UNTYPED[hint], outer)
         if is_named_tuple(hint) or is_typed_dict(hint):
             return self._structure(hint, outer)
         if (mapping := dict_hint(hint)) is not None:
@@ -315,8 +331,16 @@ _INVALID = object()
 
 def _built(cls: Any, fields: dict[str, Any]) -> Any:
     try:
-        return cls(**fields)
+        constructor = constructor_of(cls) if is_model(cls) else None
+        return cls(**fields) if constructor is None else constructor(fields)
     except ValueError, TypeError:
+        return _INVALID
+
+
+def _text(hint: Any, text: str) -> Any:
+    try:
+        return hint.build(text)
+    except ValueError:
         return _INVALID
 
 

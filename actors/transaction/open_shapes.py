@@ -21,7 +21,7 @@ from .._native import Shape
 from ..codec import member_order
 from ..codec.message_codec import KINDS, MOMENT
 from ..graphs import kinds
-from ..graphs.leaves import leaf_of, leaves
+from ..graphs.leaves import has_own_row, leaf_of
 from ..graphs.names import CODE, Names
 from ..graphs.stand_ins import Gone, StoredOrder
 from .attributes import check_attributes, is_undeclared
@@ -101,7 +101,7 @@ class OpenShapes(dict[type, Shape | None]):
             return self._declared[cls]
         has_dict = cls.__dictoffset__ != 0
         if leaf := leaf_of(cls):
-            is_bare = has_dict and cls not in leaves() and not issubclass(cls, enum.Enum)
+            is_bare = has_dict and not has_own_row(cls) and not issubclass(cls, enum.Enum)
             return self._bare_leaf if is_bare else self._leaf if leaf.is_total else None
         if issubclass(cls, tuple):
             return self._new(
@@ -138,7 +138,7 @@ class OpenShapes(dict[type, Shape | None]):
         """Why no instance of a class can be stored as an object or a leaf; empty if they can."""
         if "__actor__" in vars(cls):
             return f"store its key, and get it with {cls.__qualname__}.at(key)"
-        if cls in self._declared or cls in leaves() or cls in kinds.STANDARD_CLASSES:
+        if cls in self._declared or has_own_row(cls) or cls in kinds.STANDARD_CLASSES:
             return ""
         if issubclass(cls, Gone):
             return "the build lacks it"

@@ -13,7 +13,7 @@ from numbers import Number
 from msgspec import inspect
 
 from ..codec.field_types import has_only_scalars
-from ..codec.integers import decoder, encode_as_request
+from ..codec.integers import decoder, encode, encode_as_request, output_form
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
 from ..codec.subclasses import refuse_subclasses
@@ -57,6 +57,17 @@ def refuse_mistaken(message: object, body: bytes, error: type[TypeError] = TypeE
     for sent, received in changes(message, decoded):
         if problem := mistake_of(sent, received) or _loss_of_member(sent, received):
             raise error(f"in {cls.__qualname__}, {problem}")
+
+
+def refuse_unreadable(box: object) -> None:
+    """Raise TypeError if a reply whose class has no shape would not arrive, or would be mistaken."""
+    try:
+        decoded: object = _decoder_of(type(box))(encode(box, output_form))
+    except ValueError as error:
+        raise TypeError(str(error)) from None
+    for sent, received in changes(box, decoded):
+        if problem := mistake_of(sent, received):
+            raise TypeError(problem)
 
 
 def _loss_of_member(sent: object, received: object) -> str | None:

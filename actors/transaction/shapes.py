@@ -30,7 +30,7 @@ from ..codec.containers import (
 )
 from ..codec.field_types import class_of_values, scalar_class
 from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
-from ..codec.records import is_frozen
+from ..codec.records import holds_any, holds_models, is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
 from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, members
@@ -456,6 +456,8 @@ class Shapes:
 @lru_cache(CLASSES_MAX)
 def message_shape(cls: type) -> Shape | None:
     """For `Shape.fits`, which saves decoding most messages of this class to check them."""
+    if holds_models(cls) or holds_any(cls):
+        return None
     try:
         return Shapes([cls]).classes[cls]
     except Exception:  # noqa: BLE001 (such as a type that only a message may hold)

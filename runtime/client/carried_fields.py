@@ -17,7 +17,7 @@ from typing import Any, cast
 
 from ...actors.codec.former_names import former_names_of, with_mark
 from ...actors.codec.integers import decode_any, decoder, encode, encode_as_request
-from ...actors.codec.records import HOOKS, field_names, is_open, is_record
+from ...actors.codec.records import GIVEN, HOOKS, field_names, is_open, is_record
 from ...actors.codec.unions import TAG, UNTOUCHED
 from ...actors.table import Table
 from ...actors.transaction.sent_values import encode_request
@@ -83,10 +83,10 @@ def encode_with_carried_fields(message: object) -> bytes:
 
 @lru_cache(maxsize=4096)
 def _names_of(cls: type) -> dict[str, str]:
-    """The field that each name in a message stands for; empty for the tag of a union."""
+    """The field that each name in a message stands for; empty for those that leftfold adds."""
     former = former_names_of(cls)
     names = {name: field for field in field_names(cls) for name in (field, *former.get(field, ()))}
-    return names | {TAG: ""}
+    return names | {TAG: "", GIVEN: ""}
 
 
 def _records_in(message: object, plain: Plain, *, is_decoded: bool = True) -> Iterator[Pair]:

@@ -238,6 +238,8 @@ class Declarations:
                 return "number | bigint" if sent else "bigint"
             case "int":
                 return "number"
+            case "any":
+                return "unknown"
             case "list" | "sequence":
                 return f"Array<{self._type(of[0], sent=sent)}>"
             case "set" | "frozenset":
@@ -249,7 +251,7 @@ class Declarations:
                 return f"[{', '.join(self._type(item, sent=sent) for item in of)}]"
             case "dict":
                 name, value = (self._type(item, sent=sent) for item in of)
-                record = f" | Record<string, {value}>" if sent and of[0] == "str" else ""
+                record = f" | Record<string, {value}>" if sent and of[0] in ("str", "any") else ""
                 return f"Map<{name}, {value}>{record}"
             case "union":
                 return " | ".join(self._alternatives(of, sent=sent))

@@ -10,7 +10,7 @@ from msgspec import inspect
 
 from ... import _native
 from ...codec.field_types import has_only_scalars
-from ...codec.records import HOOKS, is_pydantic_field, is_record
+from ...codec.records import HOOKS, holds_models, is_pydantic_field, is_record
 from ...fields.constraints import all_members
 from ...fields.constructors import class_of, constructor_of, needs_constructors
 from ...fields.default_values import defaults_of
@@ -20,7 +20,7 @@ from ...transaction.conversion import converter, has_own_behavior
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import place_of_field
 from ..reading.defined_app import DefinedApp
-from .pydantic_features import Role, ignored_features, stray_decorators
+from .pydantic_features import Role, exposed_secrets, ignored_features, stray_decorators
 
 ATTRS_FIELDS: tuple[type, ...] = (attrs.Attribute, type(attrs.field()))
 
@@ -43,10 +43,20 @@ def refuse_idle_declarations(app: DefinedApp) -> None:
         role = Role.REQUEST if cls in requests else Role.OUTPUT
         _check_class(cls, role, methods.get(cls, cls))
         _check_defaults_fit(cls, methods.get(cls))
+    for cls in filter(holds_models, _sent_to_pages(app)):
+        for problem, remedy in exposed_secrets(inspect.type_info(cls)):
+            refuse_new_code(problem, remedy, at=methods.get(cls, cls))
     for cls in app.shapes.classes:
         _check_defaults_keep_their_class(cls, app)
     for route in app.commands.values():
         _check_ignored_tags(route.method.function)
+
+
+def _sent_to_pages(app: DefinedApp) -> Iterator[type]:
+    """The replies and the events."""
+    routes = {route.message: route for route in (app.commands | app.queries).values()}
+    for cls in app.web:
+        yield from routes[cls].replies if cls in routes else (cls,)
 
 
 def _check_ignored_tags(function: Any) -> None:

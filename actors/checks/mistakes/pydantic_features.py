@@ -1,27 +1,30 @@
 """Finds the features of pydantic that a class declares, and that would have no effect in leftfold.
 
 leftfold encodes all fields itself, so a serializer that masks a value, or an option that excludes one,
-hides nothing. Validators run only in the constructor of a pydantic dataclass.
+hides nothing. Validators run only in the constructor of a pydantic dataclass or a model.
 """
 
 from collections.abc import Iterator
 from enum import Enum, auto
-from typing import Any
+from typing import Any, cast
 
 from msgspec import inspect
 
 from ...app_modules.opaque_objects import members_of
-from ...codec.records import is_pydantic_field
+from ...codec.model_texts import SecretType
+from ...codec.records import is_model, is_pydantic_field
 from ...fields.constraints import all_members
-from ...fields.constructors import class_of, field_hints, is_pydantic
+from ...fields.constructors import class_of, field_hints, is_pydantic, pydantic_config
 
 OUTPUT_DECORATORS = {
     "field_serializers": "serializer",
     "model_serializers": "serializer",
     "computed_fields": "computed field",
 }
-OUTPUT_OPTIONS = ("exclude", "exclude_if", "serialization_alias")
+MODEL_OPTIONS = ("exclude", "exclude_if")
+OUTPUT_OPTIONS = (*MODEL_OPTIONS, "serialization_alias")
 OUTPUT_REMEDY = "Every field is sent as it is, so reply with a class that has only what may be seen"
+SECRET_REMEDY = "Send them a class without that field"
 DECORATOR_REMEDY = "Check or convert the value in the handler, since every field is sent as it is"
 CONSTRAINT_REMEDY = "Check or convert the value in the handler, or use a Predicate"
 DEFAULT_REMEDY = "Move it into the type, as in Annotated[int, Field(gt=0)]"
@@ -52,6 +55,34 @@ def ignored_features(info: inspect.Type, role: Role) -> Iterator[Finding]:
         cls = class_of(member.info)
         for feature in _output_features(cls) if cls else ():
             yield f"{cls.__qualname__}: leftfold does not apply {feature}", OUTPUT_REMEDY
+        if is_model(cls):
+            yield from _hidden_by_subclasses(cls, cls)
+
+
+def _hidden_by_subclasses(declared: Any, base: type) -> Iterator[Finding]:
+    """An instance of a subclass is sent with all fields of the declared model."""
+    for cls in cast(list[Any], base.__subclasses__()):
+        serializers = cls.__pydantic_decorators__.field_serializers.values()
+        hidden = {name for each in serializers for name in each.info.fields}
+        hidden |= {
+            name for name, each in cls.model_fields.items() if each.exclude or each.exclude_if
+        }
+        for name in sorted(hidden.intersection(declared.model_fields)):
+            problem = (
+                f"{cls.__qualname__} hides {name}, but would be sent as a {declared.__qualname__}"
+            )
+            yield problem, OUTPUT_REMEDY
+        yield from _hidden_by_subclasses(declared, cls)
+
+
+def exposed_secrets(info: inspect.Type) -> Iterator[Finding]:
+    """For a message that pages get."""
+    for member in all_members(info):
+        for field in member.info.fields if isinstance(member.info, inspect.DataclassType) else ():
+            inside = all_members(field.type, lambda each: isinstance(each, inspect.DataclassType))
+            if any(isinstance(each.info, SecretType) for each in inside):
+                where = f"{class_of(member.info).__qualname__}.{field.name}"
+                yield f"{where} is a secret, and pages would get it", SECRET_REMEDY
 
 
 def stray_decorators(cls: type) -> Iterator[Finding]:
@@ -96,10 +127,10 @@ def _output_features(cls: Any) -> Iterator[str]:
             yield from (
                 f"the {kind} {name}" for name in getattr(cls.__pydantic_decorators__, group)
             )
-        if getattr(cls, "__pydantic_config__", {}).get("json_encoders"):
+        if pydantic_config(cls).get("json_encoders"):
             yield "json_encoders"
     for name, field in _pydantic_fields(cls):
-        for option in OUTPUT_OPTIONS:
+        for option in MODEL_OPTIONS if is_model(cls) else OUTPUT_OPTIONS:
             if getattr(field, option, None) not in (None, False, name):
                 yield f"`{option}` of {name}"
 

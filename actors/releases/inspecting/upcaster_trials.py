@@ -35,6 +35,8 @@ SCALARS: dict[str, object] = {
     "int": 2,
     "float": 2.5,
     "str": "a",
+    "SecretStr": "a",
+    "URL": "https://example.com/",
     "bytes": b"a",
     "Decimal": DECIMAL,
     "UUID": "00000000-0000-4000-8000-000000000000",

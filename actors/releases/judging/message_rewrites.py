@@ -18,6 +18,7 @@ from attrs import Factory, define
 
 from ...codec.integers import decode_any, encode
 from ...codec.message_sizes import outside_bytes_max
+from ...codec.records import GIVEN
 from ...codec.unions import TAG
 from ...machine_state.state import State
 from ...message import message_versions
@@ -217,7 +218,7 @@ class _Editor:
         self.version: int = root.body["version"]
         self._finder = RecordFinder(root)
         self._classes = {"": root} | {key: root.nested(key) for key in root.excerpt()["classes"]}
-        self._known = {key: {TAG, *_names_in(each)} for key, each in self._classes.items()}
+        self._known = {key: {TAG, GIVEN, *_names_in(each)} for key, each in self._classes.items()}
 
     def remove_unknown(self, fields: Fields, among: set[str] | None = None) -> int:
         count = 0

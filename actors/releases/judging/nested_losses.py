@@ -7,6 +7,7 @@ Records have no identity, so none is matched with a stored one: they are counted
 from collections.abc import Iterator
 from functools import cached_property
 
+from ...codec.records import GIVEN
 from ...codec.unions import TAG
 from ...schema.field_compatibility import names_of
 from ...versions import Fields
@@ -75,7 +76,7 @@ class NestedLosses:
     def _known_keys(self) -> dict[str, set[str]]:
         """What the decoder reads in a record, by the key of its new class."""
         return {
-            key: {TAG}.union(*map(names_of, body["fields"]))
+            key: {TAG, GIVEN}.union(*map(names_of, body["fields"]))
             for key, body in self._changes.root.new.excerpt()["classes"].items()
         }
 

@@ -31,6 +31,7 @@ from typing import Any
 from attrs import Factory, define, evolve
 
 from ...codec.integers import encode
+from ...message import is_message
 from ...schema.field_compatibility import (
     FLOAT_EXACT_MAX,
     FieldComparison,
@@ -268,6 +269,8 @@ class TypeChanges:
                 verdict = Harm.UNREADABLE, is_no_integer
             elif kind == "class" and new_classes == 1:
                 verdict = Harm.MISREAD, _always  # A single class ignores the tag.
+            elif new == "any" and is_message(self._new.cls) and not _is_plain_data(written):
+                verdict = Harm.MISREAD, _always  # A Decimal would become its text.
             else:
                 verdict = Harm.UNREADABLE, _always
             if verdict:
@@ -414,7 +417,7 @@ class TypeChanges:
                 return Harm.UNREADABLE, _left_to_the_decoder
             return Harm.MISREAD, _is_rounded
         is_wider = (kind, other) in (("int", "Decimal"), ("literal", "int"))
-        is_wider |= is_text and other == "str"
+        is_wider |= is_text and other == "str" and kind != "SecretStr"
         if is_wider and not limits:
             return None
         return Harm.UNREADABLE, _left_to_the_decoder
@@ -486,6 +489,14 @@ class TypeChanges:
                 if record.required or any(self._is_risky(f, seen) for f in record.fields.values()):
                     return True
         return field.loss in self.risks
+
+
+def _is_plain_data(type_: Type) -> bool:
+    """Whether its values, as a message holds them, are the same under `Any`."""
+    kind, inner, _ = split_type(type_)
+    if kind in ("list", "dict", "union"):
+        return all(map(_is_plain_data, [inner] if kind == "list" else inner))
+    return kind in ("None", "bool", "int", "float", "str", "bytes", "literal", "any")
 
 
 def _always(_: object) -> bool:

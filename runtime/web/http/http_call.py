@@ -271,7 +271,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             body = with_omissions_marked(message, encode_body(message), given)
         except RecursionError:
             raise bad_request(f"The request is {too_deep()}.") from None
-        except (OverflowError, UnicodeError) as error:
+        except (OverflowError, UnicodeError, TypeError) as error:
             raise bad_request(str(error)) from None
         # Before cluster version 13, it is the frame's lower limit that the error must name.
         if len(body) > MESSAGE_BYTES_MAX and self._parts.calls.frame_bytes_max > MESSAGE_BYTES_MAX:

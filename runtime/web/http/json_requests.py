@@ -30,6 +30,7 @@ from ....actors.fields.arguments import built_from_json, built_from_plain
 from ....actors.fields.constructors import needs_constructors
 from ....actors.schema.routes import encode_key
 from ...protocol.client_frames import KEY_BYTES_MAX
+from ..messages.aliases import has_aliases, without_aliases
 from ..wire.http_messages import Problem, Request, bad_request, body_too_large, no_room_for_body
 
 P = ParamSpec("P")
@@ -121,7 +122,12 @@ def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
 def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     """The message in a JSON body, and its plain values. Raises Problem."""
     plain = fields_of_body(body)
-    message = _validated(built_from_json, body, cls)
+    if has_aliases(cls):
+        plain = _validated(without_aliases, plain, cls)
+        exact = _validated(without_aliases, decode_exactly(body), cls)
+        message = _validated(built_from_plain, exact, cls)
+    else:
+        message = _validated(built_from_json, body, cls)
     _check_fields(plain, cls)
     return message, plain
 
@@ -147,6 +153,7 @@ def message_of_parameters(cls: type[object], parameters: Collection[tuple[str, s
     for name, form in forms.items():
         if form.is_implied:
             plain.setdefault(name, None if _is_optional(form.type) else [])
+    plain = _validated(without_aliases, plain, cls)
     message = _validated(built_from_plain, plain, cls, strict=False)
     _check_fields(plain, cls)
     return message

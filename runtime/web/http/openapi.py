@@ -17,6 +17,8 @@ from msgspec import inspect
 
 from ....actors.codec.containers import Collection, NamedTupleType
 from ....actors.codec.json_input import alternatives, may_be_pairs
+from ....actors.codec.model_texts import ModelText, SecretType
+from ....actors.codec.records import GIVEN, is_model
 from ....actors.codec.unions import TAG, TaggedUnion, tag_of
 from ....actors.fields.constraints import members
 from ....actors.fields.constructors import class_of, constructor_of, field_hints
@@ -26,6 +28,7 @@ from ....actors.schema.extreme_numbers import is_unbounded
 from ....actors.schema.routes import ActorType, Route
 from ....actors.transaction.shapes import hint_of
 from ..config import WebConfig
+from ..messages.aliases import reply_aliases, request_aliases
 from ..messages.exposure import Exposure
 from .json_requests import is_json, parameter_forms
 from .openapi_constraints import add_constraints, field_constraints, plain_defaults
@@ -229,6 +232,9 @@ def _schema_components(
             return {"type": "string", "examples": ["Europe/Berlin"]}
         if issubclass(union, Collection):
             return schema_of(union.plain) or {"not": {}}  # Until the next pass.
+        if issubclass(union, ModelText):
+            is_secret = isinstance(union.info, SecretType)
+            return {"type": "string", "format": "password" if is_secret else "uri"}
         assert issubclass(union, TaggedUnion)
         tags = {cls: tag for tag, cls in union.classes.items()}
         return {
@@ -306,6 +312,16 @@ class _Amendments:
             if is_unbounded(hints[field.name]):
                 self.unbounded.append(schema)
 
+    def _use_aliases(self, model: type, schema: dict[str, Any]) -> None:
+        aliases = reply_aliases(model)
+        if self.is_request:
+            aliases = {name: choices[0] for name, choices in request_aliases(model).items()}
+        fields = schema["properties"].items()
+        schema["properties"] = {
+            aliases.get(name, name): one for name, one in fields if name != GIVEN
+        }
+        schema["required"] = [aliases.get(name, name) for name in schema.get("required", ())]
+
     def _add_to_object(
         self, info: inspect.DictType | inspect.DataclassType, schema: dict[str, Any]
     ) -> None:
@@ -319,6 +335,8 @@ class _Amendments:
                 if constructor and field.name not in constructor.parameters:
                     described["readOnly"] = True
             self._note_unbounded(info, [schema["properties"][field.name] for field in info.fields])
+            if is_model(cls):
+                self._use_aliases(cls, schema)
             if self.is_request:
                 schema["additionalProperties"] = False
                 if tag := tag_of(info.cls):

@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec import inspect
 
+from ....actors.codec.extensions import is_secret, is_url
 from ....actors.codec.records import is_pydantic_field
 from ....actors.fields.constraints import (
     Constraint,
@@ -51,7 +52,7 @@ def plain_defaults(classes: list[type]) -> Generator[None]:
         (field, field.default)
         for info, _ in inside
         for field in _fields_of(class_of(info))
-        if is_pydantic_field(field.default)
+        if is_pydantic_field(field.default) or _is_model_text(field.default)
     ]
     for field, _ in hidden:
         object.__setattr__(field, "default", None)  # The fields of attrs are frozen.
@@ -60,6 +61,10 @@ def plain_defaults(classes: list[type]) -> Generator[None]:
     finally:
         for field, default in hidden:
             object.__setattr__(field, "default", default)
+
+
+def _is_model_text(value: object) -> bool:
+    return is_secret(value) or is_url(type(value))
 
 
 def _fields_of(cls: object) -> list[Any]:

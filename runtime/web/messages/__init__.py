@@ -2,5 +2,6 @@
 
 exposure.py         the part of a build that browsers may use
 web_schema.py       describes it
+aliases.py          the aliases of pydantic's models, for HTTP
 replies.py          what clients may see of a failure, and replies that a build cannot decode
 """

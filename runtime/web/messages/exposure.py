@@ -15,11 +15,12 @@ from attrs import define, field
 
 from ....actors.app import App
 from ....actors.codec.client_json import encode_for_clients
+from ....actors.codec.extensions import ordinary
 from ....actors.codec.field_types import scalar_class
-from ....actors.codec.integers import encode_only_fields, encode_sorted, output_form
+from ....actors.codec.integers import decode_any, encode_only_fields, encode_sorted, output_form
 from ....actors.codec.json_input import type_info
 from ....actors.codec.message_codec import CLASSES_MAX, codec_for
-from ....actors.codec.records import may_hold_open_records
+from ....actors.codec.records import holds_any, holds_models, may_hold_open_records
 from ....actors.fields.constraints import all_members
 from ....actors.message import is_boxed
 from ....actors.protocol.rejection import details_in, without_details
@@ -29,6 +30,7 @@ from ....actors.schema.declared_values import as_declared
 from ....actors.schema.routes import Route
 from ....actors.system_messages.web_requests import Outcome
 from ...protocol.client_frames import EventFrame
+from .aliases import has_aliases, with_aliases
 from .web_schema import web_schema
 
 INTERNAL_ERROR = b"the application failed; the server's log has the details"
@@ -64,6 +66,8 @@ def _current_names(schema: dict[str, Any]) -> dict[tuple[str, str], tuple[str, s
 @lru_cache(CLASSES_MAX)
 def _has_no_floats(message: type | None) -> bool:
     """Then each null in its JSON is a None, which spares `encode_json` a search."""
+    if message is not None and holds_any(message):
+        return False
     return all(scalar_class(member.info) is not float for member in all_members(type_info(message)))
 
 
@@ -123,7 +127,10 @@ class Exposure:
         """A reply or an event for HTTP clients. Raises Unreadable."""
         value, message = self.decode(id, version, body), self.app.messages.get(id)
         try:
-            return encode_for_clients(value, message, is_finite=_has_no_floats(message))
+            text = encode_for_clients(value, message, is_finite=_has_no_floats(message))
+            if message is not None and has_aliases(message):
+                return msgspec.json.encode(with_aliases(msgspec.json.decode(text), message))
+            return text
         except Exception as error:  # A hook or a default may have left any value in a field.
             raise Unreadable(self.name_of(id)) from error
 
@@ -148,7 +155,9 @@ class Exposure:
         value, cls = self.decode(id, version, body), self.app.messages[id]
         encode = encode_only_fields if may_hold_open_records(cls) else encode_sorted
         try:
-            return encode(cls(value) if is_boxed(cls) else value, output_form)
+            body = encode(cls(value) if is_boxed(cls) else value, output_form)
+            has_extensions = holds_models(cls) or holds_any(cls)
+            return encode(ordinary(decode_any(body)), output_form) if has_extensions else body
         except Exception as error:  # A hook or a default may have left any value in a field.
             raise Unreadable(self.name_of(id)) from error
 

@@ -173,6 +173,8 @@ def _plain(type_: Any) -> Any:
             return [kind, *map(_exact, inner)]
         case "class" | "enum":
             return [kind, inner]
+        case "SecretStr" | "URL":
+            return "str"
         case _:
             return kind
 

@@ -16,6 +16,7 @@ from msgspec.inspect import DateTimeType
 from ....actors.codec.integers import decode_any, encode_sorted
 from ....actors.codec.json_input import type_info
 from ....actors.codec.message_codec import CLASSES_MAX
+from ....actors.codec.records import holds_any
 from ....actors.codec.unknown_fields import unknown_field
 from ....actors.errors import Rejected
 from ....actors.fields.arguments import built_from_msgpack
@@ -42,7 +43,7 @@ Checked = tuple[Route, Frame | Outcome]
 def needs_check(route: Route) -> bool:
     """Whether `checked_frame` may have to visit each value of such a request."""
     cls = route.message
-    return needs_constructors(cls) or may_be_extreme(cls) or _holds_datetimes(cls)
+    return needs_constructors(cls) or holds_any(cls) or may_be_extreme(cls) or _holds_datetimes(cls)
 
 
 def checked_frames(requests: list[tuple[Route, Frame]], bytes_max: int) -> dict[Frame, Checked]:
@@ -53,7 +54,7 @@ def checked_frames(requests: list[tuple[Route, Frame]], bytes_max: int) -> dict[
 def checked_frame(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
     """The request to pass on, or its failure."""
     may_have_local_time = _holds_datetimes(route.message) and UTC_OFFSET.search(frame.body)
-    if may_have_local_time or needs_constructors(route.message):
+    if may_have_local_time or needs_constructors(route.message) or holds_any(route.message):
         try:
             return _constructed(route, frame, bytes_max)
         except Rejected as error:

@@ -2,7 +2,8 @@
  *
  * A value arrives exactly, or not at all: an integer beyond 2^53 is an error, unless BigInt is asked for. A dict is
  * a Map, whose keys may be numbers, and a set is a Set. Dates, times, durations, UUIDs and decimals are strings, which
- * are exact. In a union of classes, `$type` is the name of the class.
+ * are exact. In a union of classes, `$type` is the name of the class. Under `Any`, a dict whose keys are text is a
+ * plain object.
  *
  * It also copies values that cannot be encoded yet, applies patches, and has what all parts of the script use.
  */
@@ -188,7 +189,9 @@ function write(out, type, value, where, schema) {
   };
   if (kind === "datetime" && value instanceof Date && !Number.isNaN(+value)) value = value.toISOString();
   if (isSet(kind) && value instanceof Set) value = [...value];
-  if (kind === "None") {
+  if (kind === "any") {
+    writeAny(out, value, where, schema);
+  } else if (kind === "None") {
     if (value != null) throw mismatch();
     out.u8(0xc0);
   } else if (kind === "bool") {
@@ -216,7 +219,7 @@ function write(out, type, value, where, schema) {
     }
   } else if (kind === "dict") {
     const isMap = value instanceof Map;
-    if (!isMap && (of[0] !== "str" || !isRecord(value))) throw mismatch();
+    if (!isMap && (!["str", "any"].includes(of[0]) || !isRecord(value))) throw mismatch();
     const items = isMap ? [...value] : Object.entries(value);
     out.head(items.length, 0x80, 16, [0xde, 0xdf]);
     for (const [name, item] of items) {
@@ -236,6 +239,24 @@ function write(out, type, value, where, schema) {
     if (!isRecord(value)) throw mismatch();
     writeFields(out, schema.classes[of[0]], value, where, schema);
   }
+}
+
+/** Write what JSON has, or bytes, a BigInt or a Map. As in JSON, an undefined property is left out. */
+function writeAny(out, value, where, schema) {
+  const type = typeOfAny(value);
+  if (!type) throw new TypeError(`${where} is plain data, and not ${String(value)}`);
+  const defined = isRecord(value) ? new Map(Object.entries(value).filter(([, item]) => item !== undefined)) : value;
+  write(out, type, defined, where, schema);
+}
+
+function typeOfAny(value) {
+  if (value == null) return "None";
+  if (typeof value === "number") return Number.isSafeInteger(value) ? "int" : "float";
+  if (typeof value !== "object") return { string: "str", boolean: "bool", bigint: "int" }[typeof value];
+  if (value instanceof Date) return "datetime";
+  if (value instanceof Uint8Array) return "bytes";
+  if (value instanceof Set) return ["set", "any"];
+  return Array.isArray(value) ? ["list", "any"] : ["dict", "any", "any"];
 }
 
 function writeUnion(out, type, value, where, schema) {
@@ -421,12 +442,17 @@ export class Reader {
   }
 
   list(length, type) {
+    if (type === "any") return Array.from({ length }, () => this.value(type));
     const [kind, ...of] = parts(this.member(type, LISTS));
     const items = Array.from({ length }, (_, at) => this.value(kind === "tuple" ? of[at] : of[0]));
     return isSet(kind) ? new Set(items) : items;
   }
 
   map(length, type) {
+    if (type === "any") {
+      const items = Array.from({ length }, () => [this.value(type), this.value(type)]);
+      return items.every(([key]) => typeof key === "string") ? Object.fromEntries(items) : new Map(items);
+    }
     const classes = classesOf(type);
     if (classes.size > 1) {
       this.value("str"); // The tag is the first field.

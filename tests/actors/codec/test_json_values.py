@@ -37,7 +37,7 @@ def message_of(hint: Any) -> Any:
 
 
 def test_the_samples_cover_the_table_of_types():
-    in_messages = {row.name for row in FIELD_TYPES} - {"Table", "any"}
+    in_messages = {row.name for row in FIELD_TYPES} - {"Table", "any", "SecretStr", "URL"}
     assert {sample.name for sample in SAMPLES} == in_messages
     assert {row.cls for row in FIELD_TYPES if row.can_be_actor_key} == set(KEY_CLASSES)
 

@@ -1,6 +1,5 @@
 """Mistakes that a new user makes fail their command, with the cause and the remedy."""
 
-from collections import deque
 from typing import Generic, NamedTuple, TypedDict, TypeVar
 
 import attrs
@@ -15,7 +14,6 @@ from leftfold import (
     Folded,
     command,
     effect,
-    event,
     timer,
 )
 
@@ -97,19 +95,6 @@ class Entry(TypedDict, Generic[T]):
 
 class Row(NamedTuple, Generic[T]):
     item: T
-
-
-def test_every_field_of_a_generic_event_is_refused_as_generic():
-    with pytest.raises(DefinitionError) as refused:
-
-        @event
-        class Pile(Generic[T]):
-            top: T
-            rest: list[T]
-            recent: deque[T]
-
-    assert str(refused.value).count("generic classes") == 3
-    assert "Any" not in str(refused.value)
 
 
 @pytest.mark.parametrize(

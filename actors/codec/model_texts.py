@@ -1,0 +1,48 @@
+"""`SecretStr` and the URLs of pydantic, which a model in a message may hold.
+
+To msgspec each is a custom type, a subclass of `ModelText`, which fields/models.py puts in the place of the
+annotation. Everything else sees a kind of `str`.
+"""
+
+from functools import cache, partial
+from typing import Any, ClassVar, cast
+
+from msgspec import inspect
+
+
+class _AcceptsTexts(type):
+    def __instancecheck__(cls, instance: object) -> bool:
+        return True  # msgspec checks this on the result of `build`.
+
+
+class SecretType(inspect.StrType):
+    """A `SecretStr`."""
+
+
+class UrlType(inspect.StrType):
+    """A URL."""
+
+
+class ModelText(metaclass=_AcceptsTexts):
+    """Stands for one of those classes. It has no instances."""
+
+    cls: ClassVar[type]
+    info: ClassVar[inspect.StrType]
+    build: ClassVar[Any]
+    """Makes an instance from what was decoded without types. Raises ValueError."""
+
+
+def is_model_text(hint: object) -> bool:
+    """Whether a type hint stands for such a class."""
+    return type(hint) is _AcceptsTexts
+
+
+@cache
+def model_text(cls: type, kind: type[inspect.StrType], build: Any) -> type[ModelText]:
+    """The stand-in for a class. `build` takes that class and a decoded value."""
+    body: dict[str, object] = {
+        "cls": cls,
+        "info": kind(),
+        "build": staticmethod(partial(build, cls)),
+    }
+    return cast(Any, _AcceptsTexts)(cls.__name__, (ModelText,), body)

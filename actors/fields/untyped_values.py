@@ -1,0 +1,175 @@
+"""What a message may hold where it declares `Any`, a bare container or an alias for JSON.
+
+Guarantees: such a value arrives equal to what was sent, or is refused. It never holds a record, an actor or
+a secret, since no declared type would cut those down before a page sees them. The one exception to
+equality is an enum's member in a reply or an event, which arrives as its value.
+
+A message is *lowered* before it is encoded: in a copy, each such value that msgpack would not bring back
+becomes a `Typed` (codec/extensions.py). The declared types say where to look, so other fields keep their
+bytes.
+"""
+
+from collections import deque
+from enum import Enum
+from functools import lru_cache
+from types import NoneType, UnionType
+from typing import Annotated, Any, ForwardRef, NoReturn, cast, get_args, get_origin
+
+import msgspec
+from attrs import frozen
+from msgspec import inspect
+
+from ..codec.extensions import COLLECTIONS, KINDS, Typed, is_url
+from ..codec.integers import encode
+from ..codec.json_input import alternatives, item_types, record_type, type_info
+from ..codec.message_codec import CLASSES_MAX
+from ..codec.records import copy_as, field_names, is_record
+from ..codec.unions import UNTOUCHED
+from ..table import Table
+from .aliases import alias_in
+from .constraints import all_members
+
+DEPTH_MAX = 100
+JSON_SCALARS = frozenset((str, int, float, bool, NoneType, None))
+
+
+def is_json_alias(hint: Any) -> bool:
+    """Whether it is a union of all that JSON has, whose lists and dicts hold that union again."""
+    alias = alias_in(hint)
+    union = _bare(alias.__value__ if alias else hint)
+    members = [*map(_bare, get_args(union))] if get_origin(union) is UnionType else []
+    containers = [member for member in members if get_origin(member)]
+    scalars = [member for member in members if not get_origin(member)]
+    if len(containers) != 2 or str not in scalars or not JSON_SCALARS.issuperset(scalars):
+        return False
+    array, mapping = sorted(map(get_args, containers), key=len)
+    if len(array) != 1 or len(mapping) != 2 or mapping[0] is not str:
+        return False
+    return all(_is_reference(item, alias) for item in (array[0], mapping[1]))
+
+
+def _bare(hint: Any) -> Any:
+    return get_args(hint)[0] if get_origin(hint) is Annotated else hint
+
+
+def _is_reference(hint: Any, alias: Any) -> bool:
+    """A quoted name that is still unresolved belongs to the alias that is being expanded."""
+    return (
+        hint is alias or isinstance(hint, str | ForwardRef) or (not alias and is_json_alias(hint))
+    )
+
+
+def lowered(message: object) -> object:
+    """What to encode in its place. Raises TypeError for a value that would not arrive."""
+    cls = type(message)
+    takes_enums = "__boxed__" in vars(cls) or "__event__" in vars(cls)
+    return _Lowering(takes_enums).declared(message, type_info(cls))
+
+
+@lru_cache(CLASSES_MAX)
+def _untyped_fields(cls: Any) -> dict[str, inspect.Type]:
+    """The fields of a record or a TypedDict that hold `Any`, at any depth."""
+    (record,) = cast(list[inspect.DataclassType], alternatives(type_info(cls)))
+    return {field.name: field.type for field in record.fields if _holds_any(field.type)}
+
+
+def _holds_any(info: inspect.Type) -> bool:
+    return any(isinstance(member.info, inspect.AnyType) for member in all_members(info))
+
+
+@frozen
+class _Lowering:
+    takes_enums: bool
+
+    def declared(self, value: Any, info: inspect.Type) -> Any:
+        """A value that does not fit its type is left for a decoder to refuse."""
+        cls = value.__class__
+        if cls in UNTOUCHED:
+            return value
+        members = alternatives(info)
+        if isinstance(members[0], inspect.AnyType):
+            return self._untyped(value, 0)
+        if is_record(cls):
+            return self._record(value, members)
+        if _is_mapping(cls):
+            return self._mapping(value, members)
+        types = item_types(members)
+        if types is None or not issubclass(cls, list | tuple | set | frozenset | deque):
+            return value
+        items = [*map(self.declared, value, types)]
+        return tuple(sorted(items, key=encode) if issubclass(cls, set | frozenset) else items)
+
+    def _record(self, value: Any, members: list[inspect.Type]) -> Any:
+        cls = value.__class__
+        records = [member for member in members if isinstance(member, inspect.DataclassType)]
+        if not records:
+            return _refuse(value) if any(map(_holds_any, members)) else value
+        by_class = {get_origin(record.cls) or record.cls: record for record in records}
+        base = next((base for base in cls.__mro__ if base in by_class), None)
+        fields = {name: getattr(value, name) for name in field_names(base or cls)}
+        if base is None:
+            return self._fields(fields, records[0]) if len(records) == 1 else _refuse(value)
+        return copy_as(base, value, self._fields(fields, by_class[base]))
+
+    def _fields(self, fields: dict[str, Any], record: inspect.DataclassType) -> dict[str, Any]:
+        types = _untyped_fields(record.cls).items()
+        return fields | {
+            name: self.declared(fields[name], info) for name, info in types if name in fields
+        }
+
+    def _mapping(self, value: Any, members: list[inspect.Type]) -> Any:
+        for member in members:
+            if isinstance(member, inspect.DictType):
+                keys = (self.declared(key, member.key_type) for key in value)
+                items = (self.declared(item, member.value_type) for item in value.values())
+                return _dict_of(keys, items)
+        record = record_type(value, members)
+        return value if record is None else self._fields(dict(value.items()), record)
+
+    def _untyped(self, value: Any, depth: int) -> Any:
+        cls = value.__class__
+        if cls in UNTOUCHED:
+            return value
+        if depth == DEPTH_MAX:
+            raise TypeError(f"a value under Any may be nested at most {DEPTH_MAX} deep")
+        depth += 1
+        if issubclass(cls, Enum):
+            is_equal = issubclass(cls, str | int)
+            if not is_equal and not self.takes_enums:
+                raise TypeError(
+                    f"under Any, a {cls.__name__} would arrive as its value: declare its type"
+                )
+            return self._untyped(value._value_, depth)
+        if _is_mapping(cls):
+            keys = (self._untyped(key, depth) for key in value)
+            return _dict_of(keys, (self._untyped(item, depth) for item in value.values()))
+        if cls is list or cls is deque:
+            return [self._untyped(item, depth) for item in value]
+        kind = KINDS.get(cls)
+        if kind in COLLECTIONS:
+            items = [self._untyped(item, depth) for item in value]
+            return Typed([kind, items if cls is tuple else sorted(items, key=encode)])
+        if kind is not None:
+            return Typed([kind, msgspec.to_builtins(value)])
+        if cls.__module__ == "numpy" and getattr(value, "shape", None) == ():
+            return self._untyped(value.item(), depth)
+        return str(value) if is_url(cls) else _refuse(value)
+
+
+def _is_mapping(cls: type) -> bool:
+    return not is_record(cls) and issubclass(cls, dict | Table)
+
+
+def _dict_of(keys: Any, items: Any) -> dict[Any, Any]:
+    pairs = [*zip(keys, items, strict=True)]
+    if len(result := dict(pairs)) < len(pairs):
+        raise TypeError("two keys of a dict would become one: declare the type of its keys")
+    return result
+
+
+def _refuse(value: object) -> NoReturn:
+    name = value.__class__.__name__
+    raise TypeError(
+        f"a {name} cannot be sent under Any or in a bare container: declare its type, or convert it "
+        "to dicts, lists, text and numbers"
+    )

@@ -1,0 +1,98 @@
+"""The aliases of pydantic's models, which apply to the JSON of HTTP and nowhere else.
+
+A request may also use a field's own name, unless that is the alias of another field.
+"""
+
+from collections.abc import Callable
+from functools import lru_cache
+from typing import Any
+
+from msgspec import inspect
+
+from ....actors.codec.json_input import alternatives, item_types, record_type, type_info
+from ....actors.codec.message_codec import CLASSES_MAX
+from ....actors.codec.records import holds_models, is_model
+from ....actors.fields.constraints import all_members
+
+Renaming = Callable[[Any, str], tuple[str, str]]
+"""Given a class and a key, it returns the name of the field, and the key to write."""
+
+
+def request_aliases(cls: Any) -> dict[str, list[str]]:
+    """By field, the aliases under which a model takes it."""
+    if not is_model(cls) or not cls.model_config.get("validate_by_alias", True):
+        return {}
+    aliases = {name: field.validation_alias for name, field in cls.model_fields.items()}
+    choices = {name: getattr(alias, "choices", [alias]) for name, alias in aliases.items()}
+    texts = {name: [one for one in each if isinstance(one, str)] for name, each in choices.items()}
+    return {name: each for name, each in texts.items() if each}
+
+
+def reply_aliases(cls: Any) -> dict[str, str]:
+    """By field, the alias under which a model shows it."""
+    fields = cls.model_fields.items() if is_model(cls) else ()
+    return {name: field.serialization_alias for name, field in fields if field.serialization_alias}
+
+
+@lru_cache(CLASSES_MAX)
+def has_aliases(message: type | None) -> bool:
+    """Whether a message of this class may hold a model that has one."""
+    if message is None or not holds_models(message):
+        return False
+    classes = (getattr(member.info, "cls", None) for member in all_members(type_info(message)))
+    return any(request_aliases(cls) or reply_aliases(cls) for cls in classes)
+
+
+def without_aliases(plain: Any, message: type) -> Any:
+    """The plain values of a request, under the names of their fields."""
+    return _renamed(plain, type_info(message), _from_alias) if has_aliases(message) else plain
+
+
+def with_aliases(plain: Any, message: type) -> Any:
+    """The plain values of a reply or an event, under their aliases."""
+    info: Any = type_info(message)
+    return _renamed(plain, info.fields[0].type if "__boxed__" in vars(message) else info, _to_alias)
+
+
+@lru_cache(CLASSES_MAX)
+def _fields_by_alias(cls: Any) -> dict[str, str]:
+    return {alias: name for name, aliases in request_aliases(cls).items() for alias in aliases}
+
+
+def _from_alias(cls: Any, key: str) -> tuple[str, str]:
+    name = _fields_by_alias(cls).get(key, key)
+    return name, name
+
+
+_reply_aliases = lru_cache(CLASSES_MAX)(reply_aliases)
+
+
+def _to_alias(cls: Any, key: str) -> tuple[str, str]:
+    return key, _reply_aliases(cls).get(key, key)
+
+
+def _renamed(plain: Any, info: inspect.Type, rename: Renaming) -> Any:
+    if plain.__class__ is not list and plain.__class__ is not dict:
+        return plain
+    members = alternatives(info)
+    mapping = next((each for each in members if isinstance(each, inspect.DictType)), None)
+    if plain.__class__ is list:
+        types = item_types(members)
+        if types is None and mapping is not None:  # It is written as pairs.
+            types = [inspect.TupleType((mapping.key_type, mapping.value_type))] * len(plain)
+        if types is None:
+            return plain
+        return [_renamed(item, each, rename) for item, each in zip(plain, types, strict=False)]
+    if mapping is not None:
+        return {key: _renamed(item, mapping.value_type, rename) for key, item in plain.items()}
+    record = record_type(plain, members)
+    return plain if record is None else _renamed_fields(plain, record, rename)
+
+
+def _renamed_fields(plain: Any, record: inspect.DataclassType, rename: Renaming) -> dict[str, Any]:
+    types = {field.name: field.type for field in record.fields}
+    fields: dict[str, Any] = {}
+    for key, item in plain.items():
+        name, written = rename(record.cls, key)
+        fields[written] = _renamed(item, types[name], rename) if name in types else item
+    return fields
