@@ -41,6 +41,11 @@ ALLOWED = {  # Random is seeded from the position.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
     ("actors/migration.py", "datetime"),
+    ("codec/datetimes.py", "datetime"),
+    ("codec/member_order.py", "datetime"),
+    ("codec/shown_values.py", "datetime"),
+    ("graphs/leaves.py", "datetime"),
+    ("graphs/leaves.py", "pathlib"),  # Only PurePosixPath, which touches no file.
     ("converting/former_state.py", "datetime"),
     ("simulation/written_times.py", "datetime"),
     ("box_office/__init__.py", "datetime"),
