@@ -62,6 +62,10 @@ def _uuid(cls: type[UUID], data: bytes) -> UUID:
 def _member_parts(member: enum.Enum) -> tuple[str, int | str | None]:
     """The value finds a member that a release has renamed."""
     value = member._value_
+    if type(member).__members__.get(member._name_) is not member:
+        raise TypeError(f"{type(member).__qualname__} does not list this member: store its value")
+    if isinstance(value, list | dict | set):
+        raise TypeError(f"a {type(member).__qualname__} has a value that can change: use a tuple")
     return member._name_, value if type(value) in (int, str) else None
 
 
@@ -78,7 +82,7 @@ def _member(cls: type[enum.Enum], parts: tuple[str, int | str | None]) -> enum.E
 
 def _flag_parts(flags: enum.Flag) -> tuple[Any, ...]:
     """The bits that no member has, and the names of the members."""
-    members = [*flags]
+    members = [*filter(None, flags)]
     return flags._value_ - sum(member._value_ for member in members), *(m._name_ for m in members)
 
 
@@ -125,6 +129,11 @@ def _of_several(base: Any, *names: str) -> Leaf:
     return Leaf(operator.attrgetter(*names), lambda cls, parts: base.__new__(cls, *parts))
 
 
+def _pattern_parts(pattern: Any) -> tuple[Any, int]:
+    text = pattern.pattern
+    return _text(text) if isinstance(text, str) else text, pattern.flags
+
+
 def _called(cls: Any, parts: Any) -> Any:
     return cls(parts)
 
@@ -154,12 +163,13 @@ def leaves() -> dict[type, Leaf]:
         timezone: zone,
         ZoneInfo: zone,
         range: _of_several(range, "start", "stop", "step"),
-        re.Pattern: Leaf(operator.attrgetter("pattern", "flags"), lambda _, p: re.compile(*p)),
+        re.Pattern: Leaf(_pattern_parts, lambda _, parts: re.compile(*parts), is_total=False),
         operator.attrgetter: getter,
         operator.itemgetter: getter,
         TypeVar: Leaf(operator.attrgetter("__name__", "__infer_variance__"), _variable),
         **dict.fromkeys(hints, Leaf(_hint_parts, _hint, is_total=False)),
-        **dict.fromkeys((*addresses, *networks, *interfaces, PurePosixPath), Leaf(str, _called)),
+        **dict.fromkeys((*addresses, *networks, *interfaces), Leaf(str, _called)),
+        PurePosixPath: Leaf(lambda path: _text(str(path)), _called, is_total=False),
     }
 
 
@@ -190,6 +200,6 @@ def leaf_of(cls: type) -> Leaf | None:
     if issubclass(cls, enum.Flag):
         return Leaf(_flag_parts, _flags)
     if issubclass(cls, enum.Enum):
-        return Leaf(_member_parts, _member)
+        return Leaf(_member_parts, _member, is_total=False)
     rows = leaves()
     return next((rows[base] for base in cls.__mro__ if base in rows), None) or _pydantic_leaf(cls)

@@ -16,7 +16,7 @@ from functools import cached_property
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any
 
-from ..codec.records import is_record
+from ..codec.records import field_names, is_record
 from .kinds import LIBRARIES, is_compiled, why_not_plain
 from .lambdas import inner_functions
 from .leaves import leaf_of
@@ -24,6 +24,7 @@ from .leaves import leaf_of
 CODE = (type, FunctionType, BuiltinFunctionType)
 SCALARS = (type(None), bool, int, float, str, bytes)
 MISSING: Any = object()
+ITEM = "[...]"
 
 
 class Names:
@@ -39,6 +40,8 @@ class Names:
         """By `id`, with the object, which keeps the id in use."""
         self._found: dict[str, object] = {}
         self._instances: list[tuple[str, object]] = []
+        self._listed: list[tuple[str, object]] = []
+        """Like `_instances`, but inside a container, so that they have no name."""
         self._add_modules({base.__module__ for cls in actors for base in cls.__mro__})
 
     def _add_modules(self, names: Iterable[str]) -> None:
@@ -62,6 +65,13 @@ class Names:
                     self.declare(value)
                     yield from (base.__module__ for base in value.__mro__)
                     yield from self._add_members(module, f"{prefix}{name}.", value)
+            elif cls in (tuple, list, dict) and not name.startswith("__"):
+                items = value.values() if cls is dict else value
+                self._listed += (
+                    (f"{module}:{prefix}{name}{ITEM}", item)
+                    for item in items
+                    if type(item).__eq__ is object.__eq__ and not isinstance(item, CODE)
+                )
             elif cls.__eq__ is object.__eq__ and (cls is object or not is_compiled(cls)):
                 self._instances.append((f"{module}:{prefix}{name}", value))
 
@@ -86,7 +96,7 @@ class Names:
         """By `id`, the objects at the top of a module or a class that equal only themselves, so that a
         copy would not do. One that a module has imported gets its name in the module of its class."""
         found: dict[int, tuple[str, object]] = {}
-        for name, value in sorted(self._instances, key=_by_home):
+        for name, value in (*sorted(self._instances, key=_by_home), *self._listed):
             cls = type(value)
             is_plain = (
                 self.is_own(cls) and not why_not_plain(cls) and not issubclass(cls, enum.Enum)
@@ -97,6 +107,11 @@ class Names:
 
     def _name_of_constant(self, value: object) -> str:
         name, _ = self.constants[id(value)]
+        if name.endswith(ITEM):
+            raise TypeError(
+                f"{name.partition(':')[2]} equals only itself, and a restart would not find it: store "
+                "its key, name it at the top of the module, or give its class an __eq__"
+            )
         parts = [*getattr(value, "__dict__", {}).values()]
         parts += (getattr(value, slot, None) for slot in getattr(type(value), "__slots__", ()))
         if not all(map(self._is_changeless, parts)):
@@ -110,7 +125,8 @@ class Names:
         if isinstance(value, tuple | frozenset):
             return all(map(self._is_changeless, value))  # pyright: ignore
         if is_record(type(value)) and type(value).__hash__ is not None:
-            return True
+            fields = field_names(type(value))
+            return all(self._is_changeless(getattr(value, name, None)) for name in fields)
         is_named = isinstance(value, CODE) or id(value) in self.constants
         return is_named or type(value) in SCALARS or leaf_of(type(value)) is not None
 

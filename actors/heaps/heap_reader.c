@@ -24,6 +24,7 @@ struct entry {
     const uint8_t *start; /* of its first part */
     uint32_t layout, count;
     unsigned int needs; /* what was left out when it was filled */
+    int has_keys; /* whether `fill_keys` has filled it */
 };
 
 struct heap {
@@ -275,7 +276,7 @@ static int make_empty(struct heap *self, size_t number)
     const struct layout *layout = head ? read_layout(self, *head, &count) : NULL;
     if (!layout || layout->kind < AN_OBJECT)
         return damaged() != NULL;
-    self->entries[number] = (struct entry){self->bytes.at, (uint32_t)(layout - self->layouts), (uint32_t)count, NOTHING};
+    self->entries[number] = (struct entry){self->bytes.at, (uint32_t)(layout - self->layouts), (uint32_t)count, NOTHING, 0};
     for (uint64_t at = 0; at < count; at++)
         if (!skip_value(&self->bytes))
             return damaged() != NULL;
@@ -303,6 +304,31 @@ static int make_frozensets(struct heap *self, size_t count, int is_last)
     return PyErr_Occurred() ? -1 : are_right;
 }
 
+/* A key's hash may read another dict or set that is filled here. So one whose keys were hashed too early is filled again. */
+static int fill_keys(struct heap *self, size_t count)
+{
+    for (int round = 1, is_right = 0; !is_right && round <= ROUNDS_MAX; round++) {
+        is_right = round > 1;
+        for (size_t at = count; at-- > 0;) {
+            struct entry *entry = &self->entries[at];
+            PyObject *object = PyList_GET_ITEM(self->objects, (Py_ssize_t)at);
+            if (!(entry->needs & KEYS) || (entry->has_keys && !misplaced_key(object) && !PyErr_Occurred()))
+                continue;
+            PyErr_Clear();
+            is_right = 0;
+            if (round > 1) {
+                PyTypeObject *base = PyODict_Check(object) ? &PyODict_Type : PyDict_Check(object) ? &PyDict_Type : &PySet_Type;
+                Py_XDECREF(PyObject_CallMethod((PyObject *)base, "clear", "O", object));
+            }
+            entry->has_keys = !PyErr_Occurred() && fill(self, at, 1);
+            if (!entry->has_keys && round == ROUNDS_MAX)
+                return 0;
+            PyErr_Clear();
+        }
+    }
+    return 1;
+}
+
 static int read_heap(struct heap *self, size_t count)
 {
     for (size_t at = 0; at < count; at++)
@@ -322,10 +348,7 @@ static int read_heap(struct heap *self, size_t count)
     int result = self->frozensets ? !(needs & FROZENSETS) : -1;
     for (int round = 1; !result; round++)
         result = make_frozensets(self, count, round == ROUNDS_MAX);
-    for (size_t at = count; result > 0 && at-- > 0;)
-        if (self->entries[at].needs & KEYS && !fill(self, at, 1))
-            return 0;
-    return result > 0;
+    return result > 0 && fill_keys(self, count);
 }
 
 static int parse_layout(PyObject *described, struct layout *layout)

@@ -30,7 +30,7 @@ from ..fields.hooks import hook_of
 from ..graphs import kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import leaf_of
-from ..graphs.names import MISSING
+from ..graphs.names import CODE, MISSING
 from ..graphs.stand_ins import FieldDefaults, Gone, StoredOrder
 from ..table import Table
 from ..transaction import definitions
@@ -102,7 +102,13 @@ class Adaptation:
 
     def _lacking(self, names: Any) -> Iterator[str]:
         """The attributes that the class expects. An object may have lacked one before, too."""
-        expected = self.fields if self.is_declared else sorted(self.known - self.formerly_known)
+        former = self.former or self.cls
+        optional = {
+            name
+            for name in self.formerly_known
+            if former is self.cls or not kinds.has_class_default(former, name)
+        }
+        expected = self.fields if self.is_declared else sorted(self.known - optional)
         for name in expected:
             has_default = name not in self.fields and kinds.has_class_default(self.cls, name)
             if name not in names and not has_default:
@@ -141,12 +147,11 @@ class Adaptation:
     def _set(self, instance: object, name: str, value: object) -> None:
         """No property and no `__setattr__` runs. MISSING removes the attribute."""
         if name in self.slots:
-            slot = vars(self.slots[name])[name]
             if value is not MISSING:
-                slot.__set__(instance, value)
+                object.__setattr__(instance, name, value)
             else:
                 with suppress(AttributeError):
-                    slot.__delete__(instance)
+                    object.__delattr__(instance, name)
         elif value is not MISSING:
             object.__getattribute__(instance, "__dict__")[name] = value
         elif self.cls.__dictoffset__:
@@ -247,7 +252,12 @@ class Loading:
     def _named(self, parts: Any) -> object:
         if type(parts) is str:
             found = self.shapes.names.heir_of(parts, self.former and self.former.names)
-            return self._stand_in(parts)() if found is MISSING else found
+            is_constant = type(found) is object or id(found) in self.shapes.names.constants
+            return (
+                found
+                if found is not MISSING and (is_constant or isinstance(found, CODE))
+                else self._stand_in(parts)()
+            )
         owner, name = parts
         method = bound(owner, name)
         if method is None or (isinstance(owner, Gone) and type(method) is not MethodType):

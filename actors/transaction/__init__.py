@@ -28,6 +28,7 @@ owners.c           which actor holds an object
 open_shapes.py     the shapes of undeclared values
 open_values.c      logs the writes to plain objects, and visits their parts
 shallow_conversion.py  converts a container, and leaves its items what they are
+addresses.c        keeps `id()` and the default `repr` from showing an address
 stored_keys.c      the order of sets, and keys whose hash may change
 placement.c        finds what could not stay what it is
 adopt_graph.c      makes a value a part of a graph

@@ -136,3 +136,9 @@ int commit_graphs(struct transaction *self);
 int begins_as_graph(const struct shape *shape, PyObject *instance);
 /* Make an actor a graph, outside of a commit. Its wrong values stay as they are, and a conflict raises. */
 int adopt_whole(const struct shape *shape, PyObject *instance);
+
+/* addresses.c */
+
+int hide_addresses(void);
+/* 0: the running code may not call `id()`, and an exception is set. */
+int check_use_of_id(void);

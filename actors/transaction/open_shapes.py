@@ -237,8 +237,11 @@ def bound(owner: object, name: str) -> object:
 
 def _check_frozen(members: frozenset[Any]) -> None:
     """Its order is that of its members' values, so those must not change."""
-    for member in member_order.ordered(members):
+    found = member_order.ordered(members)
+    for member in found:  # It grows.
         cls = member.__class__
+        if isinstance(member, tuple):
+            found += tuple.__iter__(member)
         is_value = leaf_of(cls) or member is None or isinstance(member, (tuple, frozenset, *CODE))
         if not is_value and not kinds.is_changeless(cls):
             raise TypeError(

@@ -272,6 +272,8 @@ static int log_class(struct undo_log *log, PyObject *object, PyTypeObject *class
 
 static int on_audit_event(const char *event, PyObject *arguments, void *Py_UNUSED(unused))
 {
+    if (strcmp(event, "builtins.id") == 0)
+        return check_use_of_id() ? 0 : -1;
     if (strcmp(event, "object.__setattr__") != 0 || PyTuple_GET_SIZE(arguments) != 3)
         return 0;
     PyObject *object = PyTuple_GET_ITEM(arguments, 0), *name = PyTuple_GET_ITEM(arguments, 1), *class = PyTuple_GET_ITEM(arguments, 2);
@@ -288,7 +290,7 @@ static PyObject *prepare_graphs(PyObject *Py_UNUSED(module), PyObject *function)
     if (order_members)
         Py_RETURN_NONE;
     watcher = PyDict_AddWatcher(on_dict_event);
-    if (watcher < 0 || PySys_AddAuditHook(on_audit_event, NULL) < 0)
+    if (watcher < 0 || PySys_AddAuditHook(on_audit_event, NULL) < 0 || !hide_addresses())
         return NULL;
     plain_dict_clear = PyDict_Type.tp_clear;
     plain_ordered_clear = PyODict_Type.tp_clear;

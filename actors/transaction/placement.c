@@ -101,6 +101,8 @@ static int check_one_actor(struct placement *self, const struct shape *shape, Py
 static int check_own_dict(struct placement *self, PyObject *object)
 {
     PyObject *dict = attributes_of(object);
+    if (dict == object)
+        return conflict(self, SHARED_DICT, object, &self->here);
     if (Py_REFCNT(dict) == 1)
         return 1;
     if (self->purpose == GLANCE && is_actors(owner_number(dict)) && !is_actors(owner_number(object)))

@@ -88,6 +88,8 @@ class Shapes:
         self.classes: dict[type, Shape] = {}
         self.has_constraints = self.has_open_places = self.has_undeclared_sets = False
         self._names = names
+        classes = [*classes]
+        self._holds_undeclared = any("__holds_undeclared__" in vars(cls) for cls in classes)
         self._admits_subclasses = admits_subclasses
         if names is not None:
             _prepare_graphs()
@@ -364,7 +366,8 @@ class Shapes:
         self._define(
             shape, Kind.OBJECT, cls, fields, holds=flag, function=validator(cls, self._is_state)
         )
-        self._flags[shape] = flag | HAS_RECORDS | (IS_FROZEN if is_frozen(cls) else IS_MUTABLE)
+        is_value = is_frozen(cls) and not (self._holds_undeclared and cls.__eq__ is object.__eq__)
+        self._flags[shape] = flag | HAS_RECORDS | (IS_FROZEN if is_value else IS_MUTABLE)
         if cls.__dictoffset__ and attrs.has(cls):
             self._flags[shape] |= HAS_OPEN_DICT
         return shape

@@ -259,6 +259,12 @@ def test_plain_actors(reader: Reader):
 
 
 @pytest.mark.campaign
+@follows("domain-models")
+def test_a_domain_model(reader: Reader):
+    reader.follow()
+
+
+@pytest.mark.campaign
 @follows("teams")
 def test_a_team(reader: Reader):
     with imports_undone():

@@ -46,11 +46,10 @@ def attributes(value: object) -> dict[str, Any]:
 
 def set_attribute(holder: object, name: str, value: object) -> None:
     """No property and no `__setattr__` runs."""
-    owner = kinds.slot_owners(type(holder)).get(name)
-    if owner is None:
-        _native.attributes_of(holder)[str.__str__(name)] = value
+    if name in kinds.slot_owners(type(holder)):
+        object.__setattr__(holder, str.__str__(name), value)
     else:
-        vars(owner)[name].__set__(holder, value)
+        _native.attributes_of(holder)[str.__str__(name)] = value
 
 
 def has_parts(value: object) -> bool:

@@ -35,6 +35,7 @@ from samples.object_worlds import (
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
 from leftfold.actors import _native
+from leftfold.actors.machine.dropped_cycles import DroppedCycles
 
 
 def written(fold: Folded, cls: type, key: str = "k") -> bytes:
@@ -81,6 +82,7 @@ class Box(Actor[str]):
 
 
 STEPS: dict[str, Any] = {}
+REGISTRY = {"one": Thing()}
 boxes = App(actors=[Box], name="boxes")
 
 
@@ -152,6 +154,11 @@ class Items(list[int]):
     pass
 
 
+class Attributes(dict[str, int]):
+    def __init__(self) -> None:
+        self.__dict__ = self
+
+
 def closure(number: int) -> Any:
     return lambda: number
 
@@ -197,6 +204,10 @@ def change_constant(box: Box) -> None:
         (store(lambda: frozenset([Named("a")])), "frozenset cannot hold a Named"),
         (store(lambda: [].append), "append"),
         (store(local_instance), "Local"),
+        (store(lambda: {id(Thing()): 1}), r"id\(\) differs"),
+        (store(lambda: frozenset([(Named("a"),)])), "frozenset cannot hold a Named"),
+        (store(lambda: REGISTRY["one"]), r"REGISTRY\[...\] equals only itself"),
+        (store(Attributes), "__dict__ is stored elsewhere"),
         (in_two_types, "declared types differ"),
         (rehash, "hash has changed"),
         (share, "two actors cannot share"),
@@ -238,6 +249,93 @@ def test_what_a_query_caches_is_undone() -> None:
     STEPS["cache"] = lambda box: box.content.cached.append(2)
     fold.at(Box, "k").peek("cache")
     assert vars(fold.actor(Box, "k").content) == {}
+
+
+def test_the_default_repr_has_no_address() -> None:
+    fold = Folded(boxes)
+    run(fold, store(lambda: [f"{Thing()}", repr([Slotted()]), object.__repr__(Thing())]))
+    assert fold.actor(Box, "k").content == [
+        "<Thing object>",
+        "[<Slotted object>]",
+        "<Thing object>",
+    ]
+    assert " at 0x" in repr(Thing())
+
+
+def test_the_bytes_of_a_heap_stay_the_same() -> None:
+    def fill(box: Box) -> None:
+        box.content = thing = Thing(price=Decimal("1.10"), pair=(1, {2}))
+        thing.itself = thing
+
+    fold = Folded(boxes)
+    run(fold, fill)
+    assert written(fold, Box).hex() == (
+        "c9000000d910010000009d00000005969404a56163746f7293a7636f6e74656e74a76e756d62657273a57465"
+        "787473009404bb73616d706c65732e6f626a6563745f776f726c64733a5468696e6793a57072696365a47061"
+        "6972a6697473656c66009400af646563696d616c3a446563696d616c90009401ae6275696c74696e733a7475"
+        "706c6590009405ad6275696c74696e733a6c69737490009408ac6275696c74696e733a73657490009400d600"
+        "00000001d60000000002d6000000000394019202a4312e3130930301d60000000004d6000000000191049104"
+        "920502"
+    )
+
+
+def test_dropped_cycles_are_freed_once_there_are_many() -> None:
+    def link(box: Box) -> None:
+        box.content = [Thing() for _ in range(100)]
+        for thing in box.content:
+            thing.all = box.content
+
+    fold = Folded(boxes, strict=False)
+    run(fold, link)
+    gc.collect()
+    gc.freeze()
+    try:
+        run(fold, store(list))
+        before = _native.count_owned()
+        DroppedCycles(due_at=before + 1).collect_if_due(fold.machine)
+        assert _native.count_owned() == before
+        DroppedCycles(due_at=before).collect_if_due(fold.machine)
+        assert _native.count_owned() <= before - 100
+    finally:
+        gc.unfreeze()
+
+
+class Team:
+    def __init__(self, members: set[Named]) -> None:
+        self.members = members
+
+    def __hash__(self) -> int:
+        return len(self.members)
+
+
+def test_a_hash_may_read_a_set_of_objects() -> None:
+    fold = Folded(boxes)
+    run(fold, store(lambda: [members := {Named("a")}, [[{Team(members)}]]]))
+    restart(fold)
+    teams = fold.actor(Box, "k").content[1][0][0]
+    assert next(iter(teams)) in teams
+
+
+@dataclass(frozen=True, eq=False)
+class Token:
+    number: int
+
+
+class Keeper(Actor[str]):
+    token: Token | None = None
+    content: Any = None
+
+    @command
+    def keep(self) -> None:
+        self.content = [token := Token(1), {token: 1}]
+
+
+def test_a_frozen_record_that_equals_only_itself_stays_itself() -> None:
+    fold = Folded(App(actors=[Keeper]))
+    fold.at(Keeper, "k").keep()
+    restart(fold)
+    token, counts = fold.actor(Keeper, "k").content
+    assert token in counts
 
 
 class Draft(Thing):

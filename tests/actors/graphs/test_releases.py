@@ -71,6 +71,7 @@ def build(monkeypatch: pytest.MonkeyPatch) -> Any:
 
 def filled(old: Any) -> Folded:
     fold = Folded(old.app)
+    fold.at(old.Market, "other").add(1)
     for size in (5, 7):
         fold.at(old.Market, "m").add(size)
     return fold
@@ -138,9 +139,18 @@ def test_a_rollback_loses_an_attribute_only_with_consent(build):
     fold.check_replay()
 
 
-def test_a_rollback_without_losses(build):
+def test_a_default_that_stored_objects_rely_on_must_stay(build):
+    fold = filled(build(extra="fee = 0"))
+    with pytest.raises(UpgradeRefused, match=r"Order\.fee"):
+        fold.upgrade(build(init=WITH_FEE).app)
+
+
+@pytest.mark.parametrize(
+    "change", [{"extra": "def half(self): return self.size / 2"}, {"members": "count: int = 0"}]
+)
+def test_a_rollback_without_losses(build, change):
     old = build()
-    fold, new = filled(old), build(extra="def half(self): return self.size / 2")
+    fold, new = filled(old), build(**change)
     fold.upgrade(new.app)
     fold.at(new.Market, "m").grow()
     fold.roll_back()

@@ -15,7 +15,7 @@ from zoneinfo import ZoneInfo
 
 from sortedcontainers import SortedDict, SortedList, SortedSet
 
-from leftfold import Actor, App, Folded, Rejected, command, query
+from leftfold import Actor, App, Folded, Rejected, command
 from leftfold.actors.machine.machine import Machine
 
 
@@ -199,10 +199,6 @@ class Holder(Actor[str]):
         scramble(self.world, seed)
         with suppress(Rejected):
             Holder.at(self.key).step(seed + 1, True)
-
-    @query
-    def shown(self) -> str:
-        return repr(picture(self.world))
 
 
 app = App(actors=[Holder], name="worlds")
