@@ -262,6 +262,7 @@ def test_plain_actors(reader: Reader):
 @follows("domain-models")
 def test_a_domain_model(reader: Reader):
     reader.follow()
+    reader.unused.remove("venue")  # The page's test imports it.
 
 
 @pytest.mark.campaign
