@@ -10,7 +10,7 @@ import inspect
 from collections.abc import Iterator
 from functools import cached_property, lru_cache
 from types import CodeType, FrameType
-from typing import Any
+from typing import Any, cast
 
 CACHE_PACKAGES = frozenset({"cachetools"})
 TESTS = ("POP_JUMP", "JUMP_IF", "TO_BOOL")
@@ -30,7 +30,8 @@ def may_fill_cache(frame: FrameType) -> bool:
     a cache under another name, as after `rates = cache(load)`."""
     values = list(frame.f_globals.values())
     classes: list[Any] = [value for value in values if issubclass(type(value), type)]
-    members = (member for cls in classes for member in vars(cls).values())
+    namespaces = cast(list[dict[str, Any]], [*map(vars, classes)])
+    members = (member for namespace in namespaces for member in namespace.values())
     values += (each.__func__ if type(each) is staticmethod else each for each in members)
     caches = filter(_is_cache, values)
     is_wrapped = any(_code_of(each.__wrapped__) is frame.f_code for each in caches)

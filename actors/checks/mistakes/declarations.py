@@ -3,7 +3,7 @@
 import dis
 from collections.abc import Iterator
 from types import FunctionType
-from typing import Any, get_type_hints
+from typing import Any, cast, get_type_hints
 
 import attrs
 from msgspec import inspect
@@ -22,7 +22,7 @@ from ..reading.app_code import place_of_field
 from ..reading.defined_app import DefinedApp
 from .pydantic_features import Role, exposed_secrets, ignored_features, stray_decorators
 
-ATTRS_FIELDS: tuple[type, ...] = (attrs.Attribute, type(attrs.field()))
+ATTRS_FIELDS: tuple[type, ...] = cast(Any, (attrs.Attribute, type(attrs.field())))
 
 
 def refuse_idle_declarations(app: DefinedApp) -> None:
