@@ -54,7 +54,7 @@ from typing import NamedTuple
 from zlib import crc32
 
 import msgspec
-from attrs import frozen
+from attrs import asdict, frozen
 
 from ..errors import SnapshotRefused
 from ..machine_state.effect_throttles import Pause
@@ -296,7 +296,10 @@ def record(kind: Kind, *payload: bytes) -> bytes:
 
 def encode_header(header: Header) -> bytes:
     """The payload of HEADER."""
-    return FORMAT_NUMBER.pack(FORMAT) + encode_body(header)
+    # msgspec sizes a record's map by all its fields, even the unset ones. Encoded as a record, a
+    # header with 16 fields would change the digests of states that use none of the later ones.
+    fields = asdict(header, recurse=False, filter=lambda _, value: value is not msgspec.UNSET)
+    return FORMAT_NUMBER.pack(FORMAT) + encode_body(dict(sorted(fields.items())))
 
 
 def decode_header(payload: bytes | memoryview) -> Header:

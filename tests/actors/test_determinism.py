@@ -33,6 +33,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("replay_only/nested_values.py", "datetime"),  # Only as field types.
     ("actors/testing.py", "datetime"),
     ("indexes/sortable.py", "datetime"),  # Likewise.
+    ("fields/models.py", "datetime"),  # Likewise.
     ("requests/cell_values.py", "datetime"),  # Likewise.
     ("transaction/conversion.py", "datetime"),  # Likewise.
     ("inspecting/upcaster_trials.py", "datetime"),  # Likewise.

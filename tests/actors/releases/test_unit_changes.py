@@ -16,7 +16,7 @@ class Pay(Effect[None]):
 METHODS = """
     @timer
     def refund(self, amount: {money}) -> None:
-        self.balance += amount
+        self.{field} += amount
 
     @command
     def pay(self) -> None:
@@ -29,7 +29,7 @@ REFUND = "self.context.set_timer(Account.refund({}), after=timedelta(1))"
 def bank(money, converting="", field="balance", effect_body=""):
     options = "(version=1)" if effect_body else ""
     messages = MESSAGES.format(money=money, effect_options=options, effect_body=effect_body)
-    body = METHODS.format(money=money) + converting
+    body = METHODS.format(money=money, field=field) + converting
     return messages + account(
         f"{field}: {money} = {money}(0)", body, ", version=1" * bool(converting)
     )
