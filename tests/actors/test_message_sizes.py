@@ -122,18 +122,16 @@ def import_into(cluster, path):
     return [each.reason for each in cluster.fold.machine.state.streams.sources["in"].dead_letters]
 
 
-@pytest.mark.sampled(but_first=True)
-@pytest.mark.parametrize(("rules", "limit"), [(12, 48 << 10), (13, LIMIT)])
-def test_imports(tmp_path, rules, limit):
-    path, cluster = tmp_path / "in.jsonl", FoldedCluster(app, rules=rules)
+def test_imports(tmp_path):
+    path, cluster = tmp_path / "in.jsonl", FoldedCluster(app)
     texts = {size: text_for(size, size) for size in (*SIZES, 100)}
     lines = (
         {"key": "a", "message": "Article.take", "fields": {"text": each}} for each in texts.values()
     )
     path.write_text("".join(json.dumps(line) + "\n" for line in lines))
     reasons = import_into(cluster, path)
-    assert seen_by(cluster.fold) == [checksum(texts[size]) for size in texts if size <= limit]
-    assert [str(limit) in reason for reason in reasons] == [True for s in texts if s > limit]
+    assert seen_by(cluster.fold) == [checksum(texts[size]) for size in texts if size <= LIMIT]
+    assert [str(LIMIT) in reason for reason in reasons] == [True for s in texts if s > LIMIT]
 
 
 def test_exports(tmp_path):

@@ -35,11 +35,11 @@ def command(name: str, port: int, *options: object) -> list[str]:
     return [*program, f"--connect=127.0.0.1:{port}", *map(str, options)]
 
 
-def import_and_export(directory: Path, port: int) -> None:
+def import_and_export(directory: Path, port: int, *, resume: bool = False) -> None:
     """Run both to completion. Their files are in the data directory, so they are archived with
-    it."""
+    it. From 0.11.0 on, a source knows its path, so an unpacked one needs `resume`."""
     for name, *options in (
-        ("import", "--from", directory / "orders.jsonl"),
+        ("import", "--from", directory / "orders.jsonl", *(["--resume"] if resume else [])),
         ("export", "--to", directory / "shipped.jsonl"),
     ):
         subprocess.run(command(name, port, *options, "--once"), cwd=HERE, check=True)

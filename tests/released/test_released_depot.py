@@ -34,7 +34,7 @@ def test_a_stored_depot_keeps_working(release: str, end: str, tmp_path: Path, ca
 
         assert call(["streams", f"--connect=127.0.0.1:{running.port}", "--json"]) == 0
         assert "shipped.jsonl" in capsys.readouterr().out, "the exporter's hold"
-        import_and_export(directory, running.port)
+        import_and_export(directory, running.port, resume=release == "b93aa00")
         assert stock(client) == expected, "the order is not imported again"
         events = (directory / "shipped.jsonl").read_text().splitlines()
         cents = [json.loads(event)["fields"]["cents"] for event in events]
@@ -56,5 +56,5 @@ def test_an_import_that_the_latest_release_left_halfway_goes_on(tmp_path: Path) 
     (directory / "orders.jsonl").write_text(ORDER + ORDER.replace("1", "2"))
 
     with serving(directory, 2) as running, BlockingClient("127.0.0.1", running.port) as client:
-        import_and_export(directory, running.port)
+        import_and_export(directory, running.port, resume=True)
         assert len(stock(client)["unlabeled"]) == shipped + 1
