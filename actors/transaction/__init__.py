@@ -30,6 +30,7 @@ open_values.c      logs the writes to plain objects, and visits their parts
 shallow_conversion.py  converts a container, and leaves its items what they are
 addresses.c        keeps `id()` and the default `repr` from showing an address
 stored_keys.c      the order of sets, and keys whose hash may change
+deep_hashes.c      finds the keys whose hash reads inside their parts
 placement.c        finds what could not stay what it is
 adopt_graph.c      makes a value a part of a graph
 graph_commit.c     the steps of a transaction that concern graphs

@@ -15,6 +15,8 @@ static PyObject *waiting;
 /* The dicts and sets whose newest keys have to be adopted, in order; and for each its shape and the number of those. */
 static PyObject *keyed;
 static struct object_map new_keys;
+/* The keys whose hashes are noted once all their parts are adopted. */
+static PyObject *unnoted;
 
 static int append_to(PyObject **list, PyObject *item)
 {
@@ -50,6 +52,8 @@ int count_new_key(const struct shape *shape, PyObject *container, PyObject *key)
         return 1;
     return add_new_keys(shape, container, 1);
 }
+
+int note_after_adoption(PyObject *key) { return append_to(&unnoted, key); }
 
 /* A list of the newest (key, value), newest first, which the dict has lost. */
 static PyObject *pop_newest(PyObject *dict, size_t count)
@@ -92,7 +96,7 @@ static int put_back(PyObject *container, PyObject *dict, PyObject *keys, PyObjec
 {
     for (Py_ssize_t at = 0; at < Py_SIZE(keys); at++) {
         PyObject *key = PyList_GET_ITEM(keys, at), *item = PyList_GET_ITEM(items, Py_SIZE(items) - 1 - at);
-        if (!append_entry(dict, key, PyTuple_GET_ITEM(item, 1)) || !note_hashes(key))
+        if (!append_entry(dict, key, PyTuple_GET_ITEM(item, 1)) || !(kind_of(key) || note_after_adoption(key)))
             return 0;
         if (container != dict && PySet_Add(container, key) < 0)
             return 0;
@@ -209,6 +213,8 @@ static int take_over(const struct shape *shape, PyObject *value, PyObject *origi
     } else if (shape->kind != OBJECT && !has_shape(shape, value)) {
         set_tracked(shape, value, 1);
     }
+    if (shape->kind == OBJECT) /* its hash was tried for another owner */
+        set_note(value, NULL);
     set_owner(value, adoption.owner);
     if (depth < RECURSION_MAX)
         return adopt_parts(shape, value, depth + 1);
@@ -333,7 +339,10 @@ int end_adoption(int done)
 {
     for (Py_ssize_t at = 0; done && keyed && at < Py_SIZE(keyed); at++)
         done = adopt_newest_keys(PyList_GET_ITEM(keyed, at));
+    for (Py_ssize_t at = 0; done && unnoted && at < Py_SIZE(unnoted); at++)
+        done = note_hashes(PyList_GET_ITEM(unnoted, at));
     adoption = (struct adoption){0};
+    Py_CLEAR(unnoted);
     Py_CLEAR(waiting);
     Py_CLEAR(keyed);
     clear_objects(&new_keys);

@@ -134,6 +134,10 @@ static int adopt_frozenset(const struct shape *shape, PyObject *value, size_t de
     int done = new_members && adopt_listed_keys(shape->parts[0].shape, new_members, depth) &&
                (*new_value = PyFrozenSet_New(new_members));
     Py_XDECREF(new_members);
+    if (done && adoption.owner && shape->traits & IS_UNDECLARED && !note_after_adoption(*new_value)) {
+        Py_CLEAR(*new_value);
+        return 0;
+    }
     return done;
 }
 

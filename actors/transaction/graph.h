@@ -80,10 +80,18 @@ static inline int may_change_as_key(const struct undo_log *log, const struct sha
 int watch_new_key(struct undo_log *log, PyObject *key);
 /* Remember the hashes of the mutable objects in a key of the state. */
 int note_hashes(PyObject *key);
-/* The object whose hash a write to this owner has changed, borrowed; or NULL. Sets no exception. */
-PyObject *rehashed_by(PyObject *owner);
+/* Whether the hash of a key may differ after this change. Sets no exception. */
+int may_misplace_key(const struct change *change);
+/* For each change of a commit, before the adoption. */
+int renew_note(const struct change *change);
 /* A key of a dict or a set whose hash is not the one under which it is stored, borrowed. NULL: none, or an exception. */
 PyObject *misplaced_key(PyObject *container);
+
+/* deep_hashes.c */
+
+/* Mark the owner of an adopted key if its hash reads inside its parts. */
+int try_hash(PyObject *key);
+int may_have_deep_keys(owner_id owner);
 
 /* placement.c */
 
@@ -117,6 +125,8 @@ int adopt_method(const struct shape *shape, PyObject *method, size_t depth, PyOb
 int adopt_attributes(const struct shape *shape, PyObject *object, size_t depth);
 /* Count a key that a command has added, if it or an earlier one has to be adopted. */
 int count_new_key(const struct shape *shape, PyObject *container, PyObject *key);
+/* Have `end_adoption` call `note_hashes`. */
+int note_after_adoption(PyObject *key);
 /* Adopt what was left for later. Call it before the owner changes. */
 int adopt_waiting(void);
 /* Adopt all that an actor holds under a new number. */

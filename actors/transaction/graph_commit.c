@@ -108,9 +108,8 @@ int check_graphs(struct transaction *self)
 static int prepare_keys(const struct undo_log *log)
 {
     for (const struct change *change = log->changes; change < log->changes + log->count; change++) {
-        PyObject *rehashed = rehashed_by(change->owner);
-        if (rehashed) /* it is no key now, or was added anew */
-            set_note(rehashed, NULL);
+        if (!renew_note(change))
+            return 0;
         const struct shape *shape = change->added && is_actors(owner_number(change->owner)) ? shape_gaining_key(log, change) : NULL;
         if (shape && !log->renumbers && !count_new_key(shape, change->owner, change->key))
             return 0;

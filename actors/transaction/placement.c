@@ -271,7 +271,7 @@ int place_inside(struct placement *placement, const struct shape *shape, PyObjec
 
 static int place_change(struct placement *self, struct undo_log *log, struct change change)
 {
-    if (rehashed_by(change.owner))
+    if (may_misplace_key(&change))
         return conflict(self, REHASHED, NULL, NULL);
     self->here = (struct step){.owner = owner_number(change.owner), .depth = 1};
     if (!change.is_pending || !is_actors(self->here.owner))
