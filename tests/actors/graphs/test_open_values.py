@@ -205,6 +205,8 @@ def change_constant(box: Box) -> None:
         (store(lambda: [].append), "append"),
         (store(local_instance), "Local"),
         (store(lambda: {id(Thing()): 1}), r"id\(\) differs"),
+        (store(lambda: hash(Thing()) % 8), r"hash\(\) of an object"),
+        (store(lambda: [*map(hash, [(1, frozenset([Thing]))])]), r"hash\(\) of an object"),
         (store(lambda: frozenset([(Named("a"),)])), "frozenset cannot hold a Named"),
         (store(lambda: REGISTRY["one"]), r"REGISTRY\[...\] equals only itself"),
         (store(Attributes), "__dict__ is stored elsewhere"),
@@ -260,6 +262,26 @@ def test_the_default_repr_has_no_address() -> None:
         "<Thing object>",
     ]
     assert " at 0x" in repr(Thing())
+
+
+class Edge:
+    def __init__(self) -> None:
+        self.end = Thing()
+
+    def _hash_of_end(self) -> int:
+        return hash(self.end)
+
+    def __hash__(self) -> int:
+        return self._hash_of_end()
+
+
+def test_other_uses_of_hash_stay_allowed() -> None:
+    values = "a", None, (1, frozenset([2.5])), Point(1, None), Color.RED, Named("a")
+    fold = Folded(boxes)
+    run(fold, store(lambda: [[hash(each) for each in values], {Edge(), Thing()}]))
+    restart(fold)
+    assert fold.actor(Box, "k").content[0] == [*map(hash, values)]
+    assert hash(NIL) == object.__hash__(NIL)
 
 
 def test_the_bytes_of_a_heap_stay_the_same() -> None:
