@@ -315,7 +315,7 @@ static int check_with_identity(struct check *check, const struct shape *shape, P
     struct graph_check *graph = check->graph;
     if (!check->is_whole && is_actors(owner_number(value)) && (shape->kind == OBJECT || has_shape(shape, value)))
         return 1;
-    size_t count = graph->seen.count, nesting = graph->nesting;
+    size_t count = graph->seen.count, nesting = graph->nesting, nested = graph->nested;
     if (!map_object(&graph->seen, value, 0, shape))
         return 0;
     if (graph->seen.count == count)
@@ -331,6 +331,7 @@ static int check_with_identity(struct check *check, const struct shape *shape, P
     }
     graph->levels--;
     graph->nesting = nesting;
+    graph->nested = nested;
     return is_valid;
 }
 
@@ -340,6 +341,11 @@ static int check_in_graph(struct check *check, const struct shape *shape, PyObje
         return check_with_identity(check, shape, value);
     if (check->graph->nesting == NESTING_MAX) {
         PyErr_Format(PyExc_OverflowError, "tuples are nested more than %d levels deep: use lists or objects", NESTING_MAX);
+        return 0;
+    }
+    check->graph->nested = check->graph->nesting ? check->graph->nested + 1 : 0;
+    if (check->graph->nested > NESTED_MAX) {
+        PyErr_Format(PyExc_OverflowError, "a tuple holds more than %d tuples, each counted in all its places: use lists or objects", NESTED_MAX);
         return 0;
     }
     check->graph->nesting++;

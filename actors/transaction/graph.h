@@ -17,6 +17,8 @@
 enum { RECURSION_MAX = 64 };
 /* How deeply undeclared values without identity, such as tuples, may be nested. It is replicated state. */
 enum { NESTING_MAX = 100 };
+/* How many of them one may hold, each counted in all its places, since that is how it is stored. Also replicated state. */
+enum { NESTED_MAX = 2000000 };
 
 /* Whether such a value stays itself in all its places. Others are copied, as a snapshot copies them. */
 static inline int has_identity(const struct shape *shape)
@@ -44,6 +46,7 @@ struct graph_check {
     PyObject *waiting;      /* shapes and objects, alternating, that were too deep to enter at once */
     size_t levels;          /* how many objects with identity have been entered */
     size_t nesting;         /* how many undeclared ones without, since the last of those */
+    size_t nested;          /* how many have been met inside the outermost of these */
 };
 
 /* open_values.c */

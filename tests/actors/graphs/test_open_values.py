@@ -228,6 +228,18 @@ def test_what_could_not_come_back_fails_the_command(step: Any, reason: str) -> N
     restart(fold)
 
 
+@pytest.mark.campaign
+def test_a_tuple_that_doubles_at_each_level_fails_instead_of_hanging() -> None:
+    def doubled(levels: int) -> Any:
+        return (half := doubled(levels - 1), half) if levels else ()
+
+    fold = Folded(boxes, strict=False)
+    run(fold, store(lambda: doubled(8)))
+    with pytest.raises(ActorFailed, match="holds more than 2000000 tuples"):
+        run(fold, store(lambda: doubled(60)))
+    assert fold.actor(Box, "k").content == doubled(8)
+
+
 def test_an_object_moves_to_another_actor() -> None:
     def move(box: Box) -> None:
         Box.at("other").content, box.content = box.content, None
