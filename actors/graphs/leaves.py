@@ -195,11 +195,17 @@ def has_own_row(cls: type) -> bool:
     return cls in leaves() or _pydantic_leaf(cls) is not None
 
 
+def base_of(cls: type) -> type:
+    """The class whose row serves this leaf."""
+    if issubclass(cls, enum.Enum):
+        return enum.Flag if issubclass(cls, enum.Flag) else enum.Enum
+    return next((base for base in cls.__mro__ if base in leaves()), cls)
+
+
 def leaf_of(cls: type) -> Leaf | None:
     """The row of a class, or of its nearest base that has one."""
     if issubclass(cls, enum.Flag):
         return Leaf(_flag_parts, _flags)
     if issubclass(cls, enum.Enum):
         return Leaf(_member_parts, _member, is_total=False)
-    rows = leaves()
-    return next((rows[base] for base in cls.__mro__ if base in rows), None) or _pydantic_leaf(cls)
+    return leaves().get(base_of(cls)) or _pydantic_leaf(cls)

@@ -26,7 +26,7 @@ from zlib import crc32
 
 from ..graphs import kinds
 from ..graphs.kinds import Kind
-from ..graphs.leaves import leaf_of
+from ..graphs.leaves import base_of, has_own_row, leaf_of
 from ..graphs.names import CODE
 from ..graphs.stand_ins import FieldDefaults, StoredOrder
 from ..table import Table
@@ -54,7 +54,8 @@ class Layout(NamedTuple):
     name: str
     attributes: tuple[str, ...]
     checksum: int = 0
-    """For a library's class, over the attributes that it names. Another release of it may need others."""
+    """For a library's class, over the attributes that it names. Another release of it may need others.
+    For a subclass of a leaf, over the name of that base."""
 
 
 Form = tuple[int, object, tuple[int, str, int]]
@@ -69,6 +70,11 @@ def checksum_of(cls: type) -> int:
     return crc32(" ".join(sorted(kinds.attributes_named_by(base))).encode())
 
 
+def checksum_of_base(cls: type) -> int:
+    """See `Layout.checksum`."""
+    return crc32(base_of(cls).__name__.encode())
+
+
 class Forms(dict[type | None, Form]):
     """How one App writes the values of each class. None stands for its constants."""
 
@@ -79,6 +85,8 @@ class Forms(dict[type | None, Form]):
     def __missing__(self, cls: type | None) -> Form:
         kind, detail, name = self._describe(cls)
         checksum = checksum_of(cls) if cls and kind is Kind.OBJECT else 0
+        if cls and kind is Kind.LEAF and name != NAMED and not has_own_row(cls):
+            checksum = checksum_of_base(cls)
         form = self[cls] = int(kind), detail, (int(kind), name, checksum)
         return form
 

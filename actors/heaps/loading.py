@@ -224,7 +224,7 @@ class Loading:
         name, *tuple_fields = layout.name.split(" ") if kind is Kind.TUPLE else [layout.name]
         cls = self.actor if name == heap_format.ACTOR else OWN_NAMES.get(name) or self._heir(name)
         if kind is Kind.LEAF:
-            return kind, cls, 0, None, self._leaf_builder(cls)
+            return kind, cls, 0, None, self._leaf_builder(cls, layout.checksum)
         if kind is Kind.TUPLE:
             return (
                 kind,
@@ -264,7 +264,7 @@ class Loading:
             return self._stand_in(f"{type(owner).__qualname__}.{name}")()
         return method
 
-    def _leaf_builder(self, cls: type) -> Callable[[Any], object]:
+    def _leaf_builder(self, cls: type, checksum: int) -> Callable[[Any], object]:
         leaf = leaf_of(cls)
         if leaf is None and not issubclass(cls, Gone):
             raise Unreadable(
@@ -272,6 +272,11 @@ class Loading:
             )
         if leaf is None:
             return lambda parts: cast(Any, cls)(parts=parts)
+        if checksum not in (0, heap_format.checksum_of_base(cls)):
+            raise Unreadable(
+                f"{cls.__name__} has another base than its stored values: keep the class as it "
+                "was, give the new one another name, and convert the values in an upcaster"
+            )
         if not issubclass(cls, enum.Enum):
             return partial(leaf.build, cls)
 

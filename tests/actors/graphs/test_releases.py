@@ -156,3 +156,16 @@ def test_a_rollback_without_losses(build, change):
     fold.roll_back()
     assert fold.at(old.Market, "m").grow() == 7
     fold.check_replay()
+
+
+@pytest.mark.parametrize("base", ["str", "float", "__import__('enum').Enum"])
+def test_a_subclass_of_a_value_keeps_its_base(build, base):
+    def with_base(base: str, more: str = "") -> Any:
+        return build(init="self.note = Code(255)", top=f"class Code({base}): pass\n{more}")
+
+    fold = filled(with_base("int"))
+    with pytest.raises(UpgradeRefused, match="Code has another base"):
+        fold.upgrade(with_base(base).app)
+    new = with_base("int", "LIMIT = 1\n")
+    fold.upgrade(new.app)
+    assert fold.actor(new.Market, "m").book.queue[0].note == 255
