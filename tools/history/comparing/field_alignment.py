@@ -30,7 +30,7 @@ class RecordField(NamedTuple):
 
     former_names: tuple[str, ...]
     default: str | None
-    """The repr of its plain value; None if it has no default."""
+    """The repr of its plain value; None if it has no default, or one without a plain value."""
 
 
 Record = dict[str, RecordField]
@@ -44,9 +44,16 @@ def record_of(cls: type, as_plain: AsPlain) -> Record:
     for name in field_names(cls):
         default = default_of(cls, name)
         is_known = default is not NO_DEFAULT and not is_pydantic_field(default)
-        text = repr(as_plain(default)) if is_known else None
+        text = _text_of(default, as_plain) if is_known else None
         record[name] = RecordField(former_names.get(name, ()), text)
     return record
+
+
+def _text_of(default: object, as_plain: AsPlain) -> str | None:
+    try:
+        return repr(as_plain(default))
+    except TypeError, RecursionError:  # It is an undeclared object, or holds itself.
+        return None
 
 
 def records_of(app: App, as_plain: AsPlain) -> list[Record]:
