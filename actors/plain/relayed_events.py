@@ -28,7 +28,8 @@ from .mentions import is_library, packages_of, values_named_by
 from .methods import function_of
 
 METHODS = (FunctionType, _native.Method)
-MODULES_MAX = 16
+MODULES_MAX = 2
+"""The cache serves the actors of one module in a row. Each entry keeps a whole build alive."""
 
 
 def relayed_events(roots: list[Any], reached: list[object]) -> list[type]:

@@ -291,14 +291,14 @@ def test_a_listed_will_is_cancelled_when_it_loses_its_guard(release, is_open):
 
 
 @pytest.mark.campaign
-def test_a_listed_method_keeps_needing_a_login():
+def test_a_listed_method_is_withheld_once_it_has_no_guard():
     with served("listing", is_late=False, source=FOR_USERS) as web:
         web.cluster.upgrade(FOR_BACK_ENDS)
-        assert statuses(web) == {200}
+        assert statuses(web) == {404}
 
         web.server.gate.logins.check.return_value = Principal("")
 
-        assert statuses(web) == {403}
+        assert statuses(web) == {404}
 
 
 @pytest.mark.campaign

@@ -184,9 +184,10 @@ class Converter:
             case _:
                 pass
         self.check_unsorted(label.rpartition(".")[2], label)
+        declared = None if kind is JSON else kind  # JSON stands for declared types too.
         return json_strings(
             [
-                None if value is None else encode_json(unfolded(value, kind), STATE)
+                None if value is None else encode_json(unfolded(value, declared), STATE)
                 for value in values
             ]
         )

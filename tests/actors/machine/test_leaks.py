@@ -35,7 +35,7 @@ LONG_KEY = "a key that is too long to be kept inline"
 # Immortal objects have no counts to compare, so everything here is made at run time.
 TEXT, NUMBER, PRICE = str(UUID(int=1)), 1 << 40, Decimal("1E+3")
 NOON = datetime(2026, 1, 2, 12, tzinfo=UTC)
-CLOCKS = [time.time]  # Out of sight of the check of a handler's code.
+CLOCKS = [time.perf_counter]  # Out of sight of the check of a handler's code.
 
 
 @dataclass

@@ -288,7 +288,7 @@ def test_a_method_also_runs_on_a_standalone_instance():
         ("@command\n    def pay(self, **cents: int) -> None: ...", "name each argument"),
         ("@command\n    def pay(self, context: Context) -> None: ...", "use self.context"),
         ("@command\n    async def pay(self) -> None: ...", "async"),
-        ("@command\n    def pay(self) -> object: ...", r"Wrong\.pay:reply.* is refused"),
+        ("@command\n    def pay(self) -> bytearray: ...", r"Wrong\.pay:reply.* is refused"),
         ("tags: list[str] = index([])", "a single type that has an order"),
         (
             "@command\n    def pay(self) -> None: import time; time.perf_counter()",

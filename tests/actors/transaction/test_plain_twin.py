@@ -14,6 +14,7 @@ from leftfold import ActorFailed, Folded, Rejected
 from leftfold.actors.machine.machine import Machine
 
 DEPTH = 2
+each_version = pytest.mark.parametrize("rules", [16, 17])
 
 
 def outcome(run, seed):
@@ -49,8 +50,8 @@ def restored(machine, **options):
     return Machine.restore(app, machine.limits, machine.seed, machine.snapshot(), **options)
 
 
-def compare(seed, count):
-    rng, fold, totals = Random(seed), Folded(app), Counter()
+def compare(seed, count, rules):
+    rng, fold, totals = Random(seed), Folded(app, rules=rules), Counter()
     replica, twin = restored(fold.machine), Twin(Desk())
     for _ in range(count):
         number, entries = rng.getrandbits(30), len(fold.log)
@@ -65,7 +66,8 @@ def compare(seed, count):
         if "A111" in told:
             assert would_change(twin), where
         else:
-            assert is_same and not would_change(twin), where
+            # From version 17 on, shared objects and subclasses are stored as they are.
+            assert is_same and (rules >= 17 or not would_change(twin)), where
         totals.update(told or [result if isinstance(result, type) else "same"])
         # The fast path gives the same outputs, whenever either machine has been restored.
         for index, entry in enumerate(fold.log[entries:], entries + 1):
@@ -82,13 +84,15 @@ def compare(seed, count):
 
 
 @pytest.mark.campaign
-def test_a_command_fails_exactly_where_it_would_differ():
-    totals = sum((compare(seed, 40) for seed in range(8)), Counter())
+@each_version
+def test_a_command_fails_exactly_where_it_would_differ(rules):
+    totals = sum((compare(seed, 40, rules) for seed in range(8)), Counter())
 
     assert totals["same"] > 50 and all(totals[kind] for kind in (Rejected, "A111"))
 
 
 @pytest.mark.long
-def test_the_same_for_many_seeds():
+@each_version
+def test_the_same_for_many_seeds(rules):
     for seed in fresh_seeds(rounds(120)):
-        compare(seed, 40)
+        compare(seed, 40, rules)

@@ -11,7 +11,7 @@ UNTYPED = """\
 from leftfold import Actor
 
 class Shelf(Actor[str]):
-    books: object
+    books: bytearray
 """
 
 
@@ -23,7 +23,7 @@ def test_a_broken_rule_is_reported_at_the_line_of_the_app(tmp_path, monkeypatch,
     source.parent.mkdir()
     source.write_text(UNTYPED)
 
-    with pytest.raises(OperatorError, match="books: object is refused") as refused:
+    with pytest.raises(OperatorError, match="books: ByteArray is refused") as refused:
         load_app("shelves:app", source.parent)
 
     assert f"({source}:3)" in str(refused.value)
@@ -57,7 +57,7 @@ class Moved:
 
 class Shelf(Actor[str]):
     at: int = 0
-    books: object = None
+    books: bytearray = None
     count: int
     label = ""
 
@@ -94,7 +94,7 @@ def test_everything_that_is_refused_is_reported_at_once(tmp_path, monkeypatch):
 @pytest.mark.parametrize(
     ("statement", "has_hint"),
     [
-        ("class Shelf(Actor[str]): books: object = None", False),
+        ("class Shelf(Actor[str]): books: bytearray = None", False),
         ("App(actors=[], past_migrations=['fill'])", False),
         ("class Shelf(", False),
         ("{}['SHOP_SETTINGS']", True),

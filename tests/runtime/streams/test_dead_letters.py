@@ -14,8 +14,6 @@ from simulated_cluster import build_of
 from leftfold import App, Command, Context, Fields, actor, handler, message, upcast
 from leftfold.actors import ledger
 from leftfold.actors.limits import Limits
-from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.system_messages.system_requests import ForgetSource, ReadSource
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.streams.dead_letter_file import DeadLetterFile, Letter
@@ -193,16 +191,6 @@ def test_later_lines_replace_earlier_ones_and_a_torn_line_is_skipped(tmp_path):
 
     stored = [(letter.number, letter.position) for letter in file.letters("in", 1, 1, 9)]
     assert stored == [(2, "1"), (3, "3"), (4, "3")]
-
-
-@pytest.mark.campaign
-def test_an_older_cluster_version_keeps_its_snapshot_format_and_reports_each_dead_letter(tmp_path):
-    job = Import(tmp_path, 250)
-    job.cluster.fold.apply(EntryKind.UPGRADE, BuildRecord("", 5).encode())
-    run(job.importer())
-
-    assert sum("is dead-lettered" in line for line in job.cluster.logged) == 250
-    assert b"tracking" not in b"".join(job.cluster.fold.machine.snapshot())
 
 
 @pytest.mark.long

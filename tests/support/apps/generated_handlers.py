@@ -104,7 +104,7 @@ class Twin:
     attempt = Desk.attempt
 
     def __init__(self, desk):
-        vars(self).update({name: copy.deepcopy(getattr(desk, name)) for name in FIELDS})
+        vars(self).update(copy.deepcopy({name: getattr(desk, name) for name in FIELDS}))
         self.table = dict(self.table.items())
 
     def run(self, seed, depth):

@@ -70,7 +70,8 @@ def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_
     app = "\napp = App(actors=[Account])\n"
     old = SOURCE.format(start=start, expire="pass")
     new = SOURCE.format(start=f"{start}; 1 // seconds", expire=f"{REFUND}; {DELETE}; [][0]")
-    new += "    MAX: int = 5\n    MIN: int = 1\n"
+    for name in ("high", "low"):
+        new += f"    @command\n    def mark_{name}(self) -> None:\n        self.{name} = 1\n"
     module = release(old)
     record = BuildRecord.read(record_of(write_sources(tmp_path / "old", IMPORTS + old + app)))
     log = WrittenLog(tmp_path / "data", module.app, NAME)
@@ -91,7 +92,7 @@ def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_
     report = json.loads(done.stdout)
     assert (done.returncode, report["verdict"]) == (1, "refused")
     lines = [linecache.getline(each["file"], each["line"]) for each in report["mistakes"]]
-    assert [line.split()[0] for line in lines] == ["MAX:", "MIN:"]
+    assert [line.split()[0] for line in lines] == ["self.high", "self.low"]
     assert SKIPPED_RELEASE in report["warnings"]
     failing = {each["source"]: each["count"] for each in report["answer_groups"] if each["source"]}
     ends = {
