@@ -32,7 +32,7 @@ def checker(request: pytest.FixtureRequest, tmp_path: Path) -> list[str]:
         return [binary, "--config-file", str(path), "--cache-dir", cache]
     path = tmp_path / "pyrightconfig.json"
     path.write_text(PYRIGHT.format(root=ROOT, samples=SAMPLES))
-    return [binary, "--project", str(path)]
+    return [binary, "--project", str(path), "--pythonpath", sys.executable]
 
 
 @pytest.mark.campaign
