@@ -69,7 +69,8 @@ def test_a_key_that_is_a_list_is_named_by_its_json(database):
 
 
 def test_every_scalar_type_has_a_column():
-    assert {*CONVERTERS, "Decimal", "None"} == {row.name for row in SCALARS.values()}
+    classes = {row.cls.__name__ for row in SCALARS.values()}
+    assert {*CONVERTERS, "Decimal", "NoneType"} == classes
 
 
 @pytest.mark.campaign
