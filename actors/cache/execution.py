@@ -5,6 +5,8 @@ bits.py, hashes.py and keys.py. Those here and in scans.py, transactions.py and 
 `Execution`.
 """
 
+from __future__ import annotations
+
 from random import Random
 from typing import TYPE_CHECKING
 

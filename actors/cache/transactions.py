@@ -7,6 +7,8 @@ an hour, or when there are too many. For a dropped watch, EXEC replies as if a k
 the client retries.
 """
 
+from __future__ import annotations
+
 from typing import TYPE_CHECKING
 
 from attrs import Factory

@@ -120,7 +120,7 @@ SHIPPED_CODE = {
     "ledger": "5f493d7a164d64a5",
     "tickets": "98b88bde0b85fff7",
     "exchange": "4ded9715a4207999",
-    "cache": "f983520a39756635",
+    "cache": "30812138f37d5e21",
     "fix": "b8e355cf56a22835",
     "fx": "9557d3663bc6025a",
 }
