@@ -247,6 +247,7 @@ def test_the_tutorial(reader: Reader):
     reader.follow(until="# outbid.py")
     wait_until(lambda: wait_for_cluster()["build"] != old_build, "the new build is active")
     reader.follow()
+    reader.unused -= {"book", "venue"}  # The page's test imports them.
 
 
 @pytest.mark.campaign
@@ -261,8 +262,9 @@ def test_plain_actors(reader: Reader):
 @pytest.mark.campaign
 @follows("domain-models")
 def test_a_domain_model(reader: Reader):
+    (book,) = [step for step in STEPS["tutorial"] if step.text.startswith("# book.py")]
+    reader.save(book.text)
     reader.follow()
-    reader.unused.remove("venue")  # The page's test imports it.
 
 
 @pytest.mark.campaign
