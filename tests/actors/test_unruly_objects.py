@@ -203,7 +203,7 @@ def test_an_app_runs_whatever_its_code_names(load, kind):
             assert Folded(module.app).at(module.Tally, "a", caller="ann").add() == 1
 
 
-@pytest.mark.parametrize("kind", ["proxy", "lazy settings", "sealed", "array", "lazy module"])
+@pytest.mark.parametrize("kind", UNRULY)
 def test_it_can_be_released(load, kind):
     old, new = load(kind, "unused"), load(kind, "unused", RELEASED)
     fold = Folded(old.app)

@@ -14,6 +14,7 @@ from typing import Any, cast
 from ... import _native
 from ...app import App
 from ...app_modules.lazy_imports import names_in
+from ...app_modules.opaque_objects import inspectable
 from ...machine_state.state import AppliedMigration, State
 from ...migration import MigrationMark
 from ...plain.actor_class import Actor
@@ -69,7 +70,7 @@ def with_helpers(upcasters: list[Any]) -> list[FunctionType]:
     packages = packages_of(upcasters)
     functions = list(upcasters)
     for function in functions:  # The loop appends the helpers that it finds.
-        for value in values_named_by(function):
+        for value in _inspectable_values(function):
             is_cached = hasattr(type(value), "cache_info")
             helper = getattr(value, "__wrapped__", None) if is_cached else value
             if (
@@ -146,7 +147,7 @@ def reads_of(
                 continue
             codes.add(function.__code__)
             attributes.update(attributes_loaded_by(function.__code__))
-            named = (value for value in values_named_by(function) if isinstance(value, type))
+            named = (value for value in _inspectable_values(function) if isinstance(value, type))
             classes.update(cls for cls in named if cls in actors and not is_library(cls, packages))
         methods = (
             vars(base).get(name)
@@ -168,6 +169,10 @@ def reads_of(
             classes.update(route.actor.cls for route in routes)
             waiting += [route.method.function for route in routes]
     return classes, attributes, codes
+
+
+def _inspectable_values(function: FunctionType) -> Iterator[object]:
+    return map(inspectable, values_named_by(function))
 
 
 def _is_authors(function: FunctionType, packages: set[str]) -> bool:

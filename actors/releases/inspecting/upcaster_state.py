@@ -24,7 +24,7 @@ from typing import Any, NamedTuple, cast
 
 from attrs import frozen
 
-from ...app_modules.opaque_objects import inspectable
+from ...app_modules.opaque_objects import inspectable, is_opaque
 from .code_reading import (
     EXCHANGING_METHODS,
     ITEM_STORES,
@@ -153,9 +153,9 @@ def _uses(function: FunctionType, assigned: set[str]) -> Iterator[_Use]:
     for instruction, following in pairwise(instructions):
         name = instruction.argval
         if instruction.opname.endswith("_GLOBAL"):
-            kind = type(module.get(name))
+            kind = _class_of(module.get(name))
         elif instruction.opname.endswith("DEREF") and name in closure:
-            kind = type(closure[name])
+            kind = _class_of(closure[name])
         else:
             continue
         if name in assigned:
@@ -170,6 +170,10 @@ def _uses(function: FunctionType, assigned: set[str]) -> Iterator[_Use]:
         else:
             tests = is_tested and name in assigned
         yield use._replace(tests=tests, counts=start in increments or start in measured)
+
+
+def _class_of(value: object) -> type:
+    return object if is_opaque(type(value)) else type(value)
 
 
 def _use(name: str, kind: type, store: str, method: str) -> _Use:
