@@ -21,6 +21,7 @@ import attrs
 import msgspec
 import pytest
 from faults.disks import mounted
+from processes.deployed_start import check_deployed_restart
 from processes.replica import DEADLINE_S, RunningReplica, replica, shm_leftovers, wait_until
 from processes.wire_clients import ADD, checking_clients, connected, port_of, total_of
 from test_replica_snapshots import (
@@ -304,6 +305,7 @@ def test_a_replica_reports_an_unusable_snapshot_and_uses_the_previous_one(
     shutil.copytree(killed.directory, directory)
     damage(directory)
     newest, (older, _) = newest_of(directory), list_snapshots(directory / "snapshots")[0]
+    check_deployed_restart(RunningReplica.configured(directory, "counting:app", limits=SMALL))
     with replica(directory, limits=SMALL) as running:
         (warning,) = running.events("warning")
         assert newest.name in warning["sentence"] and "offset" in warning["sentence"]
