@@ -84,6 +84,8 @@ FIELD_TYPES: Final = (
 BY_NAME: Final = {row.name: row for row in FIELD_TYPES}
 BY_INFO: Final[dict[type, FieldType]] = {row.info: row for row in FIELD_TYPES}
 _SCALAR_CLASSES: Final = frozenset(row.cls for row in _SCALARS)
+LIMITS: Final = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern")
+"""What `msgspec.Meta` can limit, by the attribute in msgspec's description of a type."""
 SCALARS: Final[dict[type, FieldType]] = {row.info: row for row in (*_SCALARS, *_MODEL_TEXTS)}
 """The types that have neither parts nor declared values, by the class of msgspec's description."""
 

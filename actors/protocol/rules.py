@@ -568,6 +568,9 @@ class Rules:
     events_relayed = Rule(17)
     """An actor also has the events that it may be given to emit (plain/relayed_events.py). Before, it had
     only those that its code names."""
+    extremes_taken_back = Rule(17)
+    """A correction may hold an extreme number if the value that it replaces holds one. Before, it was
+    refused, even if it changed only another part of that value."""
     field_defaults_read = Rule(17)
     """A pydantic dataclass's `Field(default=...)` gives that default. Before, it was itself the default."""
     models_sent = Rule(17)

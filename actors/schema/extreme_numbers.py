@@ -2,6 +2,7 @@
 
 NaN fails every comparison, so it passes a handler's checks, and arithmetic on 1E+999999 can stall a
 replica. A field accepts them if its annotation has `Unbounded`, or if the value is its default.
+A correction may also replace a value that has one, since a handler may store such numbers.
 
 A replica applies this to every request and correction, so its verdicts and words are replicated state.
 The codec in C leaves such numbers to Python. A web server asks too, to keep them out of the log.
@@ -66,7 +67,12 @@ def is_extreme_for(value: object, fields: Sequence[tuple[type, str]]) -> bool:
     """Whether a value may not be written inside these fields, each with its class, outermost first."""
     if any(name not in _checked_fields(cls) for cls, name in fields):
         return False
-    return _find(value) is not None and not _is_same(value, _default(*fields[-1]))
+    return holds_extreme(value) and not _is_same(value, _default(*fields[-1]))
+
+
+def holds_extreme(value: object) -> bool:
+    """Whether a value has such a number, outside of any field that accepts it."""
+    return _find(value) is not None
 
 
 def is_unbounded(hint: Any) -> bool:

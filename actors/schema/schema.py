@@ -37,7 +37,7 @@ import msgspec.inspect
 from attrs import Factory, define
 
 from ..codec.containers import NamedTupleType
-from ..codec.field_types import SCALARS
+from ..codec.field_types import LIMITS, SCALARS
 from ..codec.former_names import former_names_of
 from ..codec.records import is_model
 from ..codec.unions import expanded
@@ -57,7 +57,6 @@ equates them.
 Type = Any
 """A word or a dict, as described above."""
 
-LIMITS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern")
 HOOKS = ("__attrs_pre_init__", "__attrs_post_init__")
 
 

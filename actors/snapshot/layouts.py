@@ -18,7 +18,7 @@ from msgspec import inspect
 
 from .. import _native
 from ..codec.containers import DequeType, TypedDictType
-from ..codec.field_types import class_of_values, scalar_class
+from ..codec.field_types import LIMITS, class_of_values, scalar_class
 from ..codec.integers import encode_64_bits
 from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import HOOKS, field_names, is_frozen
@@ -27,7 +27,7 @@ from ..codec.unions import TAG, tag_of
 from ..fields.constraints import members
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table, table_hint
-from ..transaction.shapes import LIMITS, slot_owner
+from ..transaction.shapes import slot_owner
 
 Kind = IntEnum("Kind", "LEAF MOMENT DECIMAL UUID ARRAY TUPLE MAP TYPED_DICT RECORD", start=0)
 

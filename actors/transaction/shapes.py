@@ -28,7 +28,7 @@ from ..codec.containers import (
     ZoneType,
     described,
 )
-from ..codec.field_types import class_of_values, scalar_class
+from ..codec.field_types import LIMITS, class_of_values, scalar_class
 from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
 from ..codec.records import holds_any, holds_models, is_frozen
 from ..codec.unions import DATES, is_tagged_union
@@ -70,7 +70,6 @@ from .shallow_conversion import shallow_first, target_for
 Reads = IntEnum("Reads", "NEVER ALWAYS WITH_HOOK_RUNS", start=0)
 """When the reads of a field are logged; see tracked_fields.c."""
 CLASS_FLAGS = [1 << bit for bit in range(8, 32)]
-LIMITS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "pattern")
 
 
 class Shapes:

@@ -15,7 +15,7 @@ from msgspec import inspect
 
 from ..._native import has_owner, is_plain_object
 from ...codec.containers import NamedTupleType
-from ...codec.field_types import BY_INFO, class_of_values, scalar_class
+from ...codec.field_types import BY_INFO, LIMITS, class_of_values, scalar_class
 from ...codec.integers import decode_untyped, decoder, encode
 from ...codec.json_input import alternatives, type_info
 from ...codec.json_values import STATE, to_plain
@@ -25,8 +25,8 @@ from ...codec.unfolding import OPEN, unfolded
 from ...codec.unions import DATES
 from ...fields.constraints import all_members
 from ...fields.hooks import DataOrigin, decoding_from
-from ...schema.extreme_numbers import PLAIN, is_extreme_for
-from ...schema.schema import LIMITS
+from ...protocol.entry_rules import RUNNING_ENTRY
+from ...schema.extreme_numbers import PLAIN, holds_extreme, is_extreme_for
 from ...system_messages.operator_requests import Step
 from ...table import Table, table_hint
 from . import open_places
@@ -149,7 +149,10 @@ def field_refusing(value: object, path: Sequence[Place]) -> str:
     if type(value) in PLAIN:
         return ""
     fields = [(cls, place.label) for place in path if _is_record(cls := place.holder.__class__)]
-    return fields[-1][1] if is_extreme_for(value, fields) else ""
+    if not is_extreme_for(value, fields):
+        return ""
+    is_taken_back = RUNNING_ENTRY.rules.extremes_taken_back and holds_extreme(path[-1].value)
+    return "" if is_taken_back else fields[-1][1]
 
 
 def follow(actor: object, path: Sequence[Step]) -> list[Place]:

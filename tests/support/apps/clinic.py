@@ -70,6 +70,10 @@ class Patient(Actor[str]):
     payment: Card | Cash | None = None
 
     @command
+    def owe_everything(self) -> None:
+        self.payment = Cash(Decimal("Infinity"))
+
+    @command
     def deposit(self, cents: int, note: str | None = None) -> int:
         """Pay money in."""
         self.cents += cents

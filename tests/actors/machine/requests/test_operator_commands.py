@@ -175,6 +175,18 @@ def test_no_extreme_number_is_set(fold, number):
         correct(fold, "Patient", "ann", f'payment={{"$type": "Cash", "amount": "{number}"}}')
 
 
+def test_an_extreme_number_that_a_handler_has_stored_is_taken_back(fold):
+    printed = 'payment={"$type": "Cash", "amount": "-Infinity"}'
+    fold.at(Patient, "ann").owe_everything()
+    correct(fold, "Patient", "ann", printed)
+    assert ann(fold).payment == Cash(Decimal("-Infinity"))
+
+    older = Folded(app, rules=16)
+    older.at(Patient, "ann").owe_everything()
+    with pytest.raises(Rejected, match="payment takes no NaN"):
+        correct(older, "Patient", "ann", printed)
+
+
 def test_nothing_is_set_if_the_value_has_changed_in_the_meantime(fold):
     _, stale = prepare(fold, "Patient", "ann", "name=Ann", "cents=500")
     _, unaffected = prepare(fold, "Patient", "ann", "notes[0]=kept")
