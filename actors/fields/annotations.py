@@ -57,7 +57,7 @@ from ..protocol.rules import Definitions
 from ..table import Table, dict_hint
 from .aliases import ALIAS, alias_in, subscripted, value_of
 from .collection_hints import Sample, collection_hint, default_of, item_of
-from .constraints import annotated, note_for, shadowed_notes
+from .constraints import annotated, note_for, shadowed_notes, with_limits_as_constraints
 from .hooks import divert_hooks
 from .models import adapt_model
 from .open_hints import (
@@ -451,6 +451,9 @@ def _rewrite_union(
     """In the state, one whose members could not be told apart by their bytes is open."""
     count = len(contents.classes)
     parts = _rewrite_parts(hint, where, contents, aliases, sample)
+    if any(map(_is_fixed_tuple, parts)):
+        # msgspec 0.23 would mistake a limit for the type of an item, and crash the process.
+        parts = tuple(map(with_limits_as_constraints, parts))
     has_classes = sum(map(_count_classes, parts)) > 1
     if not contents.may_be_open or _can_be_declared(parts):
         contents.has_union |= has_classes
@@ -458,6 +461,12 @@ def _rewrite_union(
     del contents.classes[count:]
     contents.has_open_place = True
     return open_hint(*parts)
+
+
+def _is_fixed_tuple(hint: Any) -> bool:
+    if get_origin(hint) is Annotated:
+        return _is_fixed_tuple(get_args(hint)[0])
+    return get_origin(hint) is tuple and get_args(hint)[-1:] not in ((), (...,))
 
 
 def _can_be_declared(parts: tuple[Any, ...]) -> bool:

@@ -23,7 +23,7 @@ import msgspec
 from msgspec import inspect
 
 from ..codec.containers import TypedDictType
-from ..codec.field_types import BY_INFO, class_of_values, has_only_scalars
+from ..codec.field_types import BY_INFO, LIMITS, class_of_values, has_only_scalars
 from ..codec.message_codec import CLASSES_MAX, CONSTRAINT_LIBRARIES, CONSTRAINTS_KEY
 from ..codec.records import is_record
 from ..codec.unions import TAG, expanded, tag_of
@@ -156,6 +156,23 @@ def shadowed_notes(notes: list[Any], outer: tuple[Any, ...]) -> list[msgspec.Met
     """Copies of the notes from inside an alias, which the note for the `outer` metadata replaces."""
     inner = (constraints_in(note) for note in notes if not any(note is each for each in outer))
     return [_nested(found[KEY]) for found in inner if KEY in found]
+
+
+def with_limits_as_constraints(hint: Any) -> Any:
+    """The same type, whose limits from `msgspec.Meta` are checked here instead of by msgspec."""
+    notes = getattr(hint, "__metadata__", ())
+    tests = tuple(test for note in notes for test in _limits_in(note))
+    if not tests:
+        return hint
+    others = [note for note in notes if not _limits_in(note)]
+    return annotated(get_args(hint)[0], [*others, _nested(Constraints(tests, ()))])
+
+
+def _limits_in(note: object) -> list[Constraint]:
+    if not isinstance(note, msgspec.Meta):
+        return []
+    limits = (Constraint(name, getattr(note, name)) for name in LIMITS)
+    return [limit for limit in limits if limit.bound is not None]
 
 
 def _nested(constraints: Constraints) -> msgspec.Meta:

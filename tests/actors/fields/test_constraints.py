@@ -265,3 +265,23 @@ def test_a_constraint_does_not_change_the_schema():
         return App(actors=[Shelf]).schema()
 
     assert schema(Annotated[int | float, Gt(0)]) == schema(int | float)
+
+
+def test_a_limit_of_msgspec_holds_beside_a_fixed_tuple():
+    Spot = tuple[int, int] | Annotated[int, msgspec.Meta(ge=0)]
+
+    class Piece(Actor[str]):
+        spots: list[Spot] = field(default_factory=list)
+
+        @command
+        def move(self, spot: Spot) -> int:
+            self.spots.append(spot)
+            return len(self.spots)
+
+    fold = Folded(App(actors=[Piece]))
+    piece = fold.at(Piece, "a")
+
+    assert [piece.move((1, 2)), piece.move(3)] == [1, 2]
+    with pytest.raises(Rejected, match="spot must be at least 0"):
+        piece.move(-3)
+    fold.check_replay()
