@@ -13,8 +13,9 @@ import sys
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Mapping
 from functools import wraps
-from types import BuiltinFunctionType, MemberDescriptorType, MethodType
-from typing import Any, cast
+from itertools import chain
+from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType
+from typing import Any
 
 from .. import _native
 from .._native import Shape
@@ -212,11 +213,10 @@ def method_parts(method: Any) -> tuple[object, str]:
             f"the method {name} of a {owner.__class__.__name__} cannot be stored: store the "
             f"{owner.__class__.__name__}, and call the method on that"
         )
-    if is_built_in:
+    if is_built_in or bound(owner, name) == method:
         return owner, name
     cls = owner if isinstance(owner, type) else type(owner)
-    names = (name, *(each for base in cls.__mro__ for each in vars(base)))
-    for candidate in names:
+    for candidate in chain(*map(vars, cls.__mro__)):
         if bound(owner, candidate) == method:
             return owner, candidate
     raise TypeError(
@@ -229,10 +229,18 @@ def bound(owner: object, name: str) -> object:
     """A method of an object's class, whatever the object itself has under that name; or None."""
     is_class = isinstance(owner, type)
     cls = owner if is_class else type(owner)
-    member: Any = next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), None)
-    if not inspect.isroutine(member) or hasattr(member, "attrname"):
+    member = _member_of(cls, name)
+    is_routine = type(member) is FunctionType or inspect.isroutine(member)
+    if not is_routine or hasattr(member, "attrname"):
         return None
-    return cast(Any, member).__get__(None if is_class else owner, cls)
+    return member.__get__(None if is_class else owner, cls)
+
+
+def _member_of(cls: type, name: str) -> Any:
+    for base in cls.__mro__:
+        if name in base.__dict__:
+            return base.__dict__[name]
+    return None
 
 
 def _check_frozen(members: frozenset[Any]) -> None:

@@ -20,23 +20,31 @@ PyObject *bound_object(PyObject *method)
     return object && !PyModule_Check(object) ? object : NULL;
 }
 
-struct shape *open_shape_of(PyObject *shapes, PyObject *value)
+/* Borrowed, since `shapes` keeps it. After an error, the place's function raises that again. */
+static struct shape *look_up_shape(PyObject *shapes, PyTypeObject *class)
+{
+    PyObject *shape = PyObject_GetItem(shapes, (PyObject *)class);
+    if (!shape) {
+        PyErr_Clear();
+        return NULL;
+    }
+    Py_DECREF(shape);
+    return shape == Py_None ? NULL : (struct shape *)shape;
+}
+
+struct shape *open_shape_of(const struct shape *place, PyObject *value)
 {
     if (owner_number(value) == CONSTANT)
         return NULL;
-    PyObject *class = (PyObject *)(is_tracked(value) ? shape_of(value)->type : Py_TYPE(value));
-    PyObject *shape = PyDict_GetItem(shapes, class);
-    if (!shape) {
-        shape = PyObject_GetItem(shapes, class);
-        if (!shape) { /* the place's function raises the error again */
-            PyErr_Clear();
+    PyTypeObject *class = is_tracked(value) ? shape_of(value)->type : Py_TYPE(value);
+    struct cached_shape *cached = &place->open_cache[(uintptr_t)class % OPEN_CACHE_SIZE];
+    if (cached->type != class) {
+        struct shape *shape = look_up_shape(place->open_shapes, class);
+        if (!shape)
             return NULL;
-        }
-        Py_DECREF(shape); /* `shapes` keeps it */
+        *cached = (struct cached_shape){class, shape};
     }
-    if (shape == Py_None || (((struct shape *)shape)->kind == METHOD && !bound_object(value)))
-        return NULL;
-    return (struct shape *)shape;
+    return cached->shape->kind == METHOD && !bound_object(value) ? NULL : cached->shape;
 }
 
 /* Objects */

@@ -141,8 +141,16 @@ struct mapped *find_object(const struct object_map *map, PyObject *object, owner
     return entry && entry->object ? entry : NULL;
 }
 
+/* The empty entries of a small map that was freed, or NULL. Each commit needs a few such maps, one after the other. */
+static struct mapped *spare;
+
 static int grow_map(struct object_map *map)
 {
+    if (!map->capacity && spare) {
+        *map = (struct object_map){.all = spare, .capacity = CAPACITY_FIRST};
+        spare = NULL;
+        return 1;
+    }
     struct object_map grown = {.count = map->count, .capacity = map->capacity ? 2 * map->capacity : CAPACITY_FIRST};
     grown.all = calloc(grown.capacity, sizeof *grown.all);
     if (!grown.all) {
@@ -188,7 +196,10 @@ void free_objects(struct object_map *map)
 {
     if (map->count)
         clear_objects(map);
-    free(map->all);
+    if (map->capacity == CAPACITY_FIRST && !spare)
+        spare = map->all;
+    else
+        free(map->all);
     *map = (struct object_map){0};
 }
 

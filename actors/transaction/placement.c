@@ -158,10 +158,10 @@ static int place_shaped(struct placement *self, const struct shape *shape, PyObj
     return add_step(self, shape, value);
 }
 
+static int may_conflict(const struct shape *place, PyObject *value) { return !kind_of(value) && place->flags & MAY_CONFLICT; }
+
 static int place_value(struct placement *self, const struct shape *place, PyObject *value)
 {
-    if (kind_of(value) || !(place->flags & MAY_CONFLICT))
-        return 1;
     const struct shape *shape = shape_for(place, value);
     if (self->purpose == SURVEY && (place->open_shapes || (shape && !is_declared_in(place, shape))))
         return conflict(self, TWO_TYPES, value, NULL);
@@ -181,6 +181,8 @@ static int place_value(struct placement *self, const struct shape *place, PyObje
 static int place_part(void *context, const struct shape *place, PyObject *value, const struct part *field)
 {
     struct placement *self = context;
+    if (!may_conflict(place, value))
+        return 1;
     int was_guarded = self->here.is_guarded;
     if (field && !self->here.depth)
         self->here.root = field->name;
@@ -261,7 +263,7 @@ int fail_for_constant(PyObject *object, PyObject *name)
 
 int place_written(struct placement *placement, const struct shape *declared, PyObject *value)
 {
-    return place_value(placement, declared, value);
+    return !may_conflict(declared, value) || place_value(placement, declared, value);
 }
 
 int place_inside(struct placement *placement, const struct shape *shape, PyObject *object)

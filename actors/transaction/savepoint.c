@@ -165,7 +165,7 @@ static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
         return track_ordered(log, value, depth);
     if (PyFrozenSet_CheckExact(value))
         return track_all(log, value, depth);
-    const struct shape *shape = open_shape_of(log->open_dict->parts[0].shape->open_shapes, value);
+    const struct shape *shape = open_shape_of(log->open_dict->parts[0].shape, value);
     if (shape && shape->kind == METHOD)
         return track(log, bound_object(value), depth);
     return !shape || shape->kind != OBJECT || track_object(log, shape, value, depth);

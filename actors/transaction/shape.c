@@ -16,15 +16,13 @@ static PyObject *plain_class(PyObject *self, void *unused)
     return Py_NewRef((PyObject *)shape_of(self)->type);
 }
 
-static PyGetSetDef tracked_attributes[] = {{"__class__", plain_class, NULL, NULL, NULL}, {NULL, NULL, NULL, NULL, NULL}};
+PyGetSetDef tracked_attributes[] = {{"__class__", plain_class, NULL, NULL, NULL}, {NULL, NULL, NULL, NULL, NULL}};
 
 /* `type(items)()` makes a plain container: only a commit makes tracked ones. */
 static PyObject *new_plain(PyTypeObject *type, PyObject *arguments, PyObject *names)
 {
     return PyObject_Call(PyType_GetSlot(type, Py_tp_base), arguments, names);
 }
-
-int is_tracked(PyObject *value) { return PyType_GetSlot(Py_TYPE(value), Py_tp_getset) == tracked_attributes; }
 
 /* A bound method reads its definition when it is freed, so the definition cannot be a part of the shape. */
 static int add_methods(PyObject *class, const PyMethodDef *methods)
@@ -186,6 +184,21 @@ static PyObject *shape_constrain(PyObject *object, PyObject *constraint)
     Py_RETURN_NONE;
 }
 
+static int open_place(struct shape *self, PyObject *shapes)
+{
+    if (self->open_shapes) {
+        PyErr_SetString(PyExc_ValueError, "the place is open already");
+        return 0;
+    }
+    self->open_cache = calloc(OPEN_CACHE_SIZE, sizeof *self->open_cache);
+    if (!self->open_cache) {
+        PyErr_NoMemory();
+        return 0;
+    }
+    self->open_shapes = Py_NewRef(shapes);
+    return 1;
+}
+
 static PyObject *shape_extend(PyObject *object, PyObject *arguments, PyObject *named)
 {
     static char *parameters[] = {"traits", "open_shapes", "open_dict", "declared_count", "guarded_field", NULL};
@@ -202,8 +215,8 @@ static PyObject *shape_extend(PyObject *object, PyObject *arguments, PyObject *n
     self->declared_count = declared_count;
     if (guarded >= 0)
         self->parts[guarded].is_guarded = 1;
-    if (open_shapes)
-        Py_XSETREF(self->open_shapes, Py_NewRef(open_shapes));
+    if (open_shapes && !open_place(self, open_shapes))
+        return NULL;
     if (open_dict && open_dict != object)
         Py_INCREF(open_dict);
     if (open_dict)
@@ -386,6 +399,7 @@ static void shape_end(PyObject *object)
     Py_XDECREF(self->owned);
     Py_XDECREF(self->constraint);
     Py_XDECREF(self->open_shapes);
+    free(self->open_cache);
     if (self->open_dict != self)
         Py_XDECREF((PyObject *)self->open_dict);
     Py_XDECREF((PyObject *)self->tracked);

@@ -43,6 +43,9 @@ enum {
     IS_GUARDED = 32,    /* it may lie in a field that a record's hook or validator sees */
 };
 
+/* So large that an app's classes rarely displace each other. */
+enum { OPEN_CACHE_SIZE = 251 };
+
 struct shape {
     PyObject_HEAD
     enum shape_kind kind;
@@ -54,6 +57,7 @@ struct shape {
     PyObject *constraint;  /* of a PLACE or a container: a StateCheck (fields/constraints.py), or NULL */
     unsigned int traits;
     PyObject *open_shapes;   /* of an open PLACE: the shapes by class, or NULL */
+    struct cached_shape *open_cache; /* OPEN_CACHE_SIZE of those, which never change */
     struct shape *open_dict; /* of an undeclared value: the shape of a dict in an open place, or NULL */
     Py_ssize_t declared_count; /* of a PLACE: its parts after these are subclasses that it does not name */
     Py_ssize_t length_min, length_max, count;
@@ -74,10 +78,14 @@ extern PyType_Spec shape_spec;
 /* Of a list, dict or set that is known to be tracked. */
 static inline struct shape *shape_of(PyObject *container)
 {
-    return (struct shape *)((char *)PyType_GetSlot(Py_TYPE(container), Py_tp_methods) - offsetof(struct shape, methods));
+    return (struct shape *)((char *)Py_TYPE(container)->tp_methods - offsetof(struct shape, methods));
 }
 
-int is_tracked(PyObject *value);
+/* All tracked classes have these, and no other class does. */
+extern PyGetSetDef tracked_attributes[];
+
+static inline int is_tracked(PyObject *value) { return Py_TYPE(value)->tp_getset == tracked_attributes; }
+
 /* Make the class of a container's shape. `slots` has room for three more; `methods` is static, and ends with NULL. */
 PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t count, const PyMethodDef *methods);
 /* Give a list, dict or set another class with the same layout. */
@@ -85,7 +93,7 @@ void set_class(PyObject *container, PyTypeObject *type);
 
 static inline int is_utf8(PyObject *text)
 {
-    if (PyUnicode_AsUTF8AndSize(text, NULL))
+    if (PyUnicode_IS_ASCII(text) || PyUnicode_AsUTF8AndSize(text, NULL))
         return 1;
     PyErr_Clear();
     return 0;
@@ -135,7 +143,7 @@ PyObject *shape_adopt(PyObject *shape, PyObject *instance);
 
 struct shape *find_shape_for(const struct shape *declared, PyObject *value);
 /* For a value in an open place. NULL, never with an exception: the place's function has to look at it. */
-struct shape *open_shape_of(PyObject *shapes, PyObject *value);
+struct shape *open_shape_of(const struct shape *place, PyObject *value);
 /* Whether a place names this part of it. */
 int is_declared_in(const struct shape *place, const struct shape *part);
 
@@ -143,7 +151,7 @@ int is_declared_in(const struct shape *place, const struct shape *part);
 static inline struct shape *shape_for(const struct shape *declared, PyObject *value)
 {
     if (!declared->count)
-        return declared->open_shapes ? open_shape_of(declared->open_shapes, value) : NULL;
+        return declared->open_shapes ? open_shape_of(declared, value) : NULL;
     struct shape *first = declared->parts[0].shape;
     return first->type == Py_TYPE(value) && !first->function ? first : find_shape_for(declared, value);
 }

@@ -30,7 +30,10 @@ class Deque(deque[Any]):
         return 0 if self.maxlen is None else max(0, len(self) + added - self.maxlen)
 
     def append(self, item: Any, /) -> None:
-        self.extend((item,))
+        if len(self) == self.maxlen:
+            self.extend((item,))
+        else:
+            self._splice(len(self), 0, [item])
 
     def appendleft(self, item: Any, /) -> None:
         self.extendleft((item,))

@@ -6,10 +6,24 @@
 
 enum { INDEXED_MAX = 64 };
 
-static int call_plain(PyObject *deque, const char *method, PyObject *argument)
+/* The methods of a plain deque. */
+static PyObject *plain_rotate, *plain_pop, *plain_append;
+
+static int find_plain_methods(PyObject *class)
 {
-    PyObject *class = (PyObject *)(is_tracked(deque) ? shape_of(deque)->type : Py_TYPE(deque));
-    PyObject *new_result = PyObject_CallMethod(class, method, argument ? "OO" : "(O)", deque, argument);
+    if (!plain_rotate)
+        plain_rotate = PyObject_GetAttrString(class, "rotate");
+    if (plain_rotate && !plain_pop)
+        plain_pop = PyObject_GetAttrString(class, "pop");
+    if (plain_pop && !plain_append)
+        plain_append = PyObject_GetAttrString(class, "append");
+    return plain_append != NULL;
+}
+
+static int call_plain(PyObject *deque, PyObject *method, PyObject *argument)
+{
+    PyObject *arguments[] = {deque, argument};
+    PyObject *new_result = PyObject_Vectorcall(method, arguments, argument ? 2 : 1, NULL);
     Py_XDECREF(new_result);
     return new_result != NULL;
 }
@@ -17,7 +31,7 @@ static int call_plain(PyObject *deque, const char *method, PyObject *argument)
 static int rotate(PyObject *deque, Py_ssize_t steps)
 {
     PyObject *new_steps = steps ? PyLong_FromSsize_t(steps) : NULL;
-    int done = !steps || (new_steps && call_plain(deque, "rotate", new_steps));
+    int done = !steps || (new_steps && call_plain(deque, plain_rotate, new_steps));
     Py_XDECREF(new_steps);
     return done;
 }
@@ -32,8 +46,10 @@ static int replace(PyObject *deque, Py_ssize_t at, Py_ssize_t removed, PyObject 
     Py_ssize_t after = Py_SIZE(deque) - at - removed;
     int done = rotate(deque, after);
     for (Py_ssize_t count = 0; done && count < removed; count++)
-        done = call_plain(deque, "pop", NULL);
-    return done && (!Py_SIZE(items) || call_plain(deque, "extend", items)) && rotate(deque, -after);
+        done = call_plain(deque, plain_pop, NULL);
+    for (Py_ssize_t item = 0; done && item < Py_SIZE(items); item++)
+        done = call_plain(deque, plain_append, PyList_GET_ITEM(items, item));
+    return done && rotate(deque, -after);
 }
 
 /* As a new list. Indexing takes longer toward the middle, so many items are copied in one pass. */
@@ -118,5 +134,5 @@ PyObject *new_deque_class(struct shape *shape)
         {NULL, NULL, 0, NULL},
     };
     PyType_Slot slots[4] = {{0, NULL}};
-    return new_tracked_class(shape, slots, 0, methods);
+    return find_plain_methods((PyObject *)shape->type) ? new_tracked_class(shape, slots, 0, methods) : NULL;
 }

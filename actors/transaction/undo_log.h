@@ -47,6 +47,12 @@ struct change {
     uint8_t shifts;     /* it moved the later items of a list */
 };
 
+/* An entry of a cache by the address of the class. Both are borrowed. */
+struct cached_shape {
+    PyTypeObject *type;
+    struct shape *shape;
+};
+
 /* See used_items.h. */
 struct used_items {
     struct used_item *all;
@@ -90,10 +96,7 @@ struct undo_log {
         int was_written;
     } held[HELD_MAX];
     PyObject *classes;           /* the shape of each class in the state */
-    struct {
-        PyTypeObject *type;
-        struct shape *shape;
-    } class_cache[CLASS_CACHE_SIZE];
+    struct cached_shape class_cache[CLASS_CACHE_SIZE];
 };
 
 /* NULL outside of a transaction: nothing is logged then. */
