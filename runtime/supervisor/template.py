@@ -1,7 +1,9 @@
 """The template of a replica's four processes: it imports what they need, forks them, and exits.
 
-The first one is usually forked before `leftfold run` becomes the supervisor, which then has the same
-modules for free. Others are separate programs (forked_process.py). An app cannot tell the two apart.
+The first one is usually forked before `leftfold run` becomes the supervisor, as soon as it has the
+modules that both need. Each then imports the rest on a core of its own. Other templates are separate
+programs (forked_process.py). An app cannot tell the two kinds apart.
+
 Each of the four continues in child_main.py. Nothing is imported here until garbage collection is
 off: collections would take a fifth of the import time, and find nothing.
 """
@@ -22,24 +24,31 @@ from typing import Any, NoReturn
 
 from ..start_time import cache_methods
 
+COMMON_MODULES = ("supervisor.child_main", "supervisor.forked_process")
+"""What the supervisor imports too, below `runtime`."""
 MODULES = (
-    *("supervisor.child_main", "supervisor.forked_process"),  # The early template has both.
     *("gateway.process", "gateway.listeners"),
     *("consensus.startup", "consensus.fast_path.switch"),
     *("journal.startup", "logic.startup", "logic.handler_logs", "logic.muting"),
     "trackers.outlets",
 )
-"""What the four processes import, below `runtime`."""
+"""What else the four processes import."""
 FOR_PEERS = "gateway.peers.links"
 DESCRIPTORS_MAX = 253
 """The most that Linux passes in one message."""
 SINGLE_DESCRIPTORS = ("printing", "reports", "eventfd", "position", "snapshot_socket")
 
 
-def import_modules() -> None:
-    """Import what every replica needs."""
+def _import_common_modules() -> None:
     gc.disable()
     cache_methods()
+    for name in COMMON_MODULES:
+        importlib.import_module(f"leftfold.runtime.{name}")
+
+
+def import_modules() -> None:
+    """Import what every replica needs."""
+    _import_common_modules()
     for name in MODULES:
         importlib.import_module(f"leftfold.runtime.{name}")
     importlib.import_module("leftfold.actors.determinism.portable_math")  # A handler would.
@@ -50,7 +59,7 @@ def fork_early() -> None:
     """Fork the template of the first generation. This interpreter must have been started with the
     environment of the four, and must not have changed since."""
     with suppress(Exception):  # Otherwise a separate template runs into the error, and reports it.
-        import_modules()
+        _import_common_modules()
         from .forked_process import ForkedProcess, Template
 
         link, theirs = socket.socketpair()
