@@ -4,6 +4,8 @@ The App (app.py) builds the routes from its classes and passes them to the schem
 and the machine, so none of those depends on the App.
 """
 
+from __future__ import annotations
+
 import sys
 from collections.abc import Callable
 from enum import Enum
@@ -27,11 +29,11 @@ from ..errors import DefinitionError, UnreadableVersion
 from ..fields.aliases import without_alias
 from ..fields.required_fields import UNSET, blank_actor, required_fields
 from ..fields.text_keys import Key, TextKey, text_key_of, text_of_key
-from ..heaps.codec import Heaps, array_of, heaps_in, holds_heaps, is_heap
 from ..message import Command, box_of, is_message, message_id, message_names
 from ..protocol import wordings
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..versions import Versions
+lazy from ..heaps.codec import Heaps, array_of, heaps_in, holds_heaps, is_heap
 
 Decode = Callable[[bytes], Any]
 

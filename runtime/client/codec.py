@@ -22,6 +22,7 @@ from attrs import define, evolve, field, frozen
 
 from ...actors import _native
 from ...actors.access.private_events import has_current_audience
+from ...actors.actor import Declaration
 from ...actors.codec.integers import decoder, encode_as_request
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.parser_limits import too_deep
@@ -38,7 +39,6 @@ from ...actors.message import (
     message_version,
     message_versions,
 )
-from ...actors.plain.contents import complete_declaration
 from ...actors.post import KEY_TYPES, POST
 from ...actors.protocol.assigned_ids import ACTOR
 from ...actors.protocol.slot_layout import Status
@@ -65,6 +65,7 @@ from .errors import (
 from .key_checks import NAMED
 from .positions import ClusterPosition, position_class, position_in
 from .request import Request
+lazy from ...actors.plain.contents import complete_declaration
 
 M_co = TypeVar("M_co", default=Any, covariant=True)
 M = TypeVar("M")
@@ -457,8 +458,10 @@ def _event_key(kind: type | TextKey, encoded: bytes) -> Key:
         ) from error
 
 
-_declaration_of = lru_cache(maxsize=256)(complete_declaration)
-"""It inspects the class's code, which takes longer than all else in a subscription."""
+@lru_cache(maxsize=256)
+def _declaration_of(cls: type) -> Declaration:
+    """It inspects the class's code, which takes longer than all else in a subscription."""
+    return complete_declaration(cls)
 
 
 @frozen(eq=False)

@@ -22,8 +22,8 @@ from attrs import define, frozen
 
 from ..errors import OperatorError
 from ..protocol import slots, snapshot_file
+from ..protocol.snapshot_file import Owner
 from ..replica.durable_files import create_directory, sync_directory
-from .journal import Owner
 from .kept_files import HISTORY_NAME, KEPT_NAME
 from .records import BLOCK_BYTES, RECORD_HEADER_BYTES, SegmentHeader, crc_of, decode_record_header
 from .segments import read_header

@@ -39,14 +39,13 @@ import os
 from collections.abc import Callable, Sequence
 from itertools import pairwise
 from pathlib import Path
-from typing import Protocol
 
 from attrs import define, evolve, field, frozen
 
 from ...raft.doubt import ANY_INDEX, LogEnd
 from ..errors import OTHER_FAILURE, CorruptJournal, LostJournal
 from ..protocol import slots
-from ..protocol.snapshot_file import SnapshotHeader
+from ..protocol.snapshot_file import Owner, SnapshotHeader
 from ..replica.acknowledged import Acknowledged
 from ..replica.durable_files import create_directory, has_lost_name
 from . import dropped_batch, vote_copy
@@ -84,15 +83,6 @@ from .segments import (
     unusable,
 )
 from .vote_copy import Copy, Vote
-
-
-class Owner(Protocol):
-    """The replica that the journal belongs to, such as an `identity.Identity`."""
-
-    @property
-    def cluster_id(self) -> bytes: ...
-    @property
-    def replica_id(self) -> int: ...
 
 
 @frozen

@@ -20,9 +20,9 @@ from pathlib import Path
 from attrs import define, evolve, field, frozen
 
 from ...actors.machine_state.forgetting import Forgetting
+from ..protocol.snapshot_file import Owner
 from ..replica.config import NS_PER_S
 from .history_files import HistoryFiles, link_into_history, read_history_files
-from .journal import Owner
 
 FORGETTING_SHARE = 0.75
 FORGETTING_MARGIN_NS_MIN = 2 * NS_PER_S

@@ -75,7 +75,7 @@ _WINDOW_LOG_MAX = 20
 
 
 class Owner(Protocol):
-    """The replica to whose directory a snapshot belongs, such as an `identity.Identity`."""
+    """The replica to whose directory a journal or a snapshot belongs, such as an `identity.Identity`."""
 
     @property
     def cluster_id(self) -> bytes: ...
