@@ -75,8 +75,8 @@ CHUNK_BYTES_MIN = 4_096
 class Limits:
     """The limits of a cluster, which a test can lower. Raises ValueError if they are inconsistent.
 
-    The signature shows 60 KiB for `reply_bytes_max` and `message_bytes_max`. From cluster version
-    13 on, that default is treated as 256 KiB.
+    Unless you change them, `reply_bytes_max` and `message_bytes_max` allow 256 KiB. The signature
+    shows the values under which old logs replay.
 
     ```python
     fold = Folded(app, limits=Limits(actors_max=1))

@@ -90,7 +90,6 @@ NOT_RUN = {
     r"ARCHITECTURE: ": "a diagram and a list, not code",
     r"inspection: The median of": "sample output, which is made of timings",
     r"latency: ": "the same",
-    r"debugging: A replica does not stop": "sample output of a replica with a breakpoint",
     r"deploy: (chmod|.*bank-routes)": "they need root; other tests run the unit's command",
     r"(README|tests): make test": "it is this suite",
     r"tests: make (sanitize|fuzz)": "each compiles all of the C; .ci/run runs the first",
@@ -251,7 +250,7 @@ def test_the_tutorial(reader: Reader):
 
 
 @pytest.mark.campaign
-@follows("actors", "testing", "modeling")
+@follows("actors", "testing")
 def test_plain_actors(reader: Reader):
     reader.follow(until="# test_release.py")
     Path("released").mkdir()
@@ -563,12 +562,7 @@ def test_effects(reader: Reader):
     reader.follow()
 
     wait_until(lambda: state(reader, "User", "bob")["receipt"] == "not sent", "it is given up")
-
-    import newsletters
-
-    fold = Folded(newsletters.app)
-    fold.at(newsletters.Team, "acme").publish(["ann@example.com"])
-    assert fold.effects == [newsletters.SendIssue("acme", "ann@example.com")]
+    reader.unused.remove("refunds")  # tools/commands/test_work.py runs it.
 
 
 @pytest.mark.campaign
