@@ -1,14 +1,20 @@
 """Tells an actor's annotated constants, such as `MAX: int = 5` and `fee: Final = 5`, from its fields.
 
 As a field, `Account.MAX` would not be its value, and a new value would never reach existing actors.
-An attribute that a method of the class assigns is a field, whatever it looks like.
+An attribute that the app assigns is a field, whatever it looks like.
+
+Only new code is searched for such assignments. The *findings* are stored with its build, and a build
+from a log gets them back, so no schema depends on how a later Python or leftfold would read the source.
 """
 
+import ast
 import dataclasses
-import dis
-from collections.abc import Iterator, Sized
-from inspect import unwrap
-from types import CodeType, FunctionType
+import inspect
+import sys
+import warnings
+from collections.abc import Iterable, Iterator, Sized
+from contextlib import suppress
+from types import FunctionType, ModuleType
 from typing import Any, ClassVar, Final, get_origin
 
 from .. import _native
@@ -16,22 +22,40 @@ from ..app_modules.class_scope import own_annotations, replace_annotation
 from ..fields.default_values import can_change
 from ..protocol.rules import Definitions
 from .inheritance import is_mixin
-from .methods import function_of
+from .mentions import is_library, packages_of
 
 
 def declare_constants(cls: Any) -> None:
     """Make each constant of an actor's class and of its mixins a ClassVar, before attrs reads them."""
     if not Definitions.rules.constants_annotated:
         return
+    findings: dict[str, bool] = {}
+    for owner, name in _candidates(cls):
+        path = f"{cls.__module__}.{cls.__qualname__}.{name}"
+        is_constant = Definitions.constants.get(path)
+        findings[path] = not _is_assigned(cls, name) if is_constant is None else is_constant
+        if findings[path]:
+            replace_annotation(owner, name, ClassVar[Any])
+            owner.__constants__ = (*vars(owner).get("__constants__", ()), name)
+    if findings:
+        cls.__constant_findings__ = findings
+
+
+def constant_findings(actors: Iterable[type]) -> dict[str, bool]:
+    """By its full name, whether each attribute that looks like a constant is one."""
+    bases = (base for cls in actors for base in cls.__mro__)
+    found = (vars(base).get("__constant_findings__", {}) for base in bases)
+    return {path: is_constant for each in found for path, is_constant in each.items()}
+
+
+def _candidates(cls: type) -> Iterator[tuple[Any, str]]:
     actors = [base for base in cls.__mro__[1:] if _native.ActorBase in base.__mro__]
     fields = {field.name for base in actors for field in getattr(base, "__attrs_attrs__", ())}
     for owner in (cls, *filter(is_mixin, cls.__mro__[1:])):
         for name, hint in own_annotations(owner).items():
-            if name in fields or name not in vars(owner) or "ClassVar" in str(hint):
-                continue
-            if _looks_constant(name, hint, vars(owner)[name]) and name not in _assigned_in(cls):
-                replace_annotation(owner, name, ClassVar[Any])
-                owner.__constants__ = (*vars(owner).get("__constants__", ()), name)
+            is_open = name in vars(owner) and name not in fields and "ClassVar" not in str(hint)
+            if is_open and _looks_constant(name, hint, vars(owner)[name]):
+                yield owner, name
 
 
 def _looks_constant(name: str, hint: object, value: object) -> bool:
@@ -51,17 +75,64 @@ def _is_final(hint: object) -> bool:
     return hint is Final or get_origin(hint) is Final
 
 
-def _assigned_in(cls: type) -> set[str]:
-    """The attributes that the methods of a class and of its bases assign, of any object."""
-    members = (function_of(member) for base in cls.__mro__ for member in vars(base).values())
-    functions = (each.fset if isinstance(each, property) else each for each in members)
-    written = (unwrap(each) for each in functions if isinstance(each, FunctionType))
-    codes = (each.__code__ for each in written if isinstance(each, FunctionType))
-    return {name for code in codes for name in _stored_by(code)}
+def _is_assigned(cls: type, name: str) -> bool:
+    if any(name in vars(base).get("__static_attributes__", ()) for base in cls.__mro__):
+        return True
+    family = {base.__name__ for base in cls.__mro__ if not is_library(base, packages_of([cls]))}
+    for module in _modules_around(cls):
+        with suppress(OSError, TypeError, SyntaxError), warnings.catch_warnings(action="ignore"):
+            source = inspect.getsource(module)
+            if f".{name}" in source and _assigns(ast.parse(source), name, family):
+                return True
+    return False
 
 
-def _stored_by(code: CodeType) -> Iterator[str]:
-    yield from (each.argval for each in dis.get_instructions(code) if each.opname == "STORE_ATTR")
-    for constant in code.co_consts:
-        if isinstance(constant, CodeType):
-            yield from _stored_by(constant)
+def _modules_around(cls: type) -> list[ModuleType]:
+    """Those of a class and its bases, and those of the app that they have imported so far."""
+    packages = packages_of([cls])
+    homes = [sys.modules[each.__module__] for each in cls.__mro__ if each.__module__ in sys.modules]
+    homes = [each for each in homes if not is_library(each, packages)]
+    values = [value for home in homes for value in vars(home).values()]
+    functions = (each for each in values if type(each) is FunctionType)
+    values += [sys.modules.get(each.__module__) for each in functions]
+    modules = (each for each in values if type(each) is ModuleType)
+    return [each for each in dict.fromkeys((*homes, *modules)) if not is_library(each, packages)]
+
+
+def _assigns(module: ast.Module, name: str, family: set[str]) -> bool:
+    """Whether it assigns the attribute through `self` in one of these classes or their subclasses, or
+    through another local variable. A name such as `fee` is too common to count there."""
+    for statement in module.body:
+        if isinstance(statement, ast.ClassDef) and not family.isdisjoint(_base_names(statement)):
+            family = family | {statement.name}
+    for function, owner in _functions_in(module):
+        for node in ast.walk(function):
+            match node:
+                case ast.Attribute(ast.Name("self"), attr, ast.Store()) if attr == name:
+                    if owner in family or not owner:
+                        return True
+                case ast.Attribute(holder, attr, ast.Store()) if attr == name and name.isupper():
+                    if not isinstance(holder, ast.Name) or holder.id in _variables_of(function):
+                        return True
+                case _:
+                    pass
+    return False
+
+
+def _base_names(statement: ast.ClassDef) -> Iterator[str]:
+    for base in statement.bases:
+        yield ast.unparse(base).partition("[")[0].rpartition(".")[2]
+
+
+def _functions_in(node: ast.AST, owner: str = "") -> Iterator[tuple[ast.FunctionDef, str]]:
+    """Each with the name of its class, if it has one."""
+    for child in ast.iter_child_nodes(node):
+        if isinstance(child, ast.FunctionDef):
+            yield child, owner
+        yield from _functions_in(child, child.name if isinstance(child, ast.ClassDef) else owner)
+
+
+def _variables_of(function: ast.FunctionDef) -> set[str]:
+    nodes = [*ast.walk(function)]
+    names = {each.id for each in nodes if type(each) is ast.Name and type(each.ctx) is ast.Store}
+    return (names | {each.arg for each in nodes if type(each) is ast.arg}) - {"cls"}

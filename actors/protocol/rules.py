@@ -15,6 +15,7 @@ classes also keep the meaning that they had under the version of its build.
 
 from collections.abc import Generator
 from contextlib import contextmanager
+from typing import ClassVar
 
 from attrs import frozen
 
@@ -563,7 +564,7 @@ class Rules:
     """A scalar of NumPy's is encoded as the number that it equals, a range as a list, and so is a reply
     that is an iterator or a view of a dict. Before, each failed its command."""
     constants_annotated = Rule(17)
-    """In an actor's class, `MAX: int = 5` and `fee: Final[int] = 5` are constants unless its methods assign
+    """In an actor's class, `MAX: int = 5` and `fee: Final[int] = 5` are constants unless the app assigns
     them (plain/annotated_constants.py). Before, they were fields."""
     events_relayed = Rule(17)
     """An actor also has the events that it may be given to emit (plain/relayed_events.py). Before, it had
@@ -609,14 +610,21 @@ class Definitions:
     """Those of the version for which their build was written, which a rollback does not raise."""
     python: int | None = None
     """The minor version on which their build first ran, if a log says so."""
+    constants: ClassVar[dict[str, bool]] = {}
+    """What that log says about the build's annotated constants (plain/annotated_constants.py)."""
 
 
 @contextmanager
-def code_of_a_log(rules: int = NEWEST, python: int | None = None) -> Generator[None]:
+def code_of_a_log(
+    rules: int = NEWEST, python: int | None = None, constants: dict[str, bool] | None = None
+) -> Generator[None]:
     """Accept, while a module is imported, what the release that wrote the log accepted."""
     before = Definitions.are_checked, Definitions.rules, Definitions.python
+    constants_before = Definitions.constants
     Definitions.are_checked, Definitions.rules, Definitions.python = False, Rules(rules), python
+    Definitions.constants = constants or {}
     try:
         yield
     finally:
         Definitions.are_checked, Definitions.rules, Definitions.python = before
+        Definitions.constants = constants_before

@@ -172,8 +172,10 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
     def exec_module(self, module: ModuleType) -> None:
         """Run the module's source."""
         code = self.get_code(module.__name__)
-        minor = self.archive.extras.libraries.get(PYTHON, "").partition(".")[2]
-        with code_of_a_log(self.rules, int(minor) if minor else None), contained():
+        extras = self.archive.extras
+        minor = extras.libraries.get(PYTHON, "").partition(".")[2]
+        python = int(minor) if minor else None
+        with code_of_a_log(self.rules, python, extras.constants), contained():
             exec(code, vars(module))  # noqa: S102 - this is how a loader runs a module
 
     def get_code(self, fullname: str) -> CodeType:

@@ -24,6 +24,7 @@ from attrs import evolve, field, frozen
 
 from ...actors.app import App
 from ...actors.clock.zones import installed_rules
+from ...actors.plain.annotated_constants import constant_findings
 from ...actors.protocol.build_record import Environment
 from ...actors.protocol.rules import NEWEST
 from ..errors import OperatorError
@@ -83,6 +84,8 @@ class Extras(Environment):
     written_for: int = 15
     """The newest cluster version of the leftfold that checked and packed the sources. Releases up to
     0.10.0 did not record it."""
+    constants: dict[str, bool] = field(factory=dict[str, bool])
+    """Whether each attribute of an actor that looks like a constant is one, by its full name."""
 
     @property
     def files_hash(self) -> str:
@@ -144,6 +147,7 @@ class SourceArchive:
             decimal=DecimalContext.current(),
             paths=paths if SHOWS_PATHS.search(text) else {},
             written_for=NEWEST,
+            constants=constant_findings(actor.cls for actor in app.actor_types.values()),
         )
         local_files = find_data_files(code.sources, directory, imported.files)
         return cls(name, modules, dict(settings_of(app).values), extras, local_files)

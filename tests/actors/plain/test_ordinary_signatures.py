@@ -135,7 +135,7 @@ def fields_of(app):
     return [field["name"] for field in actor["fields"]]
 
 
-def test_only_what_a_method_assigns_is_a_field():
+def test_only_what_the_app_assigns_is_a_field():
     assert fields_of(app) == ["PLAYS", "songs", "volume"]
     assert (Playlist.MAX, Playlist.RATES, Playlist.fee, Playlist.tax) == (5, {"a": 1}, 3, 0.5)
 

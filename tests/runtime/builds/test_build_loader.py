@@ -19,6 +19,7 @@ from samples.app_sources import LOOSE, PACKAGE, WITH_CACHE, write
 
 from leftfold.actors import App
 from leftfold.actors.machine.machine import Machine, Outputs
+from leftfold.actors.plain import annotated_constants
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST, code_of_a_log
 from leftfold.actors.protocol.slot_layout import COMMAND, EntryKind, SlotType, padded
@@ -618,6 +619,32 @@ def test_an_archive_round_trips_whatever_the_encoding_of_its_sources(tmp_path) -
     assert "Zürich" in archive.modules["words"].text
     loader = BuildLoader.of(load_app("bank:app", tmp_path), "bank:app", tmp_path)
     assert not loader.unkept
+
+
+COUNTER = """
+from leftfold import Actor, App, command
+
+class Counter(Actor[str]):
+    STEP: int = {}
+    HITS: int = 0
+
+    @command
+    def hit(self) -> int:
+        self.HITS += self.STEP
+        return self.HITS
+
+app = App(actors=[Counter])
+"""
+
+
+@pytest.mark.parametrize("is_assigned", [False, True])
+def test_the_log_says_which_attributes_are_constants(tmp_path, monkeypatch, is_assigned) -> None:
+    """Whatever a later Python or leftfold finds in the source."""
+    old = offered(tmp_path, {"bank.py": COUNTER.format(1)})
+    loader = started(tmp_path, {"bank.py": COUNTER.format(2)})
+    monkeypatch.setattr(annotated_constants, "_is_assigned", lambda *_: is_assigned)
+    (actor,) = loader.load(old).schema()["actors"].values()
+    assert [field["name"] for field in actor["fields"]] == ["HITS"]
 
 
 @pytest.mark.sampled
