@@ -36,7 +36,7 @@ def declare_constants(cls: Any) -> None:
         findings[path] = not _is_assigned(cls, name) if is_constant is None else is_constant
         if findings[path]:
             replace_annotation(owner, name, ClassVar[Any])
-            owner.__constants__ = (*vars(owner).get("__constants__", ()), name)
+            owner.__constants__ = (*owner.__dict__.get("__constants__", ()), name)
     if findings:
         cls.__constant_findings__ = findings
 

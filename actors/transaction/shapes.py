@@ -365,7 +365,8 @@ class Shapes:
         self._define(
             shape, Kind.OBJECT, cls, fields, holds=flag, function=validator(cls, self._is_state)
         )
-        is_value = is_frozen(cls) and not (self._holds_undeclared and cls.__eq__ is object.__eq__)
+        may_share = self._holds_undeclared or self._admits_subclasses
+        is_value = is_frozen(cls) and not (may_share and cls.__eq__ is object.__eq__)
         self._flags[shape] = flag | HAS_RECORDS | (IS_FROZEN if is_value else IS_MUTABLE)
         if cls.__dictoffset__ and attrs.has(cls):
             self._flags[shape] |= HAS_OPEN_DICT

@@ -14,7 +14,8 @@ shared_objects.py     the same for a global object, a closure or a generator of 
 random_sources.py     NumPy's generators, and memos of the clock or of random numbers
 lookup_options.py     an option of `find` that reads as a condition on a field
 utc_dates.py          schedules in a time zone that take their date from UTC
-stored_values.py      defaults that storing would change, and `is` with a stored constant
+stored_values.py      defaults that storing would change
+identities.py         `is` with a value that storing or sending copies
 open_access.py        what pages would get although no guard has offered it
 keyword_guards.py     guard functions that return a keyword, such as "owner"
 context_uses.py       assignments of the context's times, and hooks that would send something twice
@@ -31,6 +32,7 @@ from .constants import refuse_assigned_constants
 from .context_uses import refuse_context_misuse
 from .declarations import refuse_idle_declarations
 from .doomed_lines import refuse_doomed_lines
+from .identities import refuse_lost_identities
 from .import_values import refuse_import_values
 from .inheritance import refuse_misleading_inheritance
 from .keyword_guards import refuse_keyword_guards
@@ -38,7 +40,7 @@ from .lookup_options import refuse_ambiguous_options
 from .open_access import refuse_open_access
 from .random_sources import refuse_random_sources
 from .shared_state import refuse_shared_state
-from .stored_values import refuse_changing_values
+from .stored_values import refuse_changing_defaults
 from .utc_dates import refuse_utc_dates
 
 
@@ -52,7 +54,8 @@ def refuse_mistakes(app: DefinedApp) -> None:
     refuse_cached_state(app, code)
     refuse_shared_state(app, code)
     refuse_random_sources(app, code)
-    refuse_changing_values(app, code)
+    refuse_changing_defaults(app)
+    refuse_lost_identities(app, code)
     refuse_ambiguous_options(code)
     refuse_utc_dates(code)
     refuse_open_access(app, code)

@@ -1,21 +1,41 @@
-"""Refuses code that assigns an actor's annotated constant from outside the actor's class.
+"""Refuses code that assigns an actor's annotated constant.
 
-Only the class's own methods can make such an attribute a field (plain/annotated_constants.py).
+The actor's class could not know of that code when it was defined (plain/annotated_constants.py).
 """
 
+import ast
+
+from ...access.function_source import nodes_in
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode, place_of_field
 from ..reading.defined_app import DefinedApp
+from ..reading.references import References
 
 
 def refuse_assigned_constants(app: DefinedApp, code: AppCode) -> None:
-    """An assignment may also be meant for a field of that name in another class."""
+    """Check the actors' classes and their bases."""
     bases = (base for actor in app.actor_types.values() for base in actor.cls.__mro__)
     for owner in dict.fromkeys(bases):
         for name in vars(owner).get("__constants__", ()):
-            if name not in code.field_names and code.assigns(name):
+            if _is_assigned(owner, name, code):
                 refuse_new_code(
                     f"{owner.__qualname__}.{name} is a constant, but the app assigns it",
                     f"To make it a field, give it its default as `{name}: ... = field(default=...)`",
                     at=place_of_field(owner, name),
                 )
+
+
+def _is_assigned(owner: type, name: str, code: AppCode) -> bool:
+    """An assignment to an object of an unknown class may be meant for a namesake."""
+    is_distinctive = name.isupper() and name not in code.field_names
+    for function, definition in code.functions_naming(name):
+        types = References(function, definition, code).types
+        for node in nodes_in(definition):
+            match node:
+                case ast.Attribute(holder, attribute, ast.Store()) if attribute == name:
+                    cls = types.class_of(holder)
+                    if owner in cls.__mro__ if cls else is_distinctive:
+                        return True
+                case _:
+                    pass
+    return False

@@ -31,6 +31,7 @@ from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode, syntax_of
 from ..reading.defined_app import DefinedApp
 from ..reading.resolver import Resolver
+from ..reading.writes import name_of
 
 RULES = '"owner", "users", a function, or "anyone" if it is public'
 
@@ -185,6 +186,7 @@ def functions_run_by(route: Route, code: AppCode) -> list[FunctionType]:
     """A method, and the app's plain functions and the methods of its own actor that it may call."""
     functions: list[FunctionType] = []
     waiting: list[object] = [route.method.function]
+    calls: list[ast.Call] = []
     while waiting:
         member = waiting.pop()
         function: Any = member.fget if isinstance(member, property) else function_of(member)
@@ -193,18 +195,32 @@ def functions_run_by(route: Route, code: AppCode) -> list[FunctionType]:
         function = unwrap(function)
         if function in functions or not code.is_own(function):
             continue
-        is_handler = not functions
+        parameters = _actor_parameters(function, calls if functions else None)
         functions.append(function)
+        calls += calls_in(function)
         waiting += (each for each in values_named_by(function) if isinstance(each, FunctionType))
-        waiting += _own_members(function, route.actor.cls, is_handler=is_handler)
+        waiting += _own_members(function, route.actor.cls, parameters)
     return functions
 
 
-def _own_members(function: FunctionType, cls: type, *, is_handler: bool) -> Iterator[object]:
-    """The members that it uses through a parameter such as `self`, or through `super()`. Neither a
-    handler's arguments nor the context are the actor, whose methods may have the same names."""
-    positional = function.__code__.co_varnames[: function.__code__.co_argcount]
-    parameters = set(positional[:1] if is_handler else positional) - {"context"}
+def _actor_parameters(function: FunctionType, calls: list[ast.Call] | None) -> set[str]:
+    """Those that may be the actor, whose methods may have the same names as those of the context or of
+    an argument. `calls` are those of its callers; None for a handler."""
+    code = function.__code__
+    positional = code.co_varnames[: code.co_argcount]
+    if calls is None:
+        return {*positional[:1]} - {"context"}
+    parameters = {*positional} - {"context"}
+    for call in (each for each in calls if name_of(each.func) == function.__name__):
+        is_bound = positional[:1] in (("self",), ("cls",)) and isinstance(call.func, ast.Attribute)
+        passed = dict(zip(positional[is_bound:], call.args, strict=False))
+        passed |= {each.arg or "": each.value for each in call.keywords}
+        parameters -= {name for name, value in passed.items() if name_of(value) == "context"}
+    return parameters
+
+
+def _own_members(function: FunctionType, cls: type, parameters: set[str]) -> Iterator[object]:
+    """The members that it uses through one of these parameters, or through `super()`."""
     for node in _nodes_in(function):
         match node:
             case ast.Attribute(ast.Name(variable), name) if variable in parameters:

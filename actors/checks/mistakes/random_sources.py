@@ -8,7 +8,7 @@ import ast
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from inspect import unwrap
-from types import FunctionType, MemberDescriptorType, ModuleType
+from types import FunctionType, MemberDescriptorType
 from typing import Any, cast
 
 from ... import _native
@@ -23,6 +23,7 @@ from ..notices.refusals import refuse_new_code
 from ..reading.app_code import CONSTRUCTORS, AppCode, syntax_of
 from ..reading.defined_app import DefinedApp
 from ..reading.references import References
+from ..reading.resolver import Resolver
 from ..reading.writes import fills_memo, is_unchecked, name_of, writes_in
 
 GENERATORS = ("Generator", "RandomState")
@@ -120,11 +121,12 @@ def _check_numpy(function: FunctionType, generators: set[str]) -> None:
         return
     assigned = {name_of(n) for n in nodes if isinstance(getattr(n, "ctx", None), ast.Store)}
     assigned |= {node.arg for node in nodes if isinstance(node, ast.arg)}
+    resolver = Resolver(function, definition)
     for call in (node for node in nodes if isinstance(node, ast.Call)):
         owner = call.func.value if isinstance(call.func, ast.Attribute) else call.func
         is_shared = name_of(owner) in generators - assigned and name_of(owner) != "random"
         is_context = isinstance(owner, ast.Attribute) and name_of(owner.value) == "context"
-        is_drawn = (is_shared and not is_context) or _is_generator(_value_of(call.func, function))
+        is_drawn = (is_shared and not is_context) or _is_generator(resolver.value_of(call.func))
         if is_drawn and not is_unchecked(call, definition):
             refuse_new_code(
                 f"{function.__qualname__} calls {ast.unparse(call.func)}, whose numbers differ on "
@@ -132,14 +134,6 @@ def _check_numpy(function: FunctionType, generators: set[str]) -> None:
                 NUMPY_REMEDY,
                 at=Place(function.__code__.co_filename, call.lineno),
             )
-
-
-def _value_of(node: ast.expr, function: FunctionType) -> object:
-    """What a name refers to, also through modules and library classes; None if that is unknown."""
-    if not isinstance(node, ast.Attribute):
-        return variables_of(function).get(name_of(node))
-    owner = _value_of(node.value, function)
-    return getattr(owner, node.attr, None) if issubclass(type(owner), ModuleType | type) else None
 
 
 def _check_memo(function: FunctionType, holder: object, code: AppCode) -> None:
@@ -182,8 +176,9 @@ def _fills_shared_memo(
 def _logged_calls(function: FunctionType) -> Iterator[tuple[ast.Call, str]]:
     if (definition := syntax_of(function)) is None:
         return
+    resolver = Resolver(function, definition)
     for call in (node for node in nodes_in(definition) if isinstance(node, ast.Call)):
-        name = _logged_name(_value_of(call.func, function))
+        name = _logged_name(resolver.value_of(call.func))
         if name and not is_unchecked(call, definition):
             yield call, name
 

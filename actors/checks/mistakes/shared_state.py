@@ -23,7 +23,15 @@ from ...codec.records import field_names, is_record
 from ...plain.mentions import values_named_by
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
-from ..reading.app_code import DOTTED, AppCode, is_cache, place_of_field, source_of, syntax_of
+from ..reading.app_code import (
+    DOTTED,
+    AppCode,
+    data_of,
+    is_cache,
+    place_of_field,
+    source_of,
+    syntax_of,
+)
 from ..reading.defined_app import DefinedApp
 from ..reading.readers import is_read, reads_parameter
 from ..reading.references import CONTAINERS, UNKNOWN, References, Shared, is_mutable
@@ -45,10 +53,17 @@ def refuse_shared_state(app: DefinedApp, code: AppCode) -> None:
         for name, value in members_of(base).items()
         if not name.startswith("__") and is_mutable(value, code)
     }
-    suspects = _with_callers(constants | {*_sharing_helpers(code)}, code)
+    suspects = _with_callers({*constants, *_enum_data(code), *_sharing_helpers(code)}, code)
     for function in code.functions:
         if _may_share(function, suspects, code) and (definition := syntax_of(function)):
             _Function(function, definition, code).check()
+
+
+def _enum_data(code: AppCode) -> Iterator[str]:
+    """The attributes of enums' members that a handler could assign or change."""
+    for member in (member for enum in code.enums for member in enum):
+        data = data_of(member).items()
+        yield from (name for name, value in data if name != "value" or is_mutable(value, code))
 
 
 def _sharing_helpers(code: AppCode) -> Iterator[str]:
@@ -235,6 +250,8 @@ class _Function:
         if isinstance(target, ast.Attribute) and (cls := self._references.namespace(target.value)):
             is_field = isinstance(cls, type) and attrs.has(cls) and target.attr in field_names(cls)
             return None if is_field else target.attr  # That has its own refusal.
+        if isinstance(target, ast.Attribute) and self._references.enum_of(target.value):
+            return target.attr
         shared = self._references.shared(target.value)
         return shared and shared.variable
 
@@ -257,7 +274,8 @@ class _Function:
                 is_stored = (
                     shared and shared.value is not UNKNOWN and self._references.is_self(owner)
                 )
-                if is_stored and _is_changed_in_place(field, self._code):
+                cls = self._references.types.class_of(owner)
+                if is_stored and cls and _is_changed_in_place(cls, field, self._code):
                     name = ast.unparse(value)
                     problem = (
                         f"stores {name} itself, so a change to `{field}` could reach all actors"
@@ -301,13 +319,17 @@ def _tests_of(flags: set[str], definition: Definition) -> Iterator[ast.If]:
                 yield node
 
 
-def _is_changed_in_place(field: str, code: AppCode) -> bool:
+def _is_changed_in_place(cls: type, field: str, code: AppCode) -> bool:
+    """An attribute of that name counts, unless its object is declared to have an unrelated class."""
     for function, definition in code.functions_naming(field):
         references = References(function, definition, code)
         for write in writes_in(definition):
             is_augmented = isinstance(write.node, ast.AugAssign)
             *holders, outermost = holders_of(write.target if is_augmented else write.changed)
             holders += holders_of(references.origin(outermost))
-            if any(isinstance(each, ast.Attribute) and each.attr == field for each in holders):
-                return True
+            for each in holders:
+                if isinstance(each, ast.Attribute) and each.attr == field:
+                    other = references.types.class_of(each.value) or cls
+                    if other in cls.__mro__ or cls in other.__mro__:
+                        return True
     return False

@@ -4,6 +4,7 @@ defined_app.py  what the checks see of an App
 app_code.py     the app's own functions and classes
 bindings.py     what the local variables of a function are assigned
 resolver.py     what the names in a function refer to
+declared_types.py  the types of its expressions
 references.py   which of them refer to something outside the state
 writes.py       what a function changes in place
 readers.py      whether the app reads a global or a class attribute

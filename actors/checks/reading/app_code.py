@@ -1,6 +1,7 @@
 """The functions and classes that an App's actors and handlers lead to, without those of libraries."""
 
 import ast
+import enum
 import inspect
 import linecache
 import re
@@ -26,6 +27,7 @@ from .defined_app import DefinedApp
 
 CLASS_HOOKS = ("__init_subclass__", "__set_name__")
 CONSTRUCTORS = ("__new__", "__init__", *HOOKS)
+PROPERTIES = (property, enum.property)
 DOTTED = re.compile(r"(\w+)\.(\w+)")
 CALLED_NAME = re.compile(r"(\w+)\(")
 _syntax = WeakKeyDictionary[FunctionType, Definition | None]()
@@ -123,6 +125,17 @@ class AppCode:
         """Those of all its records."""
         return {name for cls in filter(is_record, self.classes) for name in field_names(cls)}
 
+    @cached_property
+    def enums(self) -> set[type[enum.Enum]]:
+        """Those among its classes."""
+        return {cls for cls in self.classes if issubclass(cls, enum.Enum)}
+
+    def sole_owner_of(self, member: str) -> type | None:
+        """The class that defines a member, if no other object of the app has that name."""
+        owners = [cls for cls in self.classes if member in vars(cls)]
+        is_unique = len(owners) == 1 and member not in self.field_names
+        return owners[0] if is_unique and not self.assigns(member) else None
+
     def functions_naming(self, name: str) -> Iterator[tuple[FunctionType, Definition]]:
         """The functions that use a global or an attribute of this name."""
         for function in self.functions:
@@ -135,6 +148,12 @@ class AppCode:
         nodes = (node for _, definition in functions for node in nodes_in(definition))
         targets = (node for node in nodes if isinstance(node, ast.Attribute))
         return any(each.attr == attribute and isinstance(each.ctx, ast.Store) for each in targets)
+
+
+def data_of(member: enum.Enum) -> dict[str, object]:
+    """Its value, and the attributes that its class has given it."""
+    own = {name: value for name, value in vars(member).items() if not name.endswith("_")}
+    return {"value": member._value_, **own}
 
 
 def is_cache(thing: object) -> bool:

@@ -8,6 +8,8 @@ from ...access.function_source import Definition
 
 ANY_ITEM = ast.Constant(...)
 """The key in the expression that stands for a loop's variable."""
+ANY_VALUE = ast.Load()
+"""The context of such an expression, if the loop is over the values of a mapping."""
 COMPREHENSIONS = (ast.GeneratorExp, ast.ListComp, ast.SetComp, ast.DictComp)
 
 type Assignment = tuple[str, ast.expr]
@@ -48,6 +50,11 @@ class Bindings:
 def is_none(node: ast.expr) -> bool:
     """Whether an expression is `None` itself."""
     return isinstance(node, ast.Constant) and node.value is None
+
+
+def is_of_values(item: ast.Subscript) -> bool:
+    """Whether it stands for the variable of a loop over `values()` or `items()`."""
+    return item.ctx is ANY_VALUE
 
 
 def _variable_of(node: ast.AST) -> str:
@@ -107,11 +114,12 @@ def _loop_variables(target: ast.expr, items: ast.expr) -> Iterator[Assignment]:
         case ast.Tuple(targets), ast.Call(ast.Name("zip"), collections):
             for pair in zip(targets, collections, strict=False):
                 yield from _loop_variables(*pair)
-        case (
-            (ast.Name(name), ast.Call(ast.Attribute(whole, "values")))
-            | (ast.Tuple([_, ast.Name(name)]), ast.Call(ast.Attribute(whole, "items")))
-            | (ast.Name(name), whole)
+        case (ast.Name(name), ast.Call(ast.Attribute(whole, "values"))) | (
+            ast.Tuple([_, ast.Name(name)]),
+            ast.Call(ast.Attribute(whole, "items")),
         ):
+            yield name, ast.Subscript(whole, ANY_ITEM, ANY_VALUE)
+        case ast.Name(name), whole:
             yield name, ast.Subscript(whole, ANY_ITEM, ast.Load())
         case _:
             pass

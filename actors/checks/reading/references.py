@@ -18,8 +18,9 @@ from ...app_modules.opaque_objects import is_opaque, member_of
 from ...codec.records import field_names, is_frozen, is_record
 from ...plain.methods import function_of
 from ...table import Table
-from .app_code import AppCode, is_cache, syntax_of
+from .app_code import CONSTRUCTORS, PROPERTIES, AppCode, data_of, is_cache, syntax_of
 from .bindings import ANY_ITEM, is_none
+from .declared_types import CHOOSERS, DeclaredTypes
 from .resolver import Resolver, is_namespace
 from .writes import name_of, writes_in
 
@@ -28,8 +29,6 @@ CONTAINER_SYNTAX = (ast.List, ast.Dict, ast.Set, ast.ListComp, ast.DictComp, ast
 CONTAINER_MAKERS = ("list", "dict", "set", "sorted", "deque", "defaultdict", "Counter")
 COPIERS = ("list", "tuple", "dict", "sorted", "reversed", "iter", "filter", "copy", "deque")
 """The functions whose result has the items of their last argument."""
-CHOOSERS = ("next", "min", "max", "choice")
-"""The functions that return an item of their first argument."""
 UNKNOWN: Any = object()
 
 
@@ -70,6 +69,7 @@ class References:
         self._variables = variables_of(function)
         self._owner = owner or code.owners.get(function)
         self._resolver = Resolver(function, definition, self._owner)
+        self.types = DeclaredTypes(function, self._resolver)
         self._definition = definition
         self._bindings = bindings = self._resolver.bindings
         self._augmented = bindings.augmented
@@ -144,12 +144,20 @@ class References:
                 return self._if_mutable(name, self._variables.get(name))
             case ast.Attribute(value=inner, attr=name) if owner := self.namespace(inner):
                 return self._if_mutable(name, member_of(owner, name))
+            case ast.Attribute(value=inner, attr=name) if enum := self.enum_of(inner):
+                return self._part_of_member(enum, name) or self._in_each_result(
+                    node, References.shared
+                )
             case ast.Attribute(value=inner, attr=name) if self._is_own_self(inner):
                 return self._constant_of_self(name) or self._in_each_result(node, References.shared)
             case ast.Attribute(value=inner, attr=name) if whole := self.shared(inner):
                 return self._attribute_of(whole, name)
             case ast.Attribute(value=inner, attr=name):
-                return self._copied_attribute(inner, name) or self._constant_of_record(name)
+                return (
+                    self._copied_attribute(inner, name)
+                    or self._constant_of_record(name)
+                    or self._in_each_result(node, References.shared)
+                )
             case ast.Subscript(value=inner, slice=index) if not isinstance(index, ast.Slice):
                 return (
                     self._named_item(inner, index)
@@ -172,6 +180,16 @@ class References:
                 return self.shared(fallback)
             case _:
                 return None
+
+    def enum_of(self, node: ast.expr) -> type[Enum] | None:
+        """The app's enum that an expression is a member of. All actors share its members."""
+        cls = self.types.class_of(node) if self._code.enums else None
+        is_being_made = self.is_self(node) and self._callers[-1].__name__ in CONSTRUCTORS
+        return cls if cls in self._code.enums and not is_being_made else None
+
+    def _part_of_member(self, enum: type[Enum], name: str) -> Shared | None:
+        parts = (data_of(member).get(name) for member in enum)
+        return next(filter(None, (self._if_mutable(name, each) for each in parts)), None)
 
     def _attribute_of(self, whole: Shared, name: str) -> Shared | None:
         value = member_of(whole.value, name, UNKNOWN)
@@ -323,9 +341,9 @@ class References:
     ) -> Shared | None:
         """What is found in each result of one of the app's functions or properties, apart from None."""
         if isinstance(call, ast.Call):
-            resolved = self.resolved(call) or self._method_of_shared(call)
+            resolved = self.resolved(call) or self._method_called_by(call)
         else:
-            resolved = self._own_property(call.attr)
+            resolved = self._property_read_by(call)
         if resolved is None or resolved.function in self._callers:
             return None
         function, definition, passed = resolved
@@ -336,20 +354,22 @@ class References:
         found = _common(find(inner, each) for each in results if each and not is_none(each))
         return self._if_known(found)
 
-    def _own_property(self, name: str) -> ResolvedCall | None:
-        member = getattr_static(self._owner, name, None)
-        getter = member.fget if isinstance(member, property) else None
+    def _property_read_by(self, node: ast.Attribute) -> ResolvedCall | None:
+        owner = self.types.class_of(node.value) or self._code.sole_owner_of(node.attr)
+        member: Any = getattr_static(owner, node.attr, None)
+        getter = member.fget if type(member) in PROPERTIES else None
         if not isinstance(getter, FunctionType) or not self._code.is_own(getter):
             return None
         definition = syntax_of(getter)
         return definition and ResolvedCall(getter, definition, {})
 
-    def _method_of_shared(self, call: ast.Call) -> ResolvedCall | None:
-        """As `CATALOG.find(name)`. Its only known argument is `self`."""
+    def _method_called_by(self, call: ast.Call) -> ResolvedCall | None:
+        """As `CATALOG.find(name)` or `self.plan.limits()`. Its only known argument is `self`."""
         if not isinstance(call.func, ast.Attribute):
             return None
         owner = self._if_known(self.shared(call.func.value))
-        method = owner and getattr_static(type(cast(object, owner.value)), call.func.attr, None)
+        cls = type(cast(object, owner.value)) if owner else self.types.class_of(call.func.value)
+        method = getattr_static(cls, call.func.attr, None)
         if not isinstance(method, FunctionType) or not self._code.is_own(method):
             return None
         definition = syntax_of(method)

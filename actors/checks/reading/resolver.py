@@ -58,7 +58,7 @@ class Resolver:
         code = function.__code__
         self.receiver = code.co_varnames[0] if owner and code.co_argcount else ""
         """The name of `self` or `cls`; empty in a plain function."""
-        self._owner = owner
+        self.owner = owner
         self._known = known or {}
         self._variables = variables_of(function)
         member = owner and getattr_static(owner, function.__name__, None)
@@ -78,9 +78,9 @@ class Resolver:
             case ast.Call(ast.Name("type"), [inner]) | ast.Attribute(inner, "__class__") if (
                 self.is_self(inner)
             ):
-                return self._owner
+                return self.owner
             case ast.Name() if self._is_class_method and self._is_receiver(node):
-                return self._owner
+                return self.owner
             case ast.Name(name) if (value := self._known.get(name)) is not None:
                 return inspectable(value)
             case ast.Name(name) if name in self.bindings.names:
@@ -96,7 +96,7 @@ class Resolver:
         """The class of `self`, or of an actor such as `Account.at(key)`."""
         match node:
             case ast.Name() if self.is_self(node):
-                return self._owner
+                return self.owner
             case ast.Name():
                 return self._through_alias(node, self.class_of)
             case ast.Call(ast.Attribute(owner, "at")):
@@ -108,8 +108,8 @@ class Resolver:
     def member_of(self, node: ast.AST) -> Any:
         """As `value_of`, or what the class of an object has under the name of its attribute."""
         match node:
-            case ast.Attribute(ast.Call(ast.Name("super")), name) if self._owner:
-                bases = (base for base in self._owner.__mro__[1:] if name in vars(base))
+            case ast.Attribute(ast.Call(ast.Name("super")), name) if self.owner:
+                bases = (base for base in self.owner.__mro__[1:] if name in vars(base))
                 return next((member_of(base, name) for base in bases), None)
             case ast.Attribute(instance, name) if cls := self.class_of(instance):
                 return member_of(cls, name)

@@ -89,6 +89,7 @@ NAMESAKES = """
 """`close` calls methods of a string and of the context, and not the actor's of the same names."""
 ACCEPTED = (
     {"more": NAMESAKES},
+    {"more": NAMESAKES.replace(" context", " ctx")},
     {},
     {"event": "needs_key=False"},
     {"event": "", "options": 'allow="owner"', "method": 'web=True, allow="users"'},

@@ -90,9 +90,6 @@ REFUSED = {
         handler="self.context.set_timer(self.due, after_ns=1)  # here",
     ),
     # Constants, and fields on the class
-    r"Account.MAX is a constant, but the app assigns it.*field\(default": case(
-        "def widen(account): account.MAX = 9", "MAX: int = 5  # here", "widen(self)"
-    ),
     "uses Account.cents, but a field": case(handler="assert not Account.cents  # here"),
     r"uses type\(self\).cents": case(handler="assert not type(self).cents  # here"),
     'name "cents" in a lookup': case(handler="Account.find(order_by=Account.cents)  # here"),
@@ -321,13 +318,38 @@ def test_code_that_works_is_accepted(release, name):
 
 def test_all_mistakes_of_an_app_are_refused_together(release):
     source, _ = case(
-        f"{SEEN}\ndef widen(account): account.MAX = 9",
-        "MAX: int = 5\nid: str = str(uuid.uuid4())",
-        "SEEN[key] = key in SEEN\nwiden(self)\nSEEN",
+        SEEN, "id: str = str(uuid.uuid4())", "SEEN[key] = key in SEEN\nAccount.cents\nSEEN"
     )
     with pytest.raises(DefinitionError) as refused:
         release(source)
     assert len(str(refused.value).splitlines()) == 3
+
+
+def test_a_constant_that_a_later_module_assigns_is_refused(release):
+    base = release(*case(member="MAX: int = 5"))
+    source = f"from {base.__name__} import Account\nclass Gold(Account):\n    @command\n"
+    with pytest.raises(DefinitionError, match=r"Account.MAX is a constant.*field\(default"):
+        release(f"{source}    def widen(self) -> None: self.MAX = 9", "Gold")
+
+
+@pytest.mark.parametrize(
+    ("is_field", "parts"),
+    [
+        (True, {"module": "def widen(account): account.MAX += 1"}),
+        (True, {"after": "def widen(key): Account.at(key).MAX = 9"}),
+        (True, {"after": "class Gold(Account):\n    def widen(self): self.MAX += 1"}),
+        (False, {"after": "class Gauge:\n    def __init__(self): self.MAX = 9"}),
+        (False, {"after": "def configure(): random.MAX = 9"}),
+    ],
+)
+def test_a_name_in_capitals_is_a_field_if_it_is_assigned_on_the_actor(release, is_field, parts):
+    module = release(*case(member="MAX: int = 5", **parts))
+    assert (module.Account.MAX != 5) == is_field
+
+
+def test_a_final_stays_a_constant_if_its_namesake_is_assigned(release):
+    module = release(*case(member="fee: Final = 5\ndef bill(self, order): order.fee = self.fee"))
+    assert module.Account.fee == 5
 
 
 def test_a_field_cannot_be_assigned_on_its_class(release):

@@ -1,0 +1,176 @@
+"""Refuses a comparison of identities that storing or sending would change.
+
+A scalar, a tuple and a frozen record are *values*: a restore makes a new object for each of their places.
+Any record is a copy if it is an argument, or if it was a constant before it was stored.
+"""
+
+import ast
+import dis
+from collections.abc import Callable
+from enum import Enum
+from functools import cache, partial
+from types import FunctionType
+
+from ...access.function_source import Definition, nodes_in
+from ...app_modules.class_scope import own_annotations
+from ...codec.field_types import SCALARS
+from ...codec.records import field_names, is_record
+from ..notices.app_warnings import Place
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import AppCode, syntax_of
+from ..reading.declared_types import ITEM, DeclaredTypes, Source, Typed
+from ..reading.defined_app import DefinedApp
+from ..reading.references import References
+from ..reading.resolver import Resolver
+
+WITHOUT_IDENTITY = (tuple, frozenset, *(row.cls for row in SCALARS.values() if row.cls))
+"""A restore makes new instances of these, and of records."""
+
+
+def refuse_lost_identities(app: DefinedApp, code: AppCode) -> None:
+    """Check the app's uses of `is`."""
+    fields = {name for cls in app.shapes.classes for name in field_names(cls)}
+    scalar_fields = cache(partial(_scalar_fields, app, code))
+    for function in code.functions:
+        may_test = _may_test_identity(function, fields, is_handler=function in code.handlers)
+        if may_test and (definition := syntax_of(function)):
+            _Function(function, definition, app, code, scalar_fields).check(fields)
+
+
+def _scalar_fields(app: DefinedApp, code: AppCode) -> set[str]:
+    """The names that are a plain `str` or `int` in each class that has them, stored or not."""
+    classes = {*app.shapes.classes, *app.messages.values(), *code.classes}
+    bases = {base for cls in classes for base in cls.__mro__}
+    hints = [pair for base in bases for pair in own_annotations(base).items()]
+    others = {name for name, hint in hints if hint not in (str, int, "str", "int")}
+    others |= {
+        name
+        for cls in classes
+        for name, member in vars(cls).items()
+        if isinstance(member, property)
+    }
+    return {name for name, _ in hints} - others
+
+
+def _may_test_identity(function: FunctionType, fields: set[str], *, is_handler: bool) -> bool:
+    """This saves parsing most functions."""
+    code = function.__code__
+    codes = [code, *(each for each in code.co_consts if isinstance(each, type(code)))]
+    has_test = any(dis.opmap["IS_OP"] in each.co_code[::2] for each in codes)
+    has_copies = is_handler or any(fields.intersection(each.co_names) for each in codes)
+    return has_test and has_copies
+
+
+class _Function:
+    """The checks of one function."""
+
+    def __init__(
+        self,
+        function: FunctionType,
+        definition: Definition,
+        app: DefinedApp,
+        code: AppCode,
+        scalar_fields: Callable[[], set[str]],
+    ) -> None:
+        self._function, self._definition, self._shapes = function, definition, app.shapes
+        self._is_handler = function in code.handlers
+        self._scalar_fields = scalar_fields
+        self._references = References(function, definition, code)
+        self._resolver = Resolver(function, definition, code.owners.get(function))
+        self._types: DeclaredTypes = self._references.types
+
+    def check(self, fields: set[str]) -> None:
+        """`fields`: those of all stored classes."""
+        for node in nodes_in(self._definition):
+            match node:
+                case ast.Compare(left, [ast.Is() | ast.IsNot()], [right]):
+                    self._check_constant(node, left, right, fields)
+                    self._check_constant(node, right, left, fields)
+                    self._check_places(node, left, right)
+                case _:
+                    pass
+
+    def _refuse(self, test: ast.Compare, problem: str, remedy: str) -> None:
+        at = Place(self._function.__code__.co_filename, test.lineno)
+        refuse_new_code(f"`{ast.unparse(test)}` compares identities, and {problem}", remedy, at=at)
+
+    def _check_constant(
+        self, test: ast.Compare, copy: ast.expr, constant: ast.expr, fields: set[str]
+    ) -> None:
+        """As `self.tier is GOLD`, or `name is KEEP` for an argument. A `str` field keeps no enum member."""
+        if isinstance(constant, ast.Name) and constant.id in self._resolver.bindings.names:
+            return
+        value: object = self._resolver.value_of(constant)
+        field = self._field_read_by(copy, fields)
+        is_argument = self._is_handler and getattr(copy, "id", "") in self._parameters
+        is_copied = (field or is_argument) and _loses_identity(value)
+        if is_copied or (isinstance(value, Enum) and field in self._scalar_fields()):
+            problem = (
+                f"{'a field' if field else 'an argument'} holds a copy of {ast.unparse(constant)}"
+            )
+            self._refuse(test, problem, _remedy_for(type(value)))
+
+    @property
+    def _parameters(self) -> set[str]:
+        return self._resolver.bindings.parameters
+
+    def _field_read_by(self, node: ast.expr, fields: set[str]) -> str:
+        """Empty if its object is declared to have a class that is neither stored nor received."""
+        match self._references.origin(node):
+            case ast.Attribute(holder, name) if name in fields:
+                typed = self._types.of(holder)
+                if typed is None or typed.cls is None or self._is_argument(typed):
+                    return name
+                is_stored = any(typed.cls in cls.__mro__ for cls in self._shapes.classes)
+                is_new = typed.source is Source.OTHER and not typed.path
+                return name if is_stored and not is_new else ""
+            case _:
+                return ""
+
+    def _is_argument(self, typed: Typed) -> bool:
+        return self._is_handler and typed.source is Source.PARAMETER
+
+    def _check_places(self, test: ast.Compare, left: ast.expr, right: ast.expr) -> None:
+        """As `player is self.current`, in a loop over `self.players`. Two items of one container may
+        be told apart, and so may a field and its former value."""
+        first, second = self._types.of(left), self._types.of(right)
+        if not first or not second or first.cls is not second.cls or not self._is_value(first.cls):
+            return
+        if self._are_copies(first, second) or self._are_copies(second, first):
+            assert first.cls is not None
+            problem = f"a restart gives each place its own {first.cls.__name__}"
+            remedy = "Compare with `==`"
+            if is_record(first.cls):
+                remedy += ", or give the class `eq=False`, so that its objects stay themselves"
+            self._refuse(test, problem, remedy)
+
+    def _are_copies(self, stored: Typed, other: Typed) -> bool:
+        """A helper's parameter may be an item of the container, but hardly the field beside it."""
+        if not self._is_stored(stored):
+            return False
+        is_item = stored.path[-1] == ITEM
+        if other.source is Source.PARAMETER:
+            return self._is_handler or not is_item
+        is_one_place = stored == other and (is_item or ITEM not in stored.path)
+        return self._is_stored(other) and not is_one_place
+
+    def _is_stored(self, typed: Typed) -> bool:
+        is_state = self._resolver.owner in self._shapes.classes and typed.source is Source.SELF
+        return bool(typed.path) and (is_state or typed.source is Source.ACTOR)
+
+    def _is_value(self, cls: type | None) -> bool:
+        if cls in self._shapes.classes:
+            return not self._shapes.has_identity(cls)
+        return bool(cls and issubclass(cls, WITHOUT_IDENTITY) and not issubclass(cls, Enum | bool))
+
+
+def _loses_identity(value: object) -> bool:
+    is_copied = isinstance(value, WITHOUT_IDENTITY) or is_record(type(value))
+    return is_copied and not isinstance(value, Enum | bool | None)
+
+
+def _remedy_for(cls: type) -> str:
+    has_equality = cls.__eq__ is not object.__eq__
+    return (
+        "Compare with `==`, or use an enum" if has_equality else "Compare a field, or use an enum"
+    )

@@ -1,0 +1,169 @@
+"""Works out the declared type of an expression, and where its value comes from.
+
+It follows annotations through attributes, items, loops and local variables. Whatever they do not tell is
+None. A union counts only if all of its members but None are one.
+"""
+
+import ast
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from enum import Enum
+from types import FunctionType, NoneType, UnionType
+from typing import Any, NamedTuple, cast, get_args, get_origin, get_type_hints
+
+from ... import _native
+from ...fields.aliases import without_alias
+from ...table import Table
+from .bindings import ANY_ITEM, is_of_values
+from .resolver import Resolver
+
+ITEM = "[]"
+"""The step of a path that leads into a container."""
+ITEM_METHODS = ("get", "pop", "popleft", "setdefault")
+CHOOSERS = ("next", "min", "max", "choice")
+"""The functions that return an item of their first argument."""
+SELECTORS = ("list", "tuple", "sorted", "reversed", "iter")
+"""The functions whose result has the items of their first argument."""
+
+
+class Source(Enum):
+    """What a path starts from."""
+
+    SELF = "the object whose method the function is"
+    ACTOR = "another actor"
+    PARAMETER = "a parameter"
+    OTHER = "a constant, or a new object"
+
+
+class Typed(NamedTuple):
+    """What is known of a value."""
+
+    hint: Any
+    source: Source
+    path: tuple[str, ...] = ()
+    """The name of the parameter if it starts from one, and then attributes and ITEMs."""
+
+    @property
+    def cls(self) -> type | None:
+        """Its class, without any type arguments."""
+        cls = get_origin(self.hint) or self.hint
+        return cls if isinstance(cls, type) and cls is not Any else None
+
+    def part(self, hint: Any, step: str) -> Typed | None:
+        """What lies one step inside of it."""
+        hint = _sole_type(hint)
+        return hint and Typed(hint, self.source, (*self.path, step))
+
+
+class DeclaredTypes:
+    """Those of one function's expressions."""
+
+    def __init__(self, function: FunctionType, resolver: Resolver) -> None:
+        self._function, self._resolver = function, resolver
+        self._followed: set[str] = set()
+
+    def class_of(self, node: ast.expr) -> type | None:
+        """The class that a value is declared to have."""
+        return typed.cls if (typed := self.of(node)) else None
+
+    def of(self, node: ast.expr) -> Typed | None:
+        """None if no annotation tells."""
+        if cls := self._resolver.class_of(node):
+            return Typed(cls, Source.SELF if self._resolver.is_self(node) else Source.ACTOR)
+        match node:
+            case ast.Name():
+                return self._of_variable(node)
+            case ast.Attribute(inner, name) if whole := self.of(inner):
+                return whole.part(_hints_of(whole.cls).get(name), name)
+            case ast.Attribute():
+                return self._of_member(node)
+            case ast.Subscript(inner, ast.Slice()):
+                return self.of(inner)
+            case ast.Subscript(inner, key):
+                return self._item_of(inner, is_iterated=key is ANY_ITEM and not is_of_values(node))
+            case ast.Call():
+                return self._of_result(node)
+            case ast.NamedExpr(value=value):
+                return self.of(value)
+            case _:
+                return None
+
+    def _of_variable(self, node: ast.Name) -> Typed | None:
+        bindings, name = self._resolver.bindings, node.id
+        if node in bindings.inner:
+            origin = bindings.inner[node]
+            return origin and self.of(origin)
+        if name in bindings.parameters:
+            hint = _sole_type(_hints_of(self._function).get(name))
+            return hint and Typed(hint, Source.PARAMETER, (name,))
+        if name not in bindings.names:
+            return self._of_member(node)
+        if name in self._followed or name in bindings.augmented:
+            return None
+        self._followed.add(name)  # In a loop, a variable may be defined by itself.
+        first, *others = [*map(self.of, bindings.values.get(name, ()))] or [None]
+        self._followed.remove(name)
+        return first if all(each == first for each in others) else None
+
+    def _of_member(self, node: ast.expr) -> Typed | None:
+        """For a member of an enum."""
+        cls = type(cast(object, self._resolver.value_of(node)))
+        return Typed(cls, Source.OTHER) if issubclass(cls, Enum) else None
+
+    def _of_result(self, call: ast.Call) -> Typed | None:
+        match call:
+            case ast.Call(ast.Attribute(inner, name)) if name in ITEM_METHODS:
+                return self._item_of(inner)
+            case ast.Call(ast.Attribute(inner, "values"), []) if item := self._item_of(inner):
+                return item._replace(hint=list[item.hint], path=item.path[:-1])
+            case ast.Call(ast.Name(name), [ast.GeneratorExp(item), *_]) if name in CHOOSERS:
+                return self.of(item)
+            case ast.Call(ast.Name(name), [inner] | [inner, ast.Constant()]) if name in CHOOSERS:
+                return self._item_of(inner, is_iterated=True)
+            case ast.Call(ast.Name(name), [inner]) if name in SELECTORS:
+                item = self._item_of(inner, is_iterated=True)
+                return item and item._replace(hint=list[item.hint], path=item.path[:-1])
+            case _:
+                made: object = self._resolver.value_of(call.func)
+                if issubclass(type(made), type) and not _is_actor(made):
+                    return Typed(made, Source.OTHER)
+                function = self._resolver.function_called_by(call)
+                hint = _sole_type(_hints_of(function).get("return"))
+                return hint and Typed(hint, Source.OTHER, (ast.unparse(call.func),))
+
+    def _item_of(self, node: ast.expr, *, is_iterated: bool = False) -> Typed | None:
+        """A mapping yields its keys if it `is_iterated`."""
+        whole = self.of(node)
+        if whole is None or whole.cls is None:
+            return None
+        arguments = [each for each in get_args(whole.hint) if each is not ...]
+        if _is_mapping(whole.cls) and len(arguments) == 2:
+            return whole.part(arguments[0 if is_iterated else 1], ITEM)
+        is_uniform = arguments and all(each == arguments[0] for each in arguments)
+        return whole.part(arguments[0], ITEM) if is_uniform and _is_collection(whole.cls) else None
+
+
+def _is_actor(cls: Any) -> bool:
+    return _native.ActorBase in cls.__mro__
+
+
+def _is_mapping(cls: type) -> bool:
+    return issubclass(cls, Mapping | Table)
+
+
+def _is_collection(cls: type) -> bool:
+    return issubclass(cls, Iterable) and cls.__module__.startswith(("builtins", "collections"))
+
+
+def _hints_of(owner: object) -> dict[str, Any]:
+    with suppress(Exception):  # An annotation may name anything, also what is not defined yet.
+        return get_type_hints(owner)
+    return {}
+
+
+def _sole_type(hint: Any) -> Any:
+    hint = without_alias(hint)
+    if not isinstance(hint, UnionType):
+        return hint
+    members = [each for each in get_args(hint) if each is not NoneType]
+    return without_alias(members[0]) if len(members) == 1 else None
