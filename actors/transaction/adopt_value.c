@@ -256,6 +256,9 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
         return declared->open_shapes || is_placeholder(value) || adopt_converted(declared, value, depth, new_value);
     if (shape->traits & STAYS_BARE)
         return adopt_bare(shape, value, depth, new_value);
+    /* It is in no cycle, and the collector's visits would each miss the cache. */
+    if (shape->traits & HAS_NO_PARTS && Py_TYPE(value) == shape->type)
+        PyObject_GC_UnTrack(value);
     if (shape->kind == LEAF || (shape->traits & IS_UNDECLARED && !adoption.owner))
         return 1;
     if (adoption.owner && has_identity(shape))

@@ -41,6 +41,7 @@ enum {
     IS_CHANGELESS = 8,  /* it is such an object, and is frozen */
     STAYS_BARE = 16,    /* it is such a value, with a __dict__ that is not stored */
     IS_GUARDED = 32,    /* it may lie in a field that a record's hook or validator sees */
+    HAS_NO_PARTS = 64,  /* it is a value that the garbage collector tracks, although it refers to no object */
 };
 
 /* So large that an app's classes rarely displace each other. */

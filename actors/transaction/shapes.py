@@ -334,6 +334,8 @@ class Shapes:
         if isinstance(info, inspect.EnumType | NamedTupleType):
             self._declare(info.cls)
         if cls := info.cls if isinstance(info, inspect.EnumType) else scalar_class(info):
+            if cls is Decimal:
+                shape.extend(traits=Trait.HAS_NO_PARTS)
             # `holds` says here whether equal values are indistinguishable.
             return self._define(shape, Kind.LEAF, cls, holds=cls is not Decimal)
         kind, cls, inside = _container(info)

@@ -354,3 +354,17 @@ def test_replies_and_answers_leak_nothing():
             fold.query(TEXT, Shelf.scribble())
 
     assert_no_leak(fold, act)
+
+
+def test_the_collector_does_not_visit_a_stored_decimal():
+    class Till(Actor[str]):
+        total: Decimal = Decimal(0)
+
+        @command
+        def add(self, amount: Decimal) -> None:
+            self.total += amount
+
+    fold = Folded(App(actors=[Till]), strict=False)
+    fold.at(Till, "a").add(PRICE)
+
+    assert not gc.is_tracked(fold.actor(Till, "a").total)
