@@ -144,6 +144,7 @@ def _has_own_code(cls: Any) -> bool:
     if attrs.has(cls):
         return any(
             field.validator is not None
+            or field.converter is not None
             or is_pydantic_field(field.default)
             or _may_vary(getattr(field.default, "factory", None))
             for field in attrs.fields(cls)

@@ -1,9 +1,7 @@
 """Which fields messages and actors may have; checked when the class is defined.
 
-msgspec encodes attrs classes and dataclasses, but not losslessly: it skips
-converters, and decodes an instance of a subclass as its base class. Such fields are refused here,
-with a remedy, before anything is written. A class with forward references is checked again when the
-App is created.
+What msgspec would not give back as it was is refused here, with a remedy, before anything is written.
+A class with forward references is checked again when the App is created.
 """
 
 import dataclasses
@@ -45,6 +43,7 @@ REMEDIES: dict[str, str] = {
     "SecretStr": "make it a field of a BaseModel",
     "SecretBytes": "use a SecretStr, as a field of a BaseModel",
     "ByteArrayType": "use bytes",
+    "ndarray": "use a list, and convert it with `numpy.array` and `tolist`",
     "MemoryViewType": "use bytes",
     "Iterator": "declare an Iterable, which arrives as a list",
     "frozendict": "use a dict",
@@ -133,8 +132,9 @@ def _is_constant(cls: type, name: str) -> bool:
     return name.isupper() if hint is None else "ClassVar" in str(hint)
 
 
-def check_fields(cls: type, owner: str) -> None:
-    """Refuse attrs fields that do not survive serialization. `owner` is for the error message."""
+def check_fields(cls: type, owner: str, *, may_convert: bool = False) -> None:
+    """Refuse attrs fields that do not survive serialization. `owner` is for the error message.
+    `may_convert`: attrs alone has made the class, so its constructor runs converters."""
     _check_not_mixed(get_origin(cls) or cls, owner)
     if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
         refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
@@ -142,10 +142,13 @@ def check_fields(cls: type, owner: str) -> None:
         refuse(f"{owner}: __del__ runs at different moments on each replica; remove it")
     for field in attrs.fields(cls):
         where = f"{owner}.{field.name}"
-        if field.converter is not None:
+        if field.converter is not None and not may_convert:
             refuse(
-                f"{where}: converters do not run on decoding; convert the value before you pass it"
+                f"{where}: only a class of `attrs.define` may have a converter; convert the value "
+                "before you pass it"
             )
+        elif field.converter is not None:
+            _check_default_is_converted(field, where)
         # attrs has the same type for a field that is annotated with `None`.
         if field.type is None and all(field.name not in own_annotations(c) for c in cls.__mro__):
             refuse(f"{where} has no annotation; write `{field.name}: <type>`")
@@ -156,6 +159,16 @@ def check_fields(cls: type, owner: str) -> None:
             )
         if not field.init:
             refuse(f"{where}: init=False is reset on decoding; remove it")
+
+
+def _check_default_is_converted(field: Any, where: str) -> None:
+    """Stored objects get the default of a new field as it is written."""
+    convert: Any = field.converter
+    is_value = field.default is not attrs.NOTHING and not hasattr(field.default, "factory")
+    if not is_value or not Definitions.are_checked or isinstance(convert, attrs.Converter):
+        return
+    if (converted := convert(field.default)) != field.default:
+        refuse(f"{where}: its converter changes the default; write that as {converted!r}")
 
 
 def _check_not_mixed(cls: type, owner: str) -> None:
@@ -282,7 +295,7 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         ):
             raise DefinitionError(f"{where}: {GENERIC}")
         if attrs.has(info.cls):
-            check_fields(info.cls, info.cls.__qualname__)
+            check_fields(info.cls, info.cls.__qualname__, may_convert=True)
         else:
             _check_dataclass(get_origin(info.cls) or info.cls)
         for field in info.fields:

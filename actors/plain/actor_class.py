@@ -49,7 +49,8 @@ from .annotated_constants import declare_constants
 from .methods import function_of, make_method
 
 K = TypeVar("K")
-RESERVED = ("key", "context", "at", "exists", "all", "find")
+RESERVED = ("key", "context", "at")
+"""A class may take the names of the other lookups, and then does without those."""
 
 
 @dataclass_transform(eq_default=False, field_specifiers=(attrs.field, dataclasses.field))

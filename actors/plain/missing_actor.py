@@ -52,11 +52,12 @@ class MissingActor:
     def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
         """Once the actor exists, `isinstance` takes this object for it."""
         cls, key = self.__target
-        return cls if _native.fails_lost_calls() and cls.exists(key) else MissingActor
+        exists = _native.fails_lost_calls() and _native.actor_exists(cls, key)
+        return cls if exists else MissingActor
 
     def __actor(self) -> object:
         cls, key = self.__target
-        if not cls.exists(key):
+        if not _native.actor_exists(cls, key):
             raise Rejected(f"there is no {cls.__qualname__} {key!r}")
         return cls.at(key)
 

@@ -5,6 +5,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Annotated, Final
 
+import attrs
 import numpy as np
 import pytest
 from annotated_types import Gt
@@ -102,6 +103,23 @@ def test_a_method_takes_any_number_of_arguments(fold):
 def test_json_passes_them_as_one_array():
     text = json.dumps({"prefix": "1", "titles": ["a", "b"]}).encode()
     assert built_from_json(text, Playlist.add.message) == Playlist.add("1", "a", "b")
+
+
+@attrs.define
+class Tip:
+    cents: int = attrs.field(converter=lambda euros: euros * 100)
+
+
+class Jar(Actor[str]):
+    @command
+    def add(self, tip: Tip) -> Tip:
+        return tip
+
+
+def test_a_converter_runs_once_on_the_way_from_json():
+    fold = Folded(App(actors=[Jar]))
+    message = built_from_json(b'{"tip": {"cents": 2}}', Jar.add.message)
+    assert fold.ask("a", message).cents == 200
 
 
 def test_any_iterable_arrives_as_a_list(fold):

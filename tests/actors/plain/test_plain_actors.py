@@ -282,7 +282,7 @@ def test_a_method_also_runs_on_a_standalone_instance():
     ("body", "remedy"),
     [
         ("key: str = ''", "every Actor has this name"),
-        ("@command\n    def find(self) -> None: ...", "every Actor has this name"),
+        ("@command\n    def at(self) -> None: ...", "every Actor has this name"),
         ("cents: int", "needs a default"),
         ("@command\n    def pay(self, cents) -> None: ...", "annotate `cents`"),
         ("@command\n    def pay(self, **cents: int) -> None: ...", "name each argument"),
