@@ -143,7 +143,8 @@ def slot_owners(cls: type) -> dict[str, type]:
 
 
 def attributes_named_by(cls: type) -> frozenset[str]:
-    """The attributes that a class and its bases declare, or that their methods assign on `self`."""
+    """The attributes that a class and its bases declare or give a default, or that their methods assign
+    on `self`. The compiler does not list one that they only change, as in `self.count += 1`."""
     names = {*slot_owners(cls), *stored_fields(cls)}
     for base in cls.__mro__:
         if base.__module__.startswith("pydantic"):
@@ -151,7 +152,7 @@ def attributes_named_by(cls: type) -> frozenset[str]:
         annotations = {} if is_model(cls) else own_annotations(base)
         names.update(name for name, hint in annotations.items() if not _is_for_class(hint))
         names.update(_mangled(base, name) for name in vars(base).get("__static_attributes__", ()))
-        names.update(name for name, member in vars(base).items() if hasattr(member, "attrname"))
+        names.update(name for name, member in vars(base).items() if _is_default(name, member))
     return frozenset(name for name in names if not isinstance(_member(cls, name), property))
 
 
@@ -201,6 +202,13 @@ def is_changeless(cls: Any) -> bool:
 
 def _member(cls: type, name: str) -> object:
     return next((vars(base)[name] for base in cls.__mro__ if name in vars(base)), attrs.NOTHING)
+
+
+def _is_default(name: str, member: object) -> bool:
+    """Whether instances may keep their own value under the name of this member of their class."""
+    is_special = name.startswith(("__", "_abc_"))
+    is_data = not is_special and not hasattr(type(member), "__get__") and not callable(member)
+    return is_data or hasattr(member, "attrname")
 
 
 def _is_for_class(hint: object) -> bool:
