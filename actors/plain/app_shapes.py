@@ -30,6 +30,10 @@ def lazy_shapes(actors: list[type]) -> Callable[[], Shapes]:
 
 def _shapes(actors: list[type], names: Names, admits_subclasses: bool) -> Shapes:
     shapes = Shapes(actors, names, admits_subclasses=admits_subclasses)
+    if shapes.has_open_places:
+        # A release reads heaps before it runs a handler, and would copy an unmarked constant.
+        for _, constant in names.constants.values():
+            shapes.open.keep_constant(constant)
     if shapes.has_undeclared_sets:
         set_order.install()
     return shapes

@@ -202,8 +202,6 @@ class Shapes:
         """Log writes to the fields of all these classes from now on, in the whole process."""
         if self.has_open_places:
             _ = self.names.inner_functions
-            for _, constant in self.names.constants.values():
-                self.open.keep_constant(constant)
         for cls, fields in self._fields.items():
             for declared, name, owner in fields:
                 reads = Reads.NEVER
