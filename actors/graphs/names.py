@@ -20,6 +20,7 @@ from ..codec.records import field_names, is_record
 from .kinds import LIBRARIES, is_compiled, why_not_plain
 from .lambdas import inner_functions
 from .leaves import leaf_of
+from .registries import items_in
 
 CODE = (type, FunctionType, BuiltinFunctionType)
 SCALARS = (type(None), bool, int, float, str, bytes)
@@ -41,7 +42,7 @@ class Names:
         self._found: dict[str, object] = {}
         self._instances: list[tuple[str, object]] = []
         self._listed: list[tuple[str, object]] = []
-        """Like `_instances`, but inside a container, so that they have no name."""
+        """Like `_instances`, but inside a container."""
         self._add_modules({base.__module__ for cls in actors for base in cls.__mro__})
 
     def _add_modules(self, names: Iterable[str]) -> None:
@@ -65,15 +66,16 @@ class Names:
                     self.declare(value)
                     yield from (base.__module__ for base in value.__mro__)
                     yield from self._add_members(module, f"{prefix}{name}.", value)
-            elif cls in (tuple, list, dict) and not name.startswith("__"):
-                items = value.values() if cls is dict else value
-                self._listed += (
-                    (f"{module}:{prefix}{name}{ITEM}", item)
-                    for item in items
-                    if type(item).__eq__ is object.__eq__ and not isinstance(item, CODE)
-                )
-            elif cls.__eq__ is object.__eq__ and (cls is object or not is_compiled(cls)):
+            elif _equals_only_itself(value):
                 self._instances.append((f"{module}:{prefix}{name}", value))
+            elif not name.startswith("__"):
+                self._add_items(f"{module}:{prefix}{name}", value)
+
+    def _add_items(self, name: str, registry: object) -> None:
+        for path, item in items_in(registry, _equals_only_itself):
+            self._listed.append((name + (path or ITEM), item))
+            if path:
+                self._found[name + path] = item
 
     def declare(self, cls: type) -> None:
         """Give a class its name, although that may not lead to it, as if a function has defined it."""
@@ -96,7 +98,8 @@ class Names:
         """By `id`, the objects at the top of a module or a class that equal only themselves, so that a
         copy would not do. One that a module has imported gets its name in the module of its class."""
         found: dict[int, tuple[str, object]] = {}
-        for name, value in (*sorted(self._instances, key=_by_home), *self._listed):
+        listed = sorted(self._listed, key=lambda each: (each[0].endswith(ITEM), _by_home(each)))
+        for name, value in (*sorted(self._instances, key=_by_home), *listed):
             cls = type(value)
             is_plain = (
                 self.is_own(cls) and not why_not_plain(cls) and not issubclass(cls, enum.Enum)
@@ -109,8 +112,8 @@ class Names:
         name, _ = self.constants[id(value)]
         if name.endswith(ITEM):
             raise TypeError(
-                f"{name.partition(':')[2]} equals only itself, and a restart would not find it: store "
-                "its key, name it at the top of the module, or give its class an __eq__"
+                f"{name.partition(':')[2]} equals only itself, and a restart would not find it: keep "
+                "it in a dict under a str, name it at the top of the module, or give its class an __eq__"
             )
         parts = [*getattr(value, "__dict__", {}).values()]
         parts += (getattr(value, slot, None) for slot in getattr(type(value), "__slots__", ()))
@@ -224,6 +227,12 @@ class Names:
 def written_name(code: Any) -> str:
     """The name that a class or a function claims."""
     return f"{code.__module__}:{code.__qualname__}"
+
+
+def _equals_only_itself(value: object) -> bool:
+    cls = type(value)
+    is_instance = cls is object or not (is_compiled(cls) or issubclass(cls, CODE))
+    return is_instance and cls.__eq__ is object.__eq__
 
 
 def _by_home(constant: tuple[str, object]) -> tuple[bool, str]:

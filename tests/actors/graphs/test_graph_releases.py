@@ -139,6 +139,45 @@ def test_a_rollback_loses_an_attribute_only_with_consent(build):
     fold.check_replay()
 
 
+@pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
+def test_an_attribute_that_is_only_added_to_is_judged_too(build):
+    old = build(extra="edits = 0", init="self.edits += 1")
+    fold = filled(old)
+    with pytest.raises(UpgradeRefused, match=r"Order\.edits"):
+        fold.upgrade(build(extra="changes = 0", init="self.changes += 1").app)
+    new = build(init="", removed=["Order.edits"])
+    fold.upgrade(new.app)
+    assert not hasattr(fold.actor(new.Market, "m").book.queue[0], "edits")
+
+
+def test_a_sentinel_stays_itself_through_a_release_and_its_rollback(build):
+    old, new = (build(init="self.next = END", top="class End: pass\nEND = End()\n") for _ in "ab")
+    fold = filled(old)
+    fold.upgrade(new.app)
+    assert fold.actor(new.Market, "m").book.queue[0].next is new.END
+    fold.roll_back()
+    assert fold.actor(old.Market, "m").book.queue[0].next is old.END
+
+
+REGISTRY = """
+class Unit: pass
+UNITS = {{{}}}
+"""
+
+
+def test_an_object_of_a_registry_is_found_by_its_key(build):
+    def with_units(*names: str) -> Any:
+        units = ", ".join(f"{name!r}: Unit()" for name in names)
+        return build(init="self.unit = UNITS['kg']", top=REGISTRY.format(units))
+
+    fold, new = filled(with_units("kg", "lb")), with_units("oz", "lb", "kg")
+    with pytest.raises(UpgradeRefused, match=r"UNITS\['kg'\]"):
+        fold.upgrade(with_units("lb").app)
+    fold.upgrade(new.app)
+    assert fold.actor(new.Market, "m").book.queue[0].unit is new.UNITS["kg"]
+    fold.check_replay()
+
+
 def test_a_default_that_stored_objects_rely_on_must_stay(build):
     fold = filled(build(extra="fee = 0"))
     with pytest.raises(UpgradeRefused, match=r"Order\.fee"):

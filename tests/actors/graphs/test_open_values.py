@@ -82,7 +82,7 @@ class Box(Actor[str]):
 
 
 STEPS: dict[str, Any] = {}
-REGISTRY = {"one": Thing()}
+REGISTRY = [Thing()]
 boxes = App(actors=[Box], name="boxes")
 
 
@@ -208,7 +208,7 @@ def change_constant(box: Box) -> None:
         (store(lambda: hash(Thing()) % 8), r"hash\(\) of an object"),
         (store(lambda: [*map(hash, [(1, frozenset([Thing]))])]), r"hash\(\) of an object"),
         (store(lambda: frozenset([(Named("a"),)])), "frozenset cannot hold a Named"),
-        (store(lambda: REGISTRY["one"]), r"REGISTRY\[...\] equals only itself"),
+        (store(lambda: REGISTRY[0]), r"REGISTRY\[...\] equals only itself"),
         (store(Attributes), "__dict__ is stored elsewhere"),
         (in_two_types, "declared types differ"),
         (rehash, "hash has changed"),

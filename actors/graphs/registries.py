@@ -1,0 +1,54 @@
+"""Names the objects inside of a *registry*: a container at the top of a module or a class.
+
+A dict's key is a lasting name, as in `CURRENCIES['usd']`. A position is none, since a release that
+inserted an item would change the meaning of the others. No code of the app runs.
+"""
+
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+from collections import OrderedDict, defaultdict, deque
+from collections.abc import Callable, Iterator
+from enum import Enum
+from types import MappingProxyType
+from typing import Any
+
+MAPPINGS = (dict, defaultdict, OrderedDict, frozendict, MappingProxyType)
+CONTAINERS = frozenset((*MAPPINGS, list, tuple, deque, set, frozenset))
+
+
+def items_in(
+    registry: Any, is_wanted: Callable[[object], bool]
+) -> Iterator[tuple[str | None, object]]:
+    """The wanted objects at any depth, each with its path if that lasts."""
+    waiting: list[tuple[str | None, Any]] = [("", registry)] if type(registry) in CONTAINERS else []
+    entered = {id(registry)}
+    for path, container in waiting:  # It grows.
+        for key, item in _entries(container):
+            if type(item) in CONTAINERS and id(item) not in entered:
+                entered.add(id(item))
+                waiting.append((_extended(path, key), item))
+            elif is_wanted(item):
+                yield _extended(path, key), item
+
+
+def _entries(container: Any) -> list[tuple[object, object]]:
+    if type(container) in MAPPINGS:
+        return [*container.items()]
+    return [(..., item) for item in container]
+
+
+def _extended(path: str | None, key: object) -> str | None:
+    text = _key_text(key)
+    return f"{path}[{text}]" if text and path is not None else None
+
+
+def _key_text(key: Any) -> str:
+    """Empty for a key that another build might not recognize."""
+    cls = type(key)
+    if key is None or cls in (str, bytes, int, bool):
+        return repr(key)
+    if issubclass(cls, Enum):
+        return f"{cls.__qualname__}.{key._name_}" if key._name_ else ""
+    parts = [*map(_key_text, key)] if cls is tuple else []
+    return f"({', '.join(parts)})" if parts and all(parts) else ""
