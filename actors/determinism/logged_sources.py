@@ -131,9 +131,11 @@ def _interrupts(code: CodeType) -> bool:
 def note_seeded(generator: object) -> None:
     """Let the running command draw from this generator, unless only a cold process would seed it."""
     is_in_transaction = _native.fails_lost_calls()
-    if not is_in_transaction or not RUNNING_ENTRY.rules.sources_logged or id(generator) in SEEDED:
+    if not is_in_transaction or not RUNNING_ENTRY.rules.sources_logged:
         return
-    if not _native.is_filling_cache():
+    if _native.is_filling_cache():
+        SEEDED.discard(id(generator))  # It may have the address of one that was freed.
+    elif id(generator) not in SEEDED:
         _native.on_rollback(SEEDED.discard, id(generator), True)
         SEEDED.add(id(generator))
 

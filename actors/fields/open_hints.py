@@ -28,6 +28,7 @@ from ..codec.records import HOOKS, field_names, is_frozen, is_model, is_record, 
 from ..codec.unions import is_tagged_union
 from ..graphs.kinds import why_not_plain
 from ..graphs.leaves import leaf_of
+from ..graphs.stand_ins import STAND_INS
 from .aliases import alias_in
 
 NOTE = "undeclared"
@@ -173,7 +174,7 @@ def _may_be_stored(cls: type) -> bool:
         return True
     if package.startswith(("leftfold", "pydantic", "msgspec")) and not is_model(cls):
         return False
-    if leaf_of(cls):
+    if leaf_of(cls) or cls in STAND_INS:
         return True
     is_standard = package in sys.stdlib_module_names
     return not why_not_plain(cls) and (not is_standard or package in ("collections", "types"))

@@ -6,6 +6,7 @@ names.py        the names by which a build's classes, functions and constants ar
 registries.py   the names of the constants inside of a module's containers
 lambdas.py      the names of the functions that are defined inside of others
 stand_ins.py    the classes that replace others in the state
+stored_random.py  the one for a Random
 conflicts.py    the errors for objects that could not stay what they are
 
 transaction/graph.h says how commands change such state, and heaps/ writes and reads it.

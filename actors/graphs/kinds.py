@@ -23,7 +23,7 @@ import attrs
 
 from ..app_modules.class_scope import own_annotations
 from ..codec.records import field_names, is_frozen, is_model, is_record
-from .stand_ins import StoredOrder
+from .stand_ins import STAND_INS, StoredOrder
 
 IS_IMMUTABLE_TYPE, IS_HEAP_TYPE = 1 << 8, 1 << 9
 """Bits of `type.__flags__`. A class that is written in Python has only the second."""
@@ -65,6 +65,8 @@ STANDARD_CLASSES = (
     UserString,
     ChainMap,
     SimpleNamespace,
+    *STAND_INS,
+    *STAND_INS.values(),
 )
 """The plain classes of the standard library that can be stored."""
 LIBRARIES = ("sortedcontainers",)
@@ -75,9 +77,10 @@ REMEDIES = {
     "memoryview": "use bytes",
     "ndarray": "use a list, as `tolist()` gives it",
     "array": "use a list",
-    "count": "keep the next number as an int",
-    "Random": "use the functions of the module `random`, which draw from the log",
-    "partial": "use an object with a `__call__` method",
+    "method-wrapper": "store its object, and call the method on that, as in `next(self.ids)`",
+    "SecureRandom": "use it where it is needed, or store `random.Random(random.getrandbits(64))`",
+    "cycle": "store a deque, and `rotate` it",
+    "module": "import it where it is used",
     "Logger": "keep it at the top of a module",
     "Table": "declare it, as in `Table[str, int]`",
     "frozendict": "use a dict",

@@ -12,7 +12,9 @@ import enum
 import importlib
 import sys
 from collections.abc import Callable, Iterable, Iterator
-from functools import cached_property
+from functools import cached_property, partial
+from itertools import count
+from random import Random
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any
 
@@ -21,11 +23,14 @@ from .kinds import LIBRARIES, is_compiled, why_not_plain
 from .lambdas import inner_functions
 from .leaves import leaf_of
 from .registries import items_in
+from .stand_ins import STAND_INS
 
 CODE = (type, FunctionType, BuiltinFunctionType)
 SCALARS = (type(None), bool, int, float, str, bytes)
 MISSING: Any = object()
 ITEM = "[...]"
+ADVANCING = (count, Random)
+"""Each use changes one of these, so the process's own cannot be stored."""
 
 
 class Names:
@@ -62,6 +67,8 @@ class Names:
                 yield value.__name__
             elif issubclass(cls, type | FunctionType):
                 yield str(value.__module__)
+                if cls is FunctionType:
+                    self._add_defaults(f"{module}:a default of {prefix}{name}", value)
                 if isinstance(value, type) and written_name(value) == f"{module}:{prefix}{name}":
                     self.declare(value)
                     yield from (base.__module__ for base in value.__mro__)
@@ -70,6 +77,10 @@ class Names:
                 self._instances.append((f"{module}:{prefix}{name}", value))
             elif not name.startswith("__"):
                 self._add_items(f"{module}:{prefix}{name}", value)
+
+    def _add_defaults(self, name: str, function: FunctionType) -> None:
+        defaults = *(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()
+        self._instances += ((name, each) for each in defaults if type(each) in ADVANCING)
 
     def _add_items(self, name: str, registry: object) -> None:
         for path, item in items_in(registry, _equals_only_itself):
@@ -104,12 +115,17 @@ class Names:
             is_plain = (
                 self.is_own(cls) and not why_not_plain(cls) and not issubclass(cls, enum.Enum)
             )
-            if cls is object or (is_plain and not hasattr(cls, "__actor__")):
+            if cls is object or cls in STAND_INS or (is_plain and not hasattr(cls, "__actor__")):
                 found.setdefault(id(value), (name, value))
         return found
 
     def _name_of_constant(self, value: object) -> str:
         name, _ = self.constants[id(value)]
+        if type(value) in ADVANCING:
+            raise TypeError(
+                f"{name.partition(':')[2]} is a {type(value).__name__} that the whole process shares: "
+                "create one for each actor, in `__init__` or with a default_factory"
+            )
         if name.endswith(ITEM):
             raise TypeError(
                 f"{name.partition(':')[2]} equals only itself, and a restart would not find it: keep "
@@ -231,7 +247,7 @@ def written_name(code: Any) -> str:
 
 def _equals_only_itself(value: object) -> bool:
     cls = type(value)
-    is_instance = cls is object or not (is_compiled(cls) or issubclass(cls, CODE))
+    is_instance = cls in (object, count, partial) or not (is_compiled(cls) or issubclass(cls, CODE))
     return is_instance and cls.__eq__ is object.__eq__
 
 

@@ -1,7 +1,13 @@
 """The classes that replace others, in the state or while it is read."""
 
+import re
 from collections import OrderedDict
-from typing import Any
+from functools import partial
+from itertools import count
+from random import Random
+from typing import Any, Self
+
+from .stored_random import StoredRandom
 
 
 class StoredOrder(dict[Any, Any]):
@@ -83,6 +89,59 @@ class _KeyFinder:
         if other is self.key or other == self.key:
             self.found.append(other)
         return bool(self.found)
+
+
+class StoredCount:
+    """An `itertools.count` in the state. Its attributes are stored data."""
+
+    def __init__(self, original: count[int]) -> None:
+        numbers = re.fullmatch(r"count\((-?\d+)(?:, (-?\d+))?\)", repr(original))
+        if numbers is None:  # It shows its position in no other way.
+            raise TypeError("a stored count takes only ints: keep the next number in an attribute")
+        self.next, self.step = map(int, numbers.groups("1"))
+
+    @property
+    def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
+        return count
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> int:
+        number = self.next
+        self.next += self.step
+        return number
+
+    def __repr__(self) -> str:
+        return repr(count(self.next, self.step))
+
+
+class StoredPartial:
+    """A `functools.partial` in the state. Its attributes are stored data."""
+
+    def __init__(self, original: partial[Any]) -> None:
+        if vars(original):
+            raise TypeError(
+                "a partial with attributes cannot be stored: use an object with a `__call__` method"
+            )
+        self.func, self.args, self.keywords = original.func, original.args, original.keywords
+
+    @property
+    def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
+        return partial
+
+    @property
+    def __call__(self) -> partial[Any]:
+        """A method would add a frame, which decides whether the log answers a call of the clock."""
+        return partial(self.func, *self.args, **self.keywords)
+
+    def __repr__(self) -> str:
+        return repr(self.__call__)
+
+
+STAND_INS: dict[type, type] = {count: StoredCount, Random: StoredRandom, partial: StoredPartial}
+"""For the classes whose parts C cannot visit. A commit makes the stand-in from the original. To programs
+it looks the same, except under `type()`."""
 
 
 class FieldDefaults(dict[Any, Any]):

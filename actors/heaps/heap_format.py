@@ -27,8 +27,8 @@ from zlib import crc32
 from ..graphs import kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import base_of, has_own_row, leaf_of
-from ..graphs.names import CODE
-from ..graphs.stand_ins import FieldDefaults, StoredOrder
+from ..graphs.names import CODE, written_name
+from ..graphs.stand_ins import STAND_INS, FieldDefaults, StoredOrder
 from ..table import Table
 from ..transaction.open_shapes import method_parts
 from ..transaction.shapes import Shapes
@@ -44,7 +44,11 @@ NAMED = "named"
 TABLE = "Table"
 FIELD_DEFAULTS = "defaultdict"
 """One whose factory is that of its field."""
-ORDERED_DICT = "collections:OrderedDict"
+STAND_IN_NAMES: dict[type, str] = {
+    StoredOrder: "collections:OrderedDict",
+    **{stand_in: written_name(cls) for cls, stand_in in STAND_INS.items()},
+}
+"""Each is stored under the name of its original."""
 
 
 class Layout(NamedTuple):
@@ -83,7 +87,7 @@ class Forms(dict[type | None, Form]):
         self._names = shapes.names
 
     def __missing__(self, cls: type | None) -> Form:
-        kind, detail, name = self._describe(cls)
+        kind, detail, name = self._describe(cls and STAND_INS.get(cls, cls))
         checksum = checksum_of(cls) if cls and kind is Kind.OBJECT else 0
         if cls and kind is Kind.LEAF and name != NAMED and not has_own_row(cls):
             checksum = checksum_of_base(cls)
@@ -111,7 +115,7 @@ class Forms(dict[type | None, Form]):
             raise TypeError(
                 f"a {cls.__qualname__} cannot be stored: {self._shapes.open.refusal_of(cls)}"
             )
-        return Kind.OBJECT, shape, ORDERED_DICT if cls is StoredOrder else self._names.name_of(cls)
+        return Kind.OBJECT, shape, STAND_IN_NAMES.get(cls) or self._names.name_of(cls)
 
     def _container(self, cls: type) -> tuple[Kind, object, str]:
         is_tracked = cls not in kinds.CONTAINERS

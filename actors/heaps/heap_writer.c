@@ -280,16 +280,28 @@ static int write_part(struct writer *self, PyObject *value)
     return done;
 }
 
+/* Only what an upcaster has just made can still need a stand-in. */
+static int write_entry(struct writer *self, PyObject *entry)
+{
+    struct known_class *known;
+    if (!know_class(self, entry, &known))
+        return 0;
+    int is_of_other_class = known->kind == AN_OBJECT && ((struct shape *)known->detail)->type != Py_TYPE(entry);
+    if (!is_of_other_class || !has_stand_in(entry))
+        return write_whole(self, known, entry);
+    PyObject *new_object = new_stand_in(entry);
+    int done = new_object && write_whole(self, known, new_object);
+    Py_XDECREF(new_object);
+    return done;
+}
+
 static int write_heap(struct writer *self, PyObject *actor)
 {
     if (PyList_Append(self->entries, actor) < 0 || !map_object(&self->numbers, actor, 0, NULL))
         return 0;
-    for (Py_ssize_t at = 0; at < Py_SIZE(self->entries); at++) {
-        PyObject *entry = PyList_GET_ITEM(self->entries, at);
-        struct known_class *known;
-        if (!know_class(self, entry, &known) || !write_whole(self, known, entry))
+    for (Py_ssize_t at = 0; at < Py_SIZE(self->entries); at++)
+        if (!write_entry(self, PyList_GET_ITEM(self->entries, at)))
             return 0;
-    }
     return 1;
 }
 

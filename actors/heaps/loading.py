@@ -31,7 +31,7 @@ from ..graphs import kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import leaf_of
 from ..graphs.names import CODE, MISSING
-from ..graphs.stand_ins import FieldDefaults, Gone, StoredOrder
+from ..graphs.stand_ins import FieldDefaults, Gone
 from ..table import Table
 from ..transaction import definitions
 from ..transaction.open_shapes import bound
@@ -45,7 +45,7 @@ Reading = tuple[int, type, int, _native.Shape | None, Callable[..., object] | No
 OWN_NAMES: dict[str, type] = {
     heap_format.TABLE: Table,
     heap_format.FIELD_DEFAULTS: FieldDefaults,
-    heap_format.ORDERED_DICT: StoredOrder,
+    **{name: cls for cls, name in heap_format.STAND_IN_NAMES.items()},
 }
 SCALARS = (type(None), bool, int, float, str, bytes, decimal.Decimal)
 

@@ -299,7 +299,7 @@ int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject 
         return take_over(shape, value, value, depth);
     *new_value = original == value ? shallow_copy(shape, value) : Py_NewRef(value);
     int done = *new_value != NULL;
-    if (done && (original == value || is_mutable_container(original))) {
+    if (done && (original == value || is_mutable_container(original) || has_stand_in(original))) {
         original = original_of(original);
         done = remember(original, adoption.owner, shape, *new_value) && remember(*new_value, 0, NULL, original);
     }

@@ -218,7 +218,7 @@ static int is_adopted(const struct shape *shape, PyObject *object, size_t depth)
 
 static int adopt_converted(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value)
 {
-    PyObject *new_converted = convert_value(declared, value);
+    PyObject *new_converted = declared->open_shapes ? new_stand_in(value) : convert_value(declared, value);
     if (!new_converted) /* it was written to an object that has left the state since */
         return ignore_wrong_value();
     if (new_converted == value) {
@@ -252,8 +252,10 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
     if (is_settled(declared, value) || declared->kind == ANYTHING || depth >= DEPTH_MAX)
         return 1;
     const struct shape *shape = shape_for(declared, value);
-    if (!shape)
-        return declared->open_shapes || is_placeholder(value) || adopt_converted(declared, value, depth, new_value);
+    if (!shape) {
+        int needs_conversion = declared->open_shapes ? adoption.owner && has_stand_in(value) : !is_placeholder(value);
+        return !needs_conversion || adopt_converted(declared, value, depth, new_value);
+    }
     if (shape->traits & STAYS_BARE)
         return adopt_bare(shape, value, depth, new_value);
     /* It is in no cycle, and the collector's visits would each miss the cache. */

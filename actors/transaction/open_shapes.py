@@ -9,10 +9,11 @@ only open places, so its annotations are not checked.
 
 import enum
 import inspect
+import random
 import sys
 from collections import OrderedDict, defaultdict
 from collections.abc import Callable, Mapping
-from functools import wraps
+from functools import partial, wraps
 from itertools import chain
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType
 from typing import Any
@@ -21,10 +22,11 @@ from .. import _native
 from .._native import Shape
 from ..codec import member_order
 from ..codec.message_codec import KINDS, MOMENT
+from ..determinism.logged_sources import SEEDED
 from ..graphs import kinds
 from ..graphs.leaves import has_own_row, leaf_of
 from ..graphs.names import CODE, Names
-from ..graphs.stand_ins import Gone, StoredOrder
+from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
 from .attributes import check_attributes, is_undeclared
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
 
@@ -54,6 +56,7 @@ class OpenShapes(dict[type, Shape | None]):
         self.tracked: set[type] = set()
         """The classes that containers have in open places."""
         self.place = self.new_place()
+        _native.set_stand_ins(STAND_INS)
         self.dict = Shape()
         self._item: Part = self.place, "", None
         self._leaf = self._new(Kind.LEAF, None)
@@ -100,6 +103,8 @@ class OpenShapes(dict[type, Shape | None]):
     def _shape_of(self, cls: type) -> Shape | None:
         if cls in self._declared:
             return self._declared[cls]
+        if cls in STAND_INS:
+            return None
         has_dict = cls.__dictoffset__ != 0
         if leaf := leaf_of(cls):
             is_bare = has_dict and not has_own_row(cls) and not issubclass(cls, enum.Enum)
@@ -132,7 +137,8 @@ class OpenShapes(dict[type, Shape | None]):
 
     def keep_constant(self, constant: object) -> None:
         """From now on, a command that changes this object of a module fails."""
-        if type(constant) is not object and self[type(constant)] is not None:
+        cls = type(constant)
+        if cls is partial or (cls is not object and self[cls] is not None):
             _native.mark_constant(constant)
 
     def refusal_of(self, cls: type) -> str:
@@ -170,6 +176,9 @@ class OpenShapes(dict[type, Shape | None]):
             self.names.name_of(value)
         elif refusal := self.refusal_of(type(value)):
             raise TypeError(f"a {cls.__qualname__} cannot be stored: {refusal}")
+        elif type(value) in STAND_INS:
+            _check_seeded(value)
+            return STAND_INS[cls](value)
         elif leaf := leaf_of(cls):
             parts = leaf.parts(value)
             if hasattr(value, "__args__"):  # It is a type hint.
@@ -192,6 +201,15 @@ class OpenShapes(dict[type, Shape | None]):
         self.names.name_of(factory)
 
 
+def _check_seeded(value: object) -> None:
+    """The position of any other generator depends on the history of the process."""
+    if type(value) is random.Random and _native.runs_open_app() and id(value) not in SEEDED:
+        raise TypeError(
+            "a Random can be stored only by the command that has seeded it: store a new one, such "
+            "as `random.Random(random.getrandbits(64))`"
+        )
+
+
 def _remedy_for_library(cls: type) -> str:
     remedy = kinds.remedy_for(cls)
     package = cls.__module__.partition(".")[0]
@@ -205,7 +223,9 @@ def method_parts(method: Any) -> tuple[object, str]:
     """The object of a bound method, and the name that finds it again. Raises TypeError if none does."""
     owner, name = method.__self__, method.__name__
     is_built_in = type(method) is BuiltinFunctionType
-    is_of_container = owner.__class__ in (*CONTAINERS, OrderedDict)
+    is_of_container = owner.__class__ in (*CONTAINERS, OrderedDict, *STAND_INS)
+    if owner is vars(random)["_inst"]:
+        raise TypeError(f"random.{name} cannot be stored: store a function of yours that calls it")
     if (
         is_of_container or (is_built_in and isinstance(owner, dict))
     ) and name not in READING_METHODS:

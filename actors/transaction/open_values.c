@@ -47,6 +47,22 @@ struct shape *open_shape_of(const struct shape *place, PyObject *value)
     return cached->shape->kind == METHOD && !bound_object(value) ? NULL : cached->shape;
 }
 
+/* Stand-ins */
+
+static PyObject *stand_ins; /* their classes, by that of the original */
+
+int has_stand_in(PyObject *value) { return stand_ins && PyDict_GetItem(stand_ins, (PyObject *)Py_TYPE(value)) && owner_number(value) != CONSTANT; }
+
+PyObject *new_stand_in(PyObject *value) { return PyObject_CallOneArg(PyDict_GetItem(stand_ins, (PyObject *)Py_TYPE(value)), value); }
+
+static PyObject *set_stand_ins(PyObject *Py_UNUSED(module), PyObject *by_class)
+{
+    if (!PyDict_Check(by_class))
+        return PyErr_Format(PyExc_TypeError, "it takes a dict");
+    Py_XSETREF(stand_ins, Py_NewRef(by_class));
+    Py_RETURN_NONE;
+}
+
 /* Objects */
 
 PyObject *attributes_of(PyObject *object)
@@ -343,6 +359,7 @@ int add_open_values(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"prepare_graphs", prepare_graphs, METH_O, "(function that lists a set's members in order): install the hooks."},
+        {"set_stand_ins", set_stand_ins, METH_O, "(dict): the classes whose instances replace those of others in the state."},
         {"mark_constant", mark_constant, METH_O, "(object): the state refers to it by name, and no handler may change it."},
         {"is_undeclared_container", is_undeclared_container, METH_O, "(value): whether it is a container in an open place."},
         {"is_plain_object", is_plain_object, METH_O, "(value): whether it is stored as its __dict__, and not as declared fields."},

@@ -140,7 +140,7 @@ static int place_object(struct placement *self, const struct shape *shape, PyObj
         return conflict(self, SHARED_DICT, object, NULL);
     if (!check_one_actor(self, shape, object) || !remember(self, object, self->here.owner))
         return 0;
-    if (shape->traits & HAS_ATTRIBUTES && !check_own_dict(self, object))
+    if (shape->traits & HAS_ATTRIBUTES && !check_own_dict(self, value))
         return 0;
     return add_step(self, shape, value);
 }
@@ -153,7 +153,7 @@ static int place_shaped(struct placement *self, const struct shape *shape, PyObj
         return 1;
     if (self->purpose == GLANCE)
         self->here.is_guarded = shape->traits & IS_GUARDED || (shape->open_dict && shape->open_dict->traits & IS_GUARDED);
-    if (object == value ? has_identity(shape) : is_mutable_container(object))
+    if (object == value ? has_identity(shape) : is_mutable_container(object) || has_stand_in(object))
         return place_object(self, shape, object, value);
     return add_step(self, shape, value);
 }
@@ -167,9 +167,10 @@ static int place_value(struct placement *self, const struct shape *place, PyObje
         return conflict(self, TWO_TYPES, value, NULL);
     if (shape)
         return place_shaped(self, shape, value, value);
-    if (place->open_shapes || !(is_mutable_container(value) || PyTuple_Check(value) || PyFrozenSet_Check(value)))
+    int has_parts = place->open_shapes ? has_stand_in(value) : is_mutable_container(value) || PyTuple_Check(value) || PyFrozenSet_Check(value);
+    if (!has_parts)
         return 1;
-    PyObject *new_converted = convert_value(place, value);
+    PyObject *new_converted = place->open_shapes ? new_stand_in(value) : convert_value(place, value);
     if (!new_converted) /* it was written to an object that has left the state since */
         return ignore_wrong_value();
     shape = shape_for(place, new_converted);

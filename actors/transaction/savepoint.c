@@ -159,6 +159,15 @@ static int track_object(struct undo_log *log, const struct shape *shape, PyObjec
     return !(shape->traits & HAS_ENTRIES) || track_all(log, object, depth);
 }
 
+/* It covers the arguments of a partial. A new count or Random cannot be set back, so it skips the numbers of a failed call. */
+static int track_original(struct undo_log *log, PyObject *original, size_t depth)
+{
+    PyObject *new_object = new_stand_in(original);
+    int done = new_object ? track_all(log, attributes_of(new_object), depth) : ignore_wrong_value();
+    Py_XDECREF(new_object);
+    return done;
+}
+
 static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
 {
     if (PyODict_CheckExact(value))
@@ -166,6 +175,8 @@ static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
     if (PyFrozenSet_CheckExact(value))
         return track_all(log, value, depth);
     const struct shape *shape = open_shape_of(log->open_dict->parts[0].shape, value);
+    if (!shape && has_stand_in(value))
+        return track_original(log, value, depth);
     if (shape && shape->kind == METHOD)
         return track(log, bound_object(value), depth);
     return !shape || shape->kind != OBJECT || track_object(log, shape, value, depth);

@@ -145,6 +145,10 @@ PyObject *shape_adopt(PyObject *shape, PyObject *instance);
 struct shape *find_shape_for(const struct shape *declared, PyObject *value);
 /* For a value in an open place. NULL, never with an exception: the place's function has to look at it. */
 struct shape *open_shape_of(const struct shape *place, PyObject *value);
+/* Whether an open place replaces this value with an object of another class (graphs/stand_ins.py). */
+int has_stand_in(PyObject *value);
+/* That object. It has the parts, and the value has the identity until the commit. */
+PyObject *new_stand_in(PyObject *value);
 /* Whether a place names this part of it. */
 int is_declared_in(const struct shape *place, const struct shape *part);
 

@@ -159,6 +159,26 @@ def test_a_sentinel_stays_itself_through_a_release_and_its_rollback(build):
     assert fold.actor(old.Market, "m").book.queue[0].next is old.END
 
 
+NUMBERING = """
+@upcast(from_version=0, of=Book)
+@staticmethod
+def _add_helpers(old):
+    ids = count(len(old["queue"]))
+    return old | {"ids": ids, "next_id": partial(next, ids), "dice": Random(3)}
+"""
+
+
+@pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
+def test_an_upcaster_may_add_what_needs_a_stand_in(build):
+    top = "from functools import partial\nfrom itertools import count\nfrom random import Random\n"
+    fold, new = filled(build()), build(top=top, options=", version=1", members=NUMBERING)
+    new.Book.ids = new.Book.next_id = new.Book.dice = None
+    fold.upgrade(new.app)
+    restart(fold)
+    book = fold.actor(new.Market, "m").book
+    assert (book.next_id(), next(book.ids), book.dice.random()) == (2, 3, new.Random(3).random())
+
+
 REGISTRY = """
 class Unit: pass
 UNITS = {{{}}}

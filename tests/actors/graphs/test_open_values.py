@@ -197,7 +197,6 @@ def change_constant(box: Box) -> None:
         (store(lambda: Thing(rest=(n for n in range(3)))), "generator"),
         (store(lambda: [closure(1)]), "lambda"),
         (store(lambda: Thing(lock=threading.Lock())), "lock"),
-        (store(lambda: Thing(rng=random.Random(1))), "Random"),
         (store(lambda: [re.compile("a").match("a")]), "Match"),
         (store(lambda: Items()), "Items"),
         (store(lambda: "\ud800"), "surrogate"),

@@ -9,7 +9,8 @@ from contextlib import suppress
 from datetime import datetime
 from decimal import Decimal
 from fractions import Fraction
-from functools import cached_property
+from functools import cached_property, partial
+from itertools import count
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -77,6 +78,7 @@ def new_world() -> Thing:
     world.ladder, world.queue, world.ranks = SortedDict(), SortedList(key=negated), SortedSet()
     world.prices, world.record = world.ladder.keys(), world.things[0].note
     world.queue._reset(4)
+    world.ids, world.dice, world.later = count(5, 2), random.Random(1), partial(world.record)
     return world
 
 
@@ -88,7 +90,7 @@ def scramble(world: Any, seed: int) -> None:
         leaves = [number, 1 << 70, Decimal("1.10"), Fraction(1, 3), Cents(5), zoned, NIL, negated]
         leaves.append(frozenset((number, 1)))
         value = rng.choice([*leaves, *world.things, Thing(to=thing), (1, [thing]), thing.note])
-        match rng.randrange(24):
+        match rng.randrange(27):
             case 0:
                 setattr(thing, name, value)
             case 1:
@@ -142,6 +144,12 @@ def scramble(world: Any, seed: int) -> None:
                 world.by_thing[rng.choice([thing, Thing(), (thing, 1)])] = value
             case 22:
                 vars(thing).clear()
+            case 23:
+                thing.note((next(world.ids), world.dice.getrandbits(99 * number), world.ids))
+            case 24:
+                world.later = thing.later = partial(Thing.note, Thing(to=value), value=[value])
+            case 25:
+                world.later(value=value)
             case _:
                 thing.note(value)
 
@@ -158,7 +166,7 @@ def picture(root: Any) -> list[Any]:
             return name(value.__self__), value.__name__
         if isinstance(value, frozenset):
             return sorted(value)
-        if callable(value):
+        if callable(value) and not isinstance(value, partial):
             return value.__qualname__
         if value is None or isinstance(value, int | str | Decimal | Fraction | datetime):
             return type(value), repr(value)
@@ -173,6 +181,10 @@ def picture(root: Any) -> list[Any]:
             parts = [*vars(value).items()]
         elif isinstance(value, Slotted):
             parts = [getattr(value, slot, "unset") for slot in Slotted.__slots__]
+        elif isinstance(value, partial):
+            parts = [value.func, value.args, *value.keywords.items()]
+        elif isinstance(value, count | random.Random):
+            parts = [repr(value) if isinstance(value, count) else hash(value.getstate()[1])]
         elif isinstance(value, set):
             parts = sorted(value, key=lambda each: each.name)
         else:
