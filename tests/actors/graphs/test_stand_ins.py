@@ -15,10 +15,12 @@ from random import Random
 from typing import Any
 
 import pytest
+from msgspec import msgpack
 from samples.object_worlds import Thing, restart
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
 from leftfold.actors.codec.unfolding import unfolded
+from leftfold.actors.graphs.kinds import Kind
 from leftfold.actors.graphs.stored_random import StoredRandom
 
 
@@ -128,6 +130,19 @@ def test_a_partial_shares_its_arguments_and_covers_them_in_a_failed_call() -> No
     run(fold, lambda dealer: dealer.content(value=5))
     callback = fold.actor(Dealer, "k").content
     assert callback.args[0].noted == 5 and callback.args[0].callback is callback
+
+
+def test_their_stored_names_stay_the_same() -> None:
+    fold = Folded(app)
+    run(fold, store(lambda: partial(print)))
+    heap = fold.app._types[Dealer].encode(fold.actor(Dealer, "k"))
+    layouts = {
+        "itertools:count": ["next", "step"],
+        "random:Random": ["gauss_next", "words", "position"],
+        "functools:partial": ["func", "args", "keywords"],
+    }
+    for name, attributes in layouts.items():
+        assert msgpack.encode([Kind.OBJECT, name, attributes, 0]) in heap
 
 
 def test_a_partial_may_hold_itself() -> None:
