@@ -8,6 +8,7 @@ import _random
 import decimal
 import heapq
 import sys
+from collections import deque
 from collections.abc import Callable
 from functools import cache
 from typing import Any
@@ -15,7 +16,9 @@ from typing import Any
 from .. import _native
 from ..codec import set_order
 from ..determinism import handler_calls
+from ..graphs.names import Names
 from ..protocol.failure import RefusedCall
+from ..transaction.open_shapes import OpenShapes
 from ..transaction.shapes import prepare_process
 
 REPEATS = 20
@@ -134,6 +137,62 @@ def _sets() -> bool:
     return _always(_native.SORTED_SETS, _read_set, [*[[1, 8]] * 7, "{1, 8}", "abcdef", 1])
 
 
+class _Plain:
+    def __init__(self, value: Any) -> None:
+        self.first = self.second = self.third = value
+
+
+class _Slotted:
+    __slots__ = ("value",)
+    value: Any
+
+
+def _open_shapes() -> OpenShapes:
+    shapes = OpenShapes(Names((), lambda _: True), {})
+    for cls in _Plain, _Slotted:
+        shapes[cls] = shapes.object_shape(cls)
+    return shapes
+
+
+def _attributes() -> bool:
+    def write(target: Any) -> None:
+        target.first += 1
+        vars(target)["second"] += 1
+        vars(target).update(third=1)
+        target.fourth = 1
+        del target.fourth
+
+    for _ in range(REPEATS):  # The interpreter learns its shortcuts where nobody watches.
+        write(_Plain(0))
+    stored = _Plain(0)
+    _native.trial_rollback(
+        stored,
+        lambda: [write(stored) for _ in range(REPEATS)],
+        decimal.getcontext,
+        _open_shapes().dict,
+    )
+    return vars(stored) == vars(_Plain(0))
+
+
+def _freeing() -> bool:
+    """A new object at the address of a freed one must not have its owner. Python keeps some lists
+    and dicts for reuse, and those never reach the slot that frees."""
+    shapes = _open_shapes()
+    shape = shapes[_Slotted]
+    assert shape is not None
+    makers: list[Callable[[], object]] = [list, dict, set, deque, _Slotted, lambda: _Plain(0)]
+    for make in makers:
+        holder = _Slotted()
+        holder.value = make()
+        shape.adopt_loaded(holder)
+        owned = _native.count_owned()
+        parts = 2 if type(holder.value) is _Plain else 1  # It has a __dict__.
+        del holder.value
+        if owned - _native.count_owned() < parts:
+            return False
+    return True
+
+
 CHECKS: dict[str, Callable[[], bool]] = {
     "built-in functions": _functions,
     "audit events": _audit_events,
@@ -146,17 +205,25 @@ CHECKS: dict[str, Callable[[], bool]] = {
     "the decimal context": _decimal_context,
     "message classes": _messages,
 }
+GRAPH_CHECKS: dict[str, Callable[[], bool]] = {
+    "attributes": _attributes,
+    "freed objects": _freeing,
+}
 
 
 @cache
-def check_interpreter(*, with_sets: bool) -> None:
+def check_interpreter(*, with_sets: bool, with_graphs: bool) -> None:
     """Raises RuntimeError, naming the supported versions, if a patch does not work. Sets are
-    patched only for apps that declare one."""
+    patched only for apps that declare one. `with_graphs` is for those with undeclared values: once
+    any object has had an owner, each commit of the process has to look for owners."""
     handler_calls.patch_interpreter()
     prepare_process()
     if with_sets:
         set_order.install()
-    for name, works in (CHECKS | ({"sets": _sets} if with_sets else {})).items():
+    checks = CHECKS | ({"sets": _sets} if with_sets else {})
+    if with_graphs:
+        checks |= GRAPH_CHECKS
+    for name, works in checks.items():
         try:
             has_passed = works()
         except Exception as error:  # noqa: BLE001

@@ -28,7 +28,11 @@ static PyObject *trial_rollback(PyObject *module, PyObject *arguments)
     (void)module;
     struct transaction self = {0};
     PyObject *value, *function, *new_type, *new_error, *new_traceback;
-    if (!PyArg_ParseTuple(arguments, "OOO", &value, &function, &self.get_decimal_context) || !(self.log.classes = PyDict_New()))
+    if (!PyArg_ParseTuple(arguments, "OOO|O!", &value, &function, &self.get_decimal_context, shape_type, &self.log.open_dict))
+        return NULL;
+    self.log.keeps_graphs = self.log.open_dict != NULL;
+    self.log.classes = PyDict_New();
+    if (!self.log.classes)
         return NULL;
     struct undo_log *outer = active_log;
     active_log = &self.log;
@@ -47,7 +51,7 @@ static PyObject *trial_rollback(PyObject *module, PyObject *arguments)
 int add_trial_rollback(PyObject *module)
 {
     static PyMethodDef functions[] = {
-        {"trial_rollback", trial_rollback, METH_VARARGS, "(value, function, decimal.getcontext): call it, and undo its writes."},
+        {"trial_rollback", trial_rollback, METH_VARARGS, "(value, function, decimal.getcontext[, shape of an open dict]): call it, and undo its writes."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

@@ -359,7 +359,9 @@ def _run_logic(context: ProcessContext) -> int:
     Listener().start()
     loader = load_build(config, context.started, context.report)
     try:
-        check_interpreter(with_sets=loader.app.has_sets)
+        check_interpreter(
+            with_sets=loader.app.has_sets, with_graphs=loader.app.shapes.has_open_places
+        )
     except RuntimeError as error:
         raise OperatorError(str(error)) from None
     if warning := untested():

@@ -8,6 +8,7 @@ import sys
 import time
 from enum import Enum
 from fractions import Fraction
+from typing import Any
 
 import attrs
 import pytest
@@ -282,6 +283,24 @@ def test_each_check_fails_where_its_patch_has_no_effect(name, monkeypatch, unche
     monkeypatch.setattr(_native, "set_by_position", lambda cls, names: None)
     with pytest.raises(RuntimeError, match=r"cannot run on this Python.*Use CPython 3.15"):
         Folded(App(actors=[Player]))
+
+
+@pytest.mark.parametrize("name", sorted(self_test.GRAPH_CHECKS))
+def test_an_app_with_undeclared_values_checks_the_patches_for_those(
+    name, monkeypatch, unchecked_interpreter
+):
+    class Box(Actor[str]):
+        content: Any = None
+
+    Folded(App(actors=[Box]))
+    self_test.check_interpreter.cache_clear()
+    monkeypatch.setattr(self_test, "CHECKS", {})
+    monkeypatch.setattr(self_test, "GRAPH_CHECKS", {name: self_test.GRAPH_CHECKS[name]})
+    monkeypatch.setattr(_native, "trial_rollback", lambda value, call, *_: call())
+    monkeypatch.setattr(_native, "count_owned", lambda: 1)
+    Folded(App(actors=[Player]))
+    with pytest.raises(RuntimeError, match=f"its patch for {name} has no effect"):
+        Folded(App(actors=[Box]))
 
 
 def test_only_a_newer_python_is_reported_as_untested(monkeypatch):

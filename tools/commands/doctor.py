@@ -122,7 +122,7 @@ def _examine(directory: Path) -> Iterator[Finding]:
 def _python() -> Finding:
     detail = f"{platform.python_implementation()} {platform.python_version()}"
     try:
-        check_interpreter(with_sets=True)
+        check_interpreter(with_sets=True, with_graphs=True)
     except RuntimeError as error:
         return Finding("python", False, detail, str(error))
     warning = untested()
