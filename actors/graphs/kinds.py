@@ -18,6 +18,7 @@ from collections import (
 from enum import IntEnum
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any
+from weakref import WeakKeyDictionary
 
 import attrs
 
@@ -145,9 +146,19 @@ def slot_owners(cls: type) -> dict[str, type]:
     return owners
 
 
+_named_attributes = WeakKeyDictionary[type, frozenset[str]]()
+"""A release asks for them again with each actor."""
+
+
 def attributes_named_by(cls: type) -> frozenset[str]:
     """The attributes that a class and its bases declare or give a default, or that their methods assign
     on `self`. The compiler does not list one that they only change, as in `self.count += 1`."""
+    if cls not in _named_attributes:
+        _named_attributes[cls] = _find_named_attributes(cls)
+    return _named_attributes[cls]
+
+
+def _find_named_attributes(cls: type) -> frozenset[str]:
     names = {*slot_owners(cls), *stored_fields(cls)}
     for base in cls.__mro__:
         if base.__module__.startswith("pydantic"):

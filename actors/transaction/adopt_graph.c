@@ -27,14 +27,6 @@ static int append_to(PyObject **list, PyObject *item)
 
 /* Keys */
 
-static int is_final_key(const struct shape *place, PyObject *key)
-{
-    if (is_settled(place, key))
-        return 1;
-    const struct shape *shape = shape_for(place, key);
-    return shape && shape->kind == LEAF && !(shape->traits & STAYS_BARE);
-}
-
 static int add_new_keys(const struct shape *shape, PyObject *container, size_t count)
 {
     struct mapped *entry = map_object(&new_keys, container, 0, NULL);
@@ -48,7 +40,7 @@ static int add_new_keys(const struct shape *shape, PyObject *container, size_t c
 
 int count_new_key(const struct shape *shape, PyObject *container, PyObject *key)
 {
-    if (is_final_key(shape->parts[0].shape, key) && !find_object(&new_keys, container, 0, NULL))
+    if (is_plain_leaf(shape->parts[0].shape, key) && !find_object(&new_keys, container, 0, NULL))
         return 1;
     return add_new_keys(shape, container, 1);
 }
@@ -131,7 +123,7 @@ static int adopt_entries(const struct shape *shape, PyObject *dict, size_t depth
     int has_final_keys = 1;
     for (Py_ssize_t at = 0; PyDict_Next(dict, &at, &key, &value);) {
         PyObject *new_value;
-        has_final_keys = has_final_keys && is_final_key(shape->parts[0].shape, key);
+        has_final_keys = has_final_keys && is_plain_leaf(shape->parts[0].shape, key);
         int done = adopt_value(value_place(shape, key), value, depth, &new_value);
         if (done && new_value)
             done = PyDict_SetItem(dict, key, new_value) == 0;
@@ -174,7 +166,7 @@ static int adopt_open_members(const struct shape *shape, PyObject *set)
 {
     PyObject *member;
     for (Py_ssize_t at = 0; PyDict_Next(note_of(set), &at, &member, NULL);)
-        if (!is_final_key(shape->parts[0].shape, member))
+        if (!is_plain_leaf(shape->parts[0].shape, member))
             return add_new_keys(shape, set, (size_t)PySet_GET_SIZE(set));
     return 1;
 }

@@ -125,81 +125,112 @@ int set_note(const void *object, PyObject *new_note)
 
 /* Maps */
 
-static struct mapped *entry_for(const struct object_map *map, PyObject *object, owner_id owner, const void *tag)
+/* The memory of a small map that was freed, if any. Each commit needs a few such maps, one after the other. */
+static struct object_map spare;
+
+static size_t buckets_count(const struct object_map *map) { return 2 * map->capacity; }
+
+static uint32_t hash_of(PyObject *object, owner_id owner)
 {
     uint64_t mixed = ((uint64_t)(uintptr_t)object + owner) * UINT64_C(0x9e3779b97f4a7c15);
-    for (size_t at = (size_t)(mixed >> 32);; at++) {
-        struct mapped *entry = &map->all[at & (map->capacity - 1)];
-        if (!entry->object || (entry->object == object && entry->owner == owner && entry->tag == tag))
-            return entry;
+    return (uint32_t)(mixed >> 32);
+}
+
+/* The bucket that has this entry, or else the free one that would get it. */
+static struct map_bucket *bucket_for(const struct object_map *map, PyObject *object, owner_id owner, const void *tag)
+{
+    uint32_t hash = hash_of(object, owner);
+    for (size_t at = hash;; at++) {
+        struct map_bucket *bucket = &map->buckets[at & (buckets_count(map) - 1)];
+        if (!bucket->rank)
+            return bucket;
+        const struct mapped *entry = &map->all[bucket->rank - 1];
+        if (bucket->hash == hash && entry->object == object && entry->owner == owner && entry->tag == tag)
+            return bucket;
     }
 }
 
 struct mapped *find_object(const struct object_map *map, PyObject *object, owner_id owner, const void *tag)
 {
-    struct mapped *entry = map->count ? entry_for(map, object, owner, tag) : NULL;
-    return entry && entry->object ? entry : NULL;
+    uint32_t rank = map->count ? bucket_for(map, object, owner, tag)->rank : 0;
+    return rank ? &map->all[rank - 1] : NULL;
 }
 
-/* The empty entries of a small map that was freed, or NULL. Each commit needs a few such maps, one after the other. */
-static struct mapped *spare;
+static void put_bucket(struct object_map *map, struct map_bucket bucket)
+{
+    size_t mask = buckets_count(map) - 1, at = bucket.hash & mask;
+    while (map->buckets[at].rank)
+        at = (at + 1) & mask;
+    map->buckets[at] = bucket;
+}
 
 static int grow_map(struct object_map *map)
 {
-    if (!map->capacity && spare) {
-        *map = (struct object_map){.all = spare, .capacity = CAPACITY_FIRST};
-        spare = NULL;
+    if (!map->capacity && spare.capacity) {
+        *map = spare;
+        spare = (struct object_map){0};
         return 1;
     }
     struct object_map grown = {.count = map->count, .capacity = map->capacity ? 2 * map->capacity : CAPACITY_FIRST};
-    grown.all = calloc(grown.capacity, sizeof *grown.all);
+    grown.buckets = grown.capacity <= UINT32_MAX / 2 ? calloc(buckets_count(&grown), sizeof *grown.buckets) : NULL;
+    grown.all = grown.buckets ? realloc(map->all, grown.capacity * sizeof *grown.all) : NULL;
     if (!grown.all) {
+        free(grown.buckets);
         PyErr_NoMemory();
         return 0;
     }
-    for (size_t at = 0; at < map->capacity; at++) {
-        const struct mapped *entry = &map->all[at];
-        if (entry->object)
-            *entry_for(&grown, entry->object, entry->owner, entry->tag) = *entry;
-    }
-    free(map->all);
+    for (size_t at = 0; at < buckets_count(map); at++)
+        if (map->buckets[at].rank)
+            put_bucket(&grown, map->buckets[at]);
+    free(map->buckets);
     *map = grown;
     return 1;
 }
 
 struct mapped *map_object(struct object_map *map, PyObject *object, owner_id owner, const void *tag)
 {
-    if (3 * map->count >= 2 * map->capacity && !grow_map(map))
+    if (map->count == map->capacity && !grow_map(map))
         return NULL;
-    struct mapped *entry = entry_for(map, object, owner, tag);
-    if (!entry->object) {
-        *entry = (struct mapped){.object = Py_NewRef(object), .tag = tag, .owner = owner};
-        map->count++;
+    struct map_bucket *bucket = bucket_for(map, object, owner, tag);
+    if (!bucket->rank) {
+        map->all[map->count++] = (struct mapped){.object = Py_NewRef(object), .tag = tag, .owner = owner};
+        *bucket = (struct map_bucket){hash_of(object, owner), (uint32_t)map->count};
     }
-    return entry;
+    return &map->all[bucket->rank - 1];
+}
+
+static void release_entries(struct object_map *map)
+{
+    size_t count = map->count;
+    map->count = 0;
+    for (size_t at = 0; at < count; at++) {
+        Py_DECREF(map->all[at].object);
+        Py_XDECREF(map->all[at].value);
+    }
 }
 
 void clear_objects(struct object_map *map)
 {
-    for (struct mapped *entry = map->all; map->count; entry++) {
-        if (entry->object) {
-            map->count--;
-            Py_CLEAR(entry->object);
-            Py_CLEAR(entry->value);
-        }
-    }
-    if (map->capacity > CAPACITY_FIRST)
+    if (map->capacity > CAPACITY_FIRST) {
         free_objects(map);
+    } else if (map->count) {
+        memset(map->buckets, 0, buckets_count(map) * sizeof *map->buckets);
+        release_entries(map);
+    }
 }
 
 void free_objects(struct object_map *map)
 {
-    if (map->count)
+    if (map->capacity == CAPACITY_FIRST)
         clear_objects(map);
-    if (map->capacity == CAPACITY_FIRST && !spare)
-        spare = map->all;
     else
+        release_entries(map);
+    if (map->capacity == CAPACITY_FIRST && !spare.capacity) {
+        spare = *map;
+    } else {
         free(map->all);
+        free(map->buckets);
+    }
     *map = (struct object_map){0};
 }
 

@@ -62,8 +62,13 @@ struct object_map {
         owner_id owner;
         PyObject *value; /* a reference, or NULL */
         size_t number;
-    } *all;
+    } *all; /* in the order in which they were added */
     size_t count, capacity;
+    /* Twice as many as `capacity`. They are small, since a walk over a large graph reads them in random order. */
+    struct map_bucket {
+        uint32_t hash;
+        uint32_t rank; /* of its entry, from 1; 0: it is free */
+    } *buckets;
 };
 
 /* NULL: it is not there. */

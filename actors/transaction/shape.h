@@ -161,6 +161,15 @@ static inline struct shape *shape_for(const struct shape *declared, PyObject *va
     return first->type == Py_TYPE(value) && !first->function ? first : find_shape_for(declared, value);
 }
 
+/* Whether an adoption leaves this value as it is, and need not look inside. */
+static inline int is_plain_leaf(const struct shape *place, PyObject *value)
+{
+    if (is_settled(place, value))
+        return 1;
+    const struct shape *shape = shape_for(place, value);
+    return shape && shape->kind == LEAF && !(shape->traits & STAYS_BARE);
+}
+
 /* Borrowed; NULL, without an exception: the field is not set. */
 static inline PyObject *get_field(PyObject *object, const struct part *field)
 {

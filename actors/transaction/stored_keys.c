@@ -193,9 +193,8 @@ static Py_hash_t uncached_hash(PyObject *key)
 {
     struct object_map caches = {0};
     Py_hash_t hash = uncache_within(key, &(struct uncaching){&caches, 0}) ? -1 : PyObject_Hash(key);
-    for (size_t at = 0; at < caches.capacity; at++)
-        if (caches.all[at].object)
-            ((PyTupleObject *)caches.all[at].object)->ob_hash = (Py_hash_t)caches.all[at].number;
+    for (size_t at = 0; at < caches.count; at++)
+        ((PyTupleObject *)caches.all[at].object)->ob_hash = (Py_hash_t)caches.all[at].number;
     free_objects(&caches);
     return hash;
 }

@@ -166,6 +166,8 @@ static int check_entry(struct check *check, struct change *change)
     if (value && !(check_value(check, value_place(shape, change->key), value, 0) &&
                    (!change->added || check_value(check, shape->parts[0].shape, change->key, 0))))
         return 0;
+    if (value && !change->added && shape->traits & IS_UNDECLARED && is_plain_leaf(shape->parts[1].shape, value))
+        change->is_pending = 0; /* there is nothing to place or to adopt */
     return !PyErr_Occurred() && check_container(check, shape, change->owner);
 }
 
