@@ -20,9 +20,13 @@ class DroppedCycles:
 
     due_at: int = GROWTH_MIN
 
-    def collect_if_due(self, machine: Machine) -> None:
-        """Call it between commands."""
-        if _native.count_owned() < self.due_at:
+    def note_start(self) -> None:
+        """The process has loaded its state, which is no growth."""
+        self.due_at = max(self.due_at, 2 * _native.count_owned())
+
+    def collect_if_due(self, machine: Machine, *, holds_copy: bool = False) -> None:
+        """Call it between commands. A release's copy of the state is no growth either."""
+        if _native.count_owned() < (2 * self.due_at if holds_copy else self.due_at):
             return
         gc.unfreeze()
         machine.collect_garbage()

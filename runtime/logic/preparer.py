@@ -188,6 +188,11 @@ class Preparer:
         return bool(self._leftovers) or self._is_due
 
     @property
+    def holds_copy(self) -> bool:
+        """Whether the process holds actors besides those of the state."""
+        return bool(self._leftovers) or self._attempt is not None
+
+    @property
     def _is_due(self) -> bool:
         attempt = self._attempt
         if attempt is None or attempt.preparation.failure:
@@ -199,6 +204,7 @@ class Preparer:
         self._drop_if_ended(machine)
         if self._leftovers:
             self._leftovers.free(SLICE_ACTORS)
+            machine.collect_garbage(0)
             return True
         if self._attempt is None or not self._is_due:
             return False

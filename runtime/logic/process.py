@@ -660,6 +660,7 @@ class Logic:
         self.builds.end_replay(self.machine, self._announce)
         self.machine.collect_garbage()
         gc.freeze()
+        self.cycles.note_start()
 
     def _collect(self, request_bytes: int) -> None:
         """Collect garbage if that is due, after entries or queries of this size."""
@@ -675,7 +676,7 @@ class Logic:
         """The oldest generation is left to `cycles`, since collecting it scans the whole state."""
         with self._timed(Activity.GARBAGE):
             self.machine.collect_garbage(1)
-            self.cycles.collect_if_due(self.machine)
+            self.cycles.collect_if_due(self.machine, holds_copy=self.builds.preparer.holds_copy)
         self.uncollected_bytes, self.collected_ns = 0, monotonic_ns()
 
     def _write(self, producer: Producer, run: bytes | bytearray) -> None:

@@ -525,9 +525,15 @@ class Leftovers:
         self._waiting.append((instances, their_indexes))
 
     def free(self, count: int) -> None:
-        """Free up to this many actors."""
+        """Free up to this many actors, of which a large graph counts as several. The next collection
+        of the youngest generation frees their cycles."""
         instances, their_indexes = self._waiting[-1]
-        keys = _native.keys_after(instances, None, count)
+        keys: list[bytes] = []
+        for key in _native.keys_after(instances, None, count):
+            keys.append(key)
+            count -= cost_of(_native.make_young(instances[key]))
+            if count <= 0:
+                break
         batch = Instances()
         batch.extend(keys, map(instances.pop, keys))
         for index in their_indexes:

@@ -36,6 +36,7 @@ from samples.object_worlds import (
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
 from leftfold.actors import _native
 from leftfold.actors.machine.dropped_cycles import DroppedCycles
+from leftfold.actors.releases.converting.preparation import Leftovers
 
 
 def written(fold: Folded, cls: type, key: str = "k") -> bytes:
@@ -312,6 +313,28 @@ def test_the_bytes_of_a_heap_stay_the_same() -> None:
     )
 
 
+@pytest.mark.parametrize("wrap", [list, tuple, set, deque, lambda things: things[0].note])
+def test_the_cycles_that_a_release_leaves_need_no_full_collection(wrap: Any) -> None:
+    def link(box: Box) -> None:
+        box.content = Thing()
+        box.content.all = wrap([box.content])
+
+    gc.collect()
+    fold, before = Folded(boxes, strict=False), _native.count_owned()
+    run(fold, link)
+    (instances,) = filter(None, fold.machine.state.actors.values())
+    leftovers = Leftovers()
+    leftovers.add(instances, ())
+    gc.freeze()
+    try:
+        leftovers.free(1)
+        assert _native.count_owned() > before
+        fold.machine.collect_garbage(0)
+        assert _native.count_owned() == before
+    finally:
+        gc.unfreeze()
+
+
 def test_dropped_cycles_are_freed_once_there_are_many() -> None:
     def link(box: Box) -> None:
         box.content = [Thing() for _ in range(100)]
@@ -326,6 +349,10 @@ def test_dropped_cycles_are_freed_once_there_are_many() -> None:
         run(fold, store(list))
         before = _native.count_owned()
         DroppedCycles(due_at=before + 1).collect_if_due(fold.machine)
+        DroppedCycles(due_at=before).collect_if_due(fold.machine, holds_copy=True)
+        started = DroppedCycles(due_at=1)
+        started.note_start()
+        started.collect_if_due(fold.machine)
         assert _native.count_owned() == before
         DroppedCycles(due_at=before).collect_if_due(fold.machine)
         assert _native.count_owned() <= before - 100
