@@ -10,7 +10,8 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import contextmanager
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -116,22 +117,35 @@ USUAL_TIMERS_MAX = 1_000_000
 BATCH, PROBE_S, SETTLE_PROBES, PATIENCE_S = 500, 0.002, 200, 900
 
 
-class Run:
-    """Three replicas with the accounts, and a client that notes when it is answered."""
+class Probed:
+    """The replicas of an app with the actor `Probe`, and a client that notes when it is answered."""
 
-    def __init__(self, accounts: int) -> None:
-        self.accounts, self.source = accounts, APP
-        if 1.2 * accounts > USUAL_TIMERS_MAX:
-            self.source = APP.replace('"grown"', f'"grown", timers_max={2 * accounts}')
+    def __init__(self, source: str, replicas: int) -> None:
+        self.source = source
         Path("grown_app.py").write_text(self.source)
         sys.path.insert(0, "")
         self.app: Any = importlib.import_module("grown_app")
-        self.layout: Any = Layout.bootstrap(Path("cluster").absolute(), "grown_app:app", 3, 0)
+        self.layout: Any = Layout.bootstrap(
+            Path("cluster").absolute(), "grown_app:app", replicas, 0
+        )
         self.members: Any = Members(self.layout)
         self.addresses = ",".join(f"{host}:{port}" for host, port in self.layout.addresses)
         self.answers: list[float] = []
         self.build = self.reminded = 0
         self.waits_ms: dict[str, int] = {}
+
+    @contextmanager
+    def running(self) -> Generator[None]:
+        """In this block, the replicas serve."""
+        try:
+            for id in self.layout.replicas:
+                self.members.start(id)
+            self.members.wait_ready()
+            yield
+        finally:
+            self.members.kill()
+            for replica in self.layout.replicas.values():
+                remove_leftovers(replica.directory)
 
     def until(self, condition: Callable[[], object]) -> None:
         """Wait, and read the replicas' output meanwhile."""
@@ -143,8 +157,12 @@ class Run:
             if time.monotonic() > deadline_s:
                 sys.exit(f"A step has not ended within {PATIENCE_S} s.")
 
-    def probe(self) -> None:
-        """Send a command every few milliseconds, forever."""
+    def start_probing(self) -> None:
+        """From now on, send a command every few milliseconds."""
+        threading.Thread(target=self._probe, daemon=True).start()
+        self.until(lambda: self.answers)
+
+    def _probe(self) -> None:
         with BlockingClient.connect(self.addresses, deadline_s=PATIENCE_S) as client:
             while True:
                 self.build, self.reminded = client.at(self.app.Probe, "p").look()
@@ -165,6 +183,72 @@ class Run:
         last = len(self.answers) + SETTLE_PROBES
         self.until(lambda: len(self.answers) > last)
         self.waits_ms[name] = round(1e3 * max(b - a for a, b in pairwise(self.answers[first:])))
+
+    def snapshot(self) -> None:
+        """The leader takes a snapshot, unless it is writing one anyway."""
+        leader = self.layout.replicas[leader_of(self.layout)]
+        try:
+            ask((leader.host, leader.port), CONTROL_SNAPSHOT)
+        except Exception as error:
+            if "already being written" not in str(error):
+                raise
+
+    def roll_back(self) -> None:
+        """`leftfold upgrade --back`, and then `--now`, so that later releases can build on it."""
+        build = self.build
+        self.switch("--back", build - 1)
+        self.switch("--now", build)
+
+    def switch(self, flag: str, build: int) -> None:
+        """Run `leftfold upgrade` with this flag, and wait until that build answers."""
+        self.run_tool("upgrade", flag)
+        self.until(lambda: self.build == build)
+
+    def run_tool(self, *arguments: str) -> None:
+        """Run a command of `leftfold` on the cluster."""
+        command = [sys.executable, "-P", "-m", "leftfold.tools", *arguments, "--dir", "cluster"]
+        with Path("tool.log").open("w+") as output:
+            with subprocess.Popen(command, stdout=output, stderr=output) as process:
+                self.until(lambda: process.poll() is not None)
+            if process.returncode:
+                output.seek(0)
+                sys.exit(f"`leftfold {' '.join(arguments)}` has failed:\n{output.read()}")
+
+    def release(self, changes: list[tuple[str, str]]) -> None:
+        """A rolling restart, in which the leader comes last and hands over first."""
+        build = self.build + 1
+        for old, new in [*changes, (f"return {build - 1}, self", f"return {build}, self")]:
+            self.source = self.source.replace(old, new)
+        self.source += "\n"  # With the same size and time, Python would use the old bytecode.
+        Path("grown_app.py").write_text(self.source)
+        self.until(lambda: leader_of(self.layout))
+        for id in sorted(self.layout.replicas, key=leader_of(self.layout).__eq__):
+            stopped = self.members.members[id]
+            stopped.process.terminate()
+            self.until(lambda stopped=stopped: not stopped.alive)
+            stopped.close()
+            began_s, started = time.monotonic(), self.members.start(id)
+            self.until(lambda started=started: started.ready)
+            self.waits_ms.setdefault("restart", round(1e3 * (time.monotonic() - began_s)))
+            goal = consensus_counters(self.layout.replicas[leader_of(self.layout) or id])
+            replica = self.layout.replicas[id]
+            self.until(
+                lambda replica=replica, goal=goal: (
+                    consensus_counters(replica)["applied_index"] >= goal["applied_index"]
+                )
+            )
+        self.until(lambda: self.build == build)
+
+
+class Run(Probed):
+    """Three replicas with the accounts."""
+
+    def __init__(self, accounts: int) -> None:
+        source = APP
+        if 1.2 * accounts > USUAL_TIMERS_MAX:
+            source = APP.replace('"grown"', f'"grown", timers_max={2 * accounts}')
+        super().__init__(source, replicas=3)
+        self.accounts = accounts
 
     def steps(self) -> Iterator[tuple[str, Callable[[], object]]]:
         """All steps, in order."""
@@ -194,62 +278,14 @@ class Run:
         self.send(self.app.Account.visit(due_ns), range(self.accounts))
         self.until(lambda: self.reminded >= goal)
 
-    def snapshot(self) -> None:
-        """The leader takes a snapshot, unless it is writing one anyway."""
-        leader = self.layout.replicas[leader_of(self.layout)]
-        try:
-            ask((leader.host, leader.port), CONTROL_SNAPSHOT)
-        except Exception as error:
-            if "already being written" not in str(error):
-                raise
-
-    def roll_back(self) -> None:
-        """`leftfold upgrade --back`, and then `--now`, so that later releases can build on it."""
-        command = [sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "--dir", "cluster"]
-        for flag, build in ("--back", self.build - 1), ("--now", self.build):
-            with subprocess.Popen([*command, flag], stdout=subprocess.DEVNULL) as process:
-                self.until(lambda process=process: process.poll() is not None)
-            if process.returncode:
-                sys.exit(f"`leftfold upgrade {flag}` has failed.")
-            self.until(lambda build=build: self.build == build)
-
-    def release(self, changes: list[tuple[str, str]]) -> None:
-        """A rolling restart, in which the leader comes last and hands over first."""
-        build = self.build + 1
-        for old, new in [*changes, (f"return {build - 1}, self", f"return {build}, self")]:
-            self.source = self.source.replace(old, new)
-        self.source += "\n"  # With the same size and time, Python would use the old bytecode.
-        Path("grown_app.py").write_text(self.source)
-        self.until(lambda: leader_of(self.layout))
-        for id in sorted(self.layout.replicas, key=leader_of(self.layout).__eq__):
-            stopped = self.members.members[id]
-            stopped.process.terminate()
-            self.until(lambda stopped=stopped: not stopped.alive)
-            stopped.close()
-            began_s, started = time.monotonic(), self.members.start(id)
-            self.until(lambda started=started: started.ready)
-            self.waits_ms.setdefault("restart", round(1e3 * (time.monotonic() - began_s)))
-            goal = consensus_counters(self.layout.replicas[leader_of(self.layout) or id])
-            replica = self.layout.replicas[id]
-            self.until(
-                lambda replica=replica, goal=goal: (
-                    consensus_counters(replica)["applied_index"] >= goal["applied_index"]
-                )
-            )
-        self.until(lambda: self.build == build)
-
 
 def main(accounts: int, names: list[str]) -> None:
     """Run these steps."""
     run = Run(accounts)
-    try:
-        for id in run.layout.replicas:
-            run.members.start(id)
-        run.members.wait_ready()
+    with run.running():
         run.send(run.app.Account.visit(), range(accounts))
         run.send(run.app.Cart.fill(), range(accounts // 5))
-        threading.Thread(target=run.probe, daemon=True).start()
-        run.until(lambda: run.answers)
+        run.start_probing()
         for name, action in run.steps():
             if name in names:
                 if name == "rollback":
@@ -257,10 +293,6 @@ def main(accounts: int, names: list[str]) -> None:
                 run.measure(name, action)
                 print(f"{name}: {run.waits_ms[name]:,} ms", file=sys.stderr)
         print(json.dumps(run.waits_ms))
-    finally:
-        run.members.kill()
-        for replica in run.layout.replicas.values():
-            remove_leftovers(replica.directory)
 
 
 if __name__ == "__main__":
