@@ -145,7 +145,7 @@ class TestNewProject:
             results = rig.shell("curl -fsS 127.0.0.1:8080/query/Poll/today/results")
             rig.shell("curl -fsS 127.0.0.1:8080; docker compose exec dev leftfold status")
 
-        assert json.loads(results) == [["soup", 1]]
+        assert json.loads(results) == [{"choice": "soup", "votes": 1}]
 
 
 @pytest.fixture(scope="class")

@@ -25,7 +25,8 @@ def assert_project_works(project: Path, python: str | Path) -> None:
         (url,) = re.findall(r"http://[\d.]+:\d+", output.read_text())
         assert b"lunch" in urlopen(url).read()
         urlopen(Request(f"{url}/ask/Poll/lunch/vote", b'{"choice": "soup"}', LOGIN))
-        assert json.load(urlopen(f"{url}/query/Poll/lunch/results")) == [["soup", 1]]
+        results = json.load(urlopen(f"{url}/query/Poll/lunch/results"))
+        assert results == [{"choice": "soup", "votes": 1}]
     finally:
         dev.send_signal(signal.SIGINT)
         dev.wait(DEADLINE_S)
