@@ -5,11 +5,4 @@ and every command needs it."""
 class LeftfoldError(Exception):
     """The base class of leftfold's errors. `Rejected` is not a subclass, because a rejection is a
     normal response from the app.
-
-    ```python
-    try:
-        client.at(Account, "nobody").balance()
-    except LeftfoldError as error:
-        print(error)
-    ```
     """

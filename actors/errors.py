@@ -135,27 +135,11 @@ class EffectPending(Rejected):
 
 
 class ActorsError(LeftfoldError):
-    """The base class of errors in defining or running actors.
-
-    ```python
-    try:
-        app = App(actors=[Account, Account])
-    except ActorsError as error:
-        print(error)
-    ```
-    """
+    """The base class of errors in defining or running actors."""
 
 
 class DefinitionError(ActorsError, TypeError):
-    """A message class, an actor class or an App is invalid. The error says how to fix it.
-
-    ```python
-    with pytest.raises(DefinitionError, match="Wallet.cents"):
-
-        class Wallet(Actor[str]):
-            cents = 0  # It lacks a type.
-    ```
-    """
+    """A message class, an actor class or an App is invalid. The error says how to fix it."""
 
 
 class ContextMisuse(ActorsError, TypeError):
@@ -175,25 +159,7 @@ class NoHoldsLeft(LimitExceeded):
 
 
 class StrictViolation(ActorsError, AssertionError):
-    """A test found a mistake that a replica would not report, such as a write past the undo log.
-
-    ```python
-    class Counter(Actor[str]):
-        reads: list[int] = []
-
-        @command
-        def create(self) -> None: ...
-
-        @query
-        def read(self) -> None:
-            list.append(self.reads, 1)
-
-    counter = Folded(App(actors=[Counter])).at(Counter, "a")
-    counter.create()
-    with pytest.raises(StrictViolation):
-        counter.read()
-    ```
-    """
+    """A test found a mistake that a replica would not report, such as a write past the undo log."""
 
 
 class SnapshotError(ActorsError):

@@ -35,16 +35,7 @@ F = TypeVar("F", bound=Invariant)
 
 
 class BrokenInvariant(ActorsError, AssertionError):
-    """An invariant returned a false value, or raised an exception, which `__cause__` holds.
-
-    ```python
-    def is_small() -> bool:
-        return all(account.cents < 100 for account in Account.all())
-
-    with pytest.raises(BrokenInvariant, match="is_small"):
-        Scenario(app, invariants=[is_small]).ask("alice", Account.deposit(100))
-    ```
-    """
+    """An invariant returned a false value, or raised an exception, which `__cause__` holds."""
 
     def __init__(self, name: str, detail: str = "") -> None:
         super().__init__(f"invariant {name} is broken{detail}")

@@ -112,11 +112,6 @@ class CommandFailed(ActorsError):
     """Raised by `Folded` if a command, query, timer or effect result fails with an error other
     than `Rejected`. The exception is also an instance of the class that a client would raise, such
     as `ActorFailed`.
-
-    ```python
-    with pytest.raises(CommandFailed, match="NO_SUCH_ACTOR"):
-        Folded(app).at(Account, "nobody").balance()
-    ```
     """
 
     def __init__(self, status: Status, text: str) -> None:
@@ -132,19 +127,7 @@ class CommandFailed(ActorsError):
 
 
 class UpgradeRefused(ActorsError, AssertionError):
-    """The new App would misread or drop the old App's data, or a new migration failed.
-
-    ```python
-    class Lamp(Actor[str]):
-        @command
-        def switch(self) -> None: ...
-
-    scenario = Scenario(app)
-    scenario.ask("alice", Account.deposit(100))
-    with pytest.raises(UpgradeRefused):
-        scenario.upgrade(App(actors=[Lamp]))  # it has no Account
-    ```
-    """
+    """The new App would misread or drop the old App's data, or a new migration failed."""
 
 
 @cache

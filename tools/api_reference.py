@@ -310,6 +310,8 @@ def _signature(definitions: list[Function], *, is_method: bool = False) -> str:
     arguments = copy.deepcopy(function.args)
     if is_method and "staticmethod" not in decorators:
         del (arguments.posonlyargs or arguments.args)[0]
+    if _is_decorator_with_options(definitions):
+        del arguments.posonlyargs[0], arguments.defaults[0]
     for at, each in reversed([*enumerate(arguments.kwonlyargs)]):
         if each.arg in UNLISTED_ARGUMENTS:
             del arguments.kwonlyargs[at], arguments.kw_defaults[at]
@@ -318,6 +320,13 @@ def _signature(definitions: list[Function], *, is_method: bool = False) -> str:
     prefix = "await " if isinstance(function, ast.AsyncFunctionDef) else ""
     suffix = "" if returns in ("None", "Any") else f" -> {returns}"
     return f"{prefix}{function.name}({ast.unparse(arguments).replace('=', ' = ')}){suffix}"
+
+
+def _is_decorator_with_options(definitions: list[Function]) -> bool:
+    """Whether it works with and without parentheses. Nobody passes its first parameter."""
+    arguments = definitions[-1].args
+    takes_only_options = len(arguments.posonlyargs) == 1 and not arguments.args
+    return len(definitions) > 1 and takes_only_options and bool(arguments.defaults)
 
 
 def _arguments(arguments: ast.arguments) -> list[ast.arg]:

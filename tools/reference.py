@@ -80,7 +80,12 @@ SHARED_OPTIONS = {
     "fix": ("web", "--insecure-i-know"),
 }
 """For each command, another one, and the options that the page describes only there."""
-SAID_IN_INTRODUCTION = re.compile(r";\s+0\s+picks\s+a\s+free\s+one|\s+Default:\s+the\s+project's\.")
+SAID_IN_INTRODUCTION = re.compile(
+    r";\s+0\s+picks\s+a\s+free\s+one"
+    r"|\s+Default:\s+the\s+project's\."
+    r"|\s+By\s+default\s+it\s+is\s+`app`\s+under\s+`\[run\]`\s+in\s+leftfold\.toml\."
+)
+USUAL_JSON_HELP = re.compile(r"Print (the \w+|all metrics) as one JSON object\.")
 METRICS_OF_EVERY_PROCESS = "parked_seconds|awake_seconds|gc_seconds"
 
 
@@ -125,6 +130,8 @@ def _names(argument: Any) -> str:
 
 def _is_common(argument: Any) -> bool:
     description = " ".join((argument.parameter.help or "").split())
+    if USUAL_JSON_HELP.fullmatch(description):
+        return True
     return COMMON_OPTIONS.get(argument.parameter.name[0]) == description
 
 
@@ -158,7 +165,8 @@ def metrics_page() -> str:
         elif shared := re.fullmatch(rf"leftfold_{group}_({METRICS_OF_EVERY_PROCESS})", name):
             name, group = f"leftfold_PROCESS_{shared[1]}", "every process"
         rows = groups.get(group, groups["replica"])
-        rows[name] = f"| `{name}` | {family.type} | {family.documentation} |"
+        mark = " (histogram)" if family.type == "histogram" else ""
+        rows[name] = f"| `{name}`{mark} | {family.documentation} |"
     blocks = [
         NOTICE,
         "# Metrics",
@@ -169,9 +177,10 @@ def metrics_page() -> str:
             " example, the logic process reports `leftfold_logic_apply_wait_seconds` for the"
             " `apply` ring."
         ),
+        "A name that ends in `_total` is a counter. The others are gauges, or marked as histograms.",
     ]
     for group, rows in groups.items():
-        table = ["| Name | Type | Meaning |", "|---|---|---|", *rows.values()]
+        table = ["| Name | Meaning |", "|---|---|", *rows.values()]
         blocks += [f"## {group.capitalize()}", "\n".join(table)]
     return "\n\n".join(blocks) + "\n"
 

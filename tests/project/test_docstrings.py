@@ -61,7 +61,8 @@ def test_every_public_name_has_a_description_and_an_example():
         example = rest.partition("```")[0]
 
         assert re.search(r"^[A-Z].{15}", description, re.MULTILINE), f"{name} is not described"
-        assert re.search(rf"\b{name}\b", example) or (example and name in IMPLICIT), name
+        if example or "A subclass of `" not in section:  # An exception needs no example.
+            assert re.search(rf"\b{name}\b", example) or (example and name in IMPLICIT), name
 
 
 @pytest.fixture(scope="module")

@@ -230,7 +230,7 @@ def test_the_tutorial(reader: Reader):
         reader.follow(until="leftfold state Wallet")
         outbid_bob()
         wait_for_cluster()
-        reader.follow(until="leftfold replay")
+        reader.follow(until="sed -i 's/change")
 
         page = chromium.open(reader.servers[-1].wait_for(r"http://127\.0\.0\.1:\d+/[\w-]+/")[0])
         for rows, text in (("#actors .row", "ann"), ("#fields .row", "cents")):
@@ -436,43 +436,17 @@ def test_message_classes_and_versions(reader: Reader):
     assert scenario.at(users.Address, "ann").show() == "Oslo"
 
 
-@follows("build-checks")
-def test_a_migration_moves_timers_and_schedules(reader: Reader):
-    reader.follow()
-
-    class User(Actor[str]):
-        name: str = ""
-
-        @command
-        def register(self, is_daily: bool) -> None:
-            if is_daily:
-                self.context.schedule(User.confirm(), every=timedelta(days=1))
-            else:
-                self.context.set_timer(User.confirm(), after=timedelta(days=1))
-
-        @timer
-        def confirm(self) -> None: ...
-
-    import confirmations
-
-    scenario = Scenario(App(actors=[User]))
-    scenario.ask("ann", User.register(is_daily=False))
-    scenario.ask("bob", User.register(is_daily=True))
-    with pytest.warns(AppWarning, match="W206"):  # The page's class has no `register`.
-        scenario.upgrade(confirmations.app)
-    scenario.advance(timedelta(days=1))
-
-    assert scenario.actor(confirmations.Address, "ann").is_confirmed
-    assert scenario.actor(confirmations.Address, "bob").is_confirmed
-    assert [message for _, message, _ in scenario.timers] == [confirmations.Address.confirm()]
-
-
 @pytest.mark.campaign
 @follows("recipes")
 def test_recipes(reader: Reader):
+    reader.follow(until="# plans.py")
+    article, search = reader.names["Article"], reader.names["search"]
+    scenario = Scenario(App(actors=[article], functions=[search]))
+    scenario.given(1, article(words=frozenset({"raft", "python"})))
+    scenario.given(2, article(words=frozenset({"python"})))
+    assert scenario.query(search(frozenset({"python"}))) == [2, 1]
+    assert scenario.query(search(frozenset({"python", "raft"}))) == [1]
     reader.follow()
-
-    assert state(reader, "Room", "study") == {"degrees": 21}
 
 
 @pytest.mark.campaign

@@ -24,15 +24,7 @@ HASH_SEEDS = (1, 2)
 
 
 class Nondeterminism(ActorsError, AssertionError):
-    """The same log gave different outputs or a different state. Replicas would disagree.
-
-    ```python
-    try:
-        check_determinism(Scenario(app))
-    except Nondeterminism as error:
-        print(error)
-    ```
-    """
+    """The same log gave different outputs or a different state. Replicas would disagree."""
 
 
 def name_of(app: App) -> AppName:

@@ -97,18 +97,7 @@ class Simulation:
 
 
 class SimulationFailed(ActorsError, AssertionError):
-    """A history failed. The message gives the cause, a reproducing test, and the log's path.
-
-    ```python
-    def is_small() -> bool:
-        return all(account.cents < 3 for account in Account.all())
-
-    try:
-        simulate(app, invariants=[is_small], determinism=False, directory="failures")
-    except SimulationFailed as failure:
-        print(failure.test)
-    ```
-    """
+    """A history failed. The message gives the cause, a reproducing test, and the log's path."""
 
     def __init__(self, text: str, history: History, test: str, directory: Path | None) -> None:
         super().__init__(text)

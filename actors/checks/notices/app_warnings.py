@@ -39,16 +39,6 @@ class AppWarning(UserWarning):
     """In `Folded` and `simulate`, this warns that a handler did not behave as it would in plain
     Python. The message starts with a `code`, and ends with the remedy. `file` and `line` give the
     source location.
-
-    ```python
-    import warnings
-
-    from leftfold.testing import AppWarning
-
-    with warnings.catch_warnings():
-        warnings.simplefilter("error", AppWarning)
-        Folded(app).at(Account, "alice").deposit(100)
-    ```
     """
 
     code = ""
@@ -61,17 +51,7 @@ class AppWarning(UserWarning):
 class ReleaseWarning(UserWarning):
     """Issued by `Folded` if a release seems to contain a mistake, and if a rollback
     drops values or widens access. A filter for `AppWarning`
-    does not match this warning. To make it fail a test:
-
-    ```python
-    import warnings
-
-    from leftfold.testing import ReleaseWarning
-
-    with warnings.catch_warnings():
-        warnings.simplefilter("error", ReleaseWarning)
-        Folded(app).upgrade(App(actors=[Account]))
-    ```
+    does not match this warning.
     """
 
 
