@@ -67,6 +67,9 @@ SHARED_OPTIONS = {
             " --insecure-i-know --replace --election-ms --priority --json"
         ),
     ),
+    "dev": ("run", "--dir"),
+    "pause": ("kill", "REPLICA --dir"),
+    "diff": ("replay", "DIRECTORY"),
     "bench bank": ("bench", "--dir"),
     "bench replica": ("bench", "--dir"),
     "bench accounts": ("bench", "--dir"),
@@ -77,7 +80,7 @@ SHARED_OPTIONS = {
     ),
     "sql": ("state", "--at"),
     "snapshot": ("skip", "--connect"),
-    "fix": ("web", "--insecure-i-know"),
+    "fix": ("web", "--tls-key --insecure-i-know"),
 }
 """For each command, another one, and the options that the page describes only there."""
 SAID_IN_INTRODUCTION = re.compile(

@@ -12,7 +12,7 @@ import shutil
 import sys
 from collections import deque
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import datetime
 from pathlib import Path
 from urllib.request import urlopen
 
@@ -28,7 +28,7 @@ from processes.turns import CLUSTER_TURNS
 from services.external_services import Nats, Postgresql, Redis
 from services.s3 import mock_bucket
 
-from leftfold import Actor, ActorFailed, App, BlockingClient, Folded, command, timer
+from leftfold import Actor, ActorFailed, App, BlockingClient, Folded, command
 from leftfold.runtime.errors import OperatorError
 from leftfold.runtime.replica.token_file import read_token_file
 from leftfold.testing import AppWarning, Scenario
