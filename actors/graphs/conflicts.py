@@ -52,8 +52,8 @@ def _text(conflict: Conflict, culprit: object, first: Found, second: Found) -> s
             return f"{other} holds a {kind} whose __dict__ is stored elsewhere too: store a copy of that"
         case _:
             return (
-                f"{other} holds a {kind} whose hash has changed while it is a key or in a set, so it "
-                "would not be found again: take it out before you change it"
+                f"{other} holds a {kind} whose hash has changed while it is a key or in a set, or that "
+                "now equals another there, so it would not be found again: take it out before you change it"
             )
 
 

@@ -18,8 +18,6 @@ def lazy_shapes(actors: list[type]) -> Callable[[], Shapes]:
     names = Names(actors, lambda thing: not is_library(thing, packages))
     for cls in (cls for cls in actors if "__holds_undeclared__" in vars(cls)):
         _ = names.inner_functions  # The files may change later.
-        for module in names.modules.values():
-            vars(module)["__refuses_id__"] = True  # For transaction/addresses.c.
         if any(hasattr(cls, hook) for hook in HOOKS):
             refuse(
                 f"{cls.__qualname__}: an actor's hook runs again after each command, which it cannot "

@@ -28,7 +28,9 @@ owners.c           which actor holds an object
 open_shapes.py     the shapes of undeclared values
 open_values.c      logs the writes to plain objects, and visits their parts
 shallow_conversion.py  converts a container, and leaves its items what they are
-addresses.c        keeps `id()`, `hash()` and the default `repr` from showing an address
+own_code.py        prepares the app's own modules and classes for the next two
+addresses.c        keeps `id()` and `hash()` from giving a handler an address
+twin_keys.c        finds the keys that share a hash, and so may become equal
 stored_keys.c      the order of sets, and keys whose hash may change
 deep_hashes.c      finds the keys whose hash reads inside their parts
 placement.c        finds what could not stay what it is

@@ -1,36 +1,15 @@
-/* Keeps addresses, which differ between replicas, from the handlers of an app with open places.
+/* Fails a handler that would get an address, which differs between replicas, from `id()` or `hash()`.
  *
- * The default `repr` leaves the address out there, and `id()` and a `hash()` of an address fail in the modules that
- * plain/app_shapes.py has marked.
+ * Only the code of *marked* modules is checked. own_code.py marks them, gives them the `hash` below, and has the hashing of
+ * their classes *watched*. A `__hash__` may use an address, as long as only dicts and sets get its result.
  */
 #include "graph.h"
 
-static reprfunc plain_repr;
+static hashfunc python_hash; /* the slot of any class whose `__hash__` is written in Python */
+static size_t hashing_depth; /* how many watched objects are being hashed */
+static int has_used_address; /* since the innermost of those, or the innermost `hash()`, began */
 
 static int is_open_app_running(void) { return active_log && active_log->open_dict; }
-
-static PyObject *repr_without_address(PyObject *object)
-{
-    if (!is_open_app_running())
-        return plain_repr(object);
-    PyObject *new_name = PyType_GetQualName(Py_TYPE(object));
-    PyObject *new_text = new_name ? PyUnicode_FromFormat("<%U object>", new_name) : NULL;
-    Py_XDECREF(new_name);
-    return new_text;
-}
-
-/* Each class has its own copy of an inherited slot. */
-static int replace_repr(PyTypeObject *class)
-{
-    if (class->tp_repr == plain_repr)
-        class->tp_repr = repr_without_address;
-    PyObject *new_subclasses = PyObject_CallMethod((PyObject *)&PyType_Type, "__subclasses__", "O", class);
-    int done = new_subclasses != NULL;
-    for (Py_ssize_t at = 0; done && at < Py_SIZE(new_subclasses); at++)
-        done = replace_repr((PyTypeObject *)PyList_GET_ITEM(new_subclasses, at));
-    Py_XDECREF(new_subclasses);
-    return done;
-}
 
 static int is_marked_code_running(void)
 {
@@ -38,93 +17,162 @@ static int is_marked_code_running(void)
     return globals && PyDict_GetItemString(globals, "__refuses_id__");
 }
 
-/* A `visitproc`. Python has just hashed the value, so it is not nested too deeply. */
-static int is_hashed_by_address(PyObject *value, void *unused)
+/* Watched classes */
+
+/* A `visitproc`. */
+static int is_number(PyObject *value, void *number)
 {
-    hashfunc hash = Py_TYPE(value)->tp_hash;
-    if (hash == PyTuple_Type.tp_hash)
-        return PyTuple_Type.tp_traverse(value, is_hashed_by_address, unused);
-    if (hash == PyFrozenSet_Type.tp_hash)
-        return PyFrozenSet_Type.tp_traverse(value, is_hashed_by_address, unused);
-    return hash == PyBaseObject_Type.tp_hash;
+    int overflows;
+    return PyLong_CheckExact(value) && PyLong_AsLongLongAndOverflow(value, &overflows) == *(Py_hash_t *)number;
 }
 
-/* It may have called a helper. */
-static int is_hash_method_running(void)
+static int has_attribute_equal_to(PyObject *object, Py_hash_t hash)
 {
-    int is_found = 0;
-    PyFrameObject *new_frame = (PyFrameObject *)Py_XNewRef(PyEval_GetFrame());
-    while (new_frame && !is_found) {
-        PyCodeObject *new_code = PyFrame_GetCode(new_frame);
-        is_found = PyUnicode_EqualToUTF8(new_code->co_name, "__hash__");
-        Py_DECREF(new_code);
-        Py_SETREF(new_frame, PyFrame_GetBack(new_frame));
+    if (!PyType_IS_GC(Py_TYPE(object)))
+        return 0;
+    if (Py_TYPE(object)->tp_dictoffset && PyDict_Type.tp_traverse(attributes_of(object), is_number, &hash))
+        return 1;
+    return Py_TYPE(object)->tp_traverse(object, is_number, &hash);
+}
+
+static Py_hash_t watched_hash(PyObject *object)
+{
+    if (!is_open_app_running())
+        return python_hash(object);
+    int had_used_address = has_used_address;
+    has_used_address = 0;
+    hashing_depth++;
+    Py_hash_t hash = python_hash(object);
+    hashing_depth--;
+    has_used_address |= hash == Py_HashPointer(object); /* from `super().__hash__()` */
+    if (hash != -1 && has_used_address && has_attribute_equal_to(object, hash)) {
+        PyErr_Format(PyExc_RuntimeError,
+                     "a %s keeps its hash in an attribute, and that hash differs between replicas and after a restart: compute it "
+                     "each time, or hash an id or a name",
+                     Py_TYPE(object)->tp_name);
+        hash = -1;
     }
+    has_used_address |= had_used_address;
+    return hash;
+}
+
+static PyObject *watch_hash(PyObject *Py_UNUSED(module), PyObject *argument)
+{
+    PyTypeObject *class = (PyTypeObject *)argument;
+    if (class->tp_hash != watched_hash)
+        python_hash = class->tp_hash;
+    class->tp_hash = watched_hash;
+    Py_RETURN_NONE;
+}
+
+/* Had a dict or a set called the method of a watched class, `hashing_depth` would show it. */
+static int is_unwatched_hash_method(PyFrameObject *frame)
+{
+    PyCodeObject *new_code = PyFrame_GetCode(frame);
+    int is_hash_method = new_code->co_argcount && PyUnicode_EqualToUTF8(new_code->co_name, "__hash__");
+    PyObject *new_self = is_hash_method ? PyFrame_GetVar(frame, PyTuple_GET_ITEM(new_code->co_localsplusnames, 0)) : NULL;
+    int is_unwatched = new_self && Py_TYPE(new_self)->tp_hash != watched_hash;
+    PyErr_Clear();
+    Py_XDECREF(new_self);
+    Py_DECREF(new_code);
+    return is_unwatched;
+}
+
+/* The method may have called a helper. */
+static int is_hashing(void)
+{
+    if (hashing_depth)
+        return 1;
+    PyFrameObject *new_frame = (PyFrameObject *)Py_XNewRef(PyEval_GetFrame());
+    while (new_frame && !is_unwatched_hash_method(new_frame))
+        Py_SETREF(new_frame, PyFrame_GetBack(new_frame));
+    int is_found = new_frame != NULL;
     Py_XDECREF(new_frame);
     return is_found;
 }
 
-/* It raises no TypeError, which would pass for "unhashable". */
-static PyObject *hash_without_address(PyObject *Py_UNUSED(module), PyObject *value)
+/* hash() */
+
+/* A `visitproc`. `is_cached`: the value is inside a tuple or a frozenset that would not hash it again. */
+static int note_addresses(PyObject *value, void *is_cached)
 {
-    Py_hash_t hash = PyObject_Hash(value);
+    hashfunc hash = Py_TYPE(value)->tp_hash;
+    if (hash == PyTuple_Type.tp_hash)
+        return PyTuple_Type.tp_traverse(value, note_addresses, ((PyTupleObject *)value)->ob_hash == -1 ? is_cached : value);
+    if (hash == PyFrozenSet_Type.tp_hash)
+        return PyFrozenSet_Type.tp_traverse(value, note_addresses, value);
+    has_used_address |= hash == PyBaseObject_Type.tp_hash || PyMethod_Check(value) || PyCFunction_Check(value);
+    return hash == watched_hash && is_cached && watched_hash(value) == -1 ? -1 : 0;
+}
+
+/* It raises no TypeError, which would pass for "unhashable". */
+static PyObject *checked_hash(PyObject *Py_UNUSED(module), PyObject *value)
+{
+    int had_used_address = has_used_address;
+    has_used_address = 0;
+    Py_hash_t hash = is_open_app_running() && note_addresses(value, NULL) ? -1 : PyObject_Hash(value);
+    int is_address = has_used_address;
+    has_used_address |= had_used_address;
     if (hash == -1)
         return NULL;
-    if (!is_open_app_running() || !is_hashed_by_address(value, NULL) || !is_marked_code_running() || is_hash_method_running())
+    if (!is_address || is_hashing())
         return PyLong_FromSsize_t(hash);
-    return PyErr_Format(PyExc_RuntimeError, "hash() of an object without a __hash__ of its own differs between replicas and after a "
-                                            "restart: use the object itself as a key, or hash its id or its name");
+    return PyErr_Format(PyExc_RuntimeError, "hash() of an object that is hashed by its address, or by that of a part, differs between "
+                                            "replicas and after a restart: use the object itself as a key, or hash its id or its name");
 }
 
-static PyMethodDef checked;
-static Py_hash_t hash_of_plain;
-static hashfunc hash_of_others;
+/* id() */
 
-/* A built-in function is hashed by the address of its code, and `hash` may be in a set already. */
-static Py_hash_t hash_of_function(PyObject *function)
+static int is_copying(void)
 {
-    return ((PyCFunctionObject *)function)->m_ml == &checked ? hash_of_plain : hash_of_others(function);
-}
-
-/* The function stays the same object, so earlier references to it get the check too. */
-static int replace_hash(void)
-{
-    PyObject *new_function = PyImport_ImportModuleAttrString("builtins", "hash");
-    if (!new_function)
-        return 0;
-    if (PyCFunction_Check(new_function) && PyCFunction_GET_FLAGS(new_function) == METH_O) {
-        hash_of_plain = PyObject_Hash(new_function);
-        hash_of_others = PyCFunction_Type.tp_hash;
-        PyCFunction_Type.tp_hash = hash_of_function;
-        checked = *((PyCFunctionObject *)new_function)->m_ml;
-        checked.ml_meth = hash_without_address;
-        ((PyCFunctionObject *)new_function)->m_ml = &checked;
-    }
-    Py_DECREF(new_function);
-    return 1;
-}
-
-int hide_addresses(void)
-{
-    PyObject *new_wrapper = PyObject_GetAttrString((PyObject *)&PyBaseObject_Type, "__repr__");
-    if (!new_wrapper)
-        return 0;
-    plain_repr = PyBaseObject_Type.tp_repr;
-    if (Py_IS_TYPE(new_wrapper, &PyWrapperDescr_Type)) /* later classes get their slot from it */
-        ((PyWrapperDescrObject *)new_wrapper)->d_wrapped = (void *)(uintptr_t)repr_without_address;
-    Py_DECREF(new_wrapper);
-    return replace_repr(&PyBaseObject_Type) && replace_hash();
+    PyCodeObject *new_code = PyFrame_GetCode(PyEval_GetFrame());
+    int is_copying = PyUnicode_EqualToUTF8(new_code->co_name, "__deepcopy__");
+    Py_DECREF(new_code);
+    return is_copying;
 }
 
 int check_use_of_id(void)
 {
     if (!is_marked_code_running())
         return 1;
-    PyCodeObject *new_code = PyFrame_GetCode(PyEval_GetFrame());
-    int is_harmless = PyUnicode_EqualToUTF8(new_code->co_name, "__hash__") || PyUnicode_EqualToUTF8(new_code->co_name, "__deepcopy__");
-    Py_DECREF(new_code);
-    if (!is_harmless)
-        PyErr_SetString(PyExc_TypeError, "id() differs between replicas and after a restart: use the object itself as a key, "
-                                         "compare with `is`, or give it a number");
-    return is_harmless;
+    has_used_address = 1;
+    if (is_hashing() || is_copying())
+        return 1;
+    PyErr_SetString(PyExc_TypeError, "id() differs between replicas and after a restart: use the object itself as a key, "
+                                     "compare with `is`, or give it a number");
+    return 0;
+}
+
+/* Releases */
+
+static PyObject *call_hashing_by_address(PyObject *function, PyObject *classes, Py_ssize_t count)
+{
+    if (!count)
+        return PyObject_CallNoArgs(function);
+    PyTypeObject *class = (PyTypeObject *)PyTuple_GET_ITEM(classes, count - 1);
+    hashfunc own_hash = class->tp_hash;
+    if (own_hash != PyObject_HashNotImplemented)
+        class->tp_hash = PyBaseObject_Type.tp_hash;
+    PyObject *new_result = call_hashing_by_address(function, classes, count - 1);
+    class->tp_hash = own_hash;
+    return new_result;
+}
+
+static PyObject *with_default_hashes(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *function, *classes;
+    if (!PyArg_ParseTuple(arguments, "OO!", &function, &PyTuple_Type, &classes))
+        return NULL;
+    return call_hashing_by_address(function, classes, Py_SIZE(classes));
+}
+
+int add_addresses(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"hash", checked_hash, METH_O, "hash($module, obj, /)\n--\n\nLike the built-in, but it fails a handler that would get an address."},
+        {"watch_hash", watch_hash, METH_O, "(class whose __hash__ is a Python function): notice when that uses an address."},
+        {"with_default_hashes", with_default_hashes, METH_VARARGS, "(function, classes): call it while their instances are hashed by address."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
 }

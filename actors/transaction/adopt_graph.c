@@ -92,6 +92,7 @@ static int put_back(PyObject *container, PyObject *dict, PyObject *keys, PyObjec
             return 0;
         if (container != dict && PySet_Add(container, key) < 0)
             return 0;
+        note_twins(container, key);
     }
     return 1;
 }

@@ -10,7 +10,7 @@
 enum { MARKS = 1 << 24 };
 static uint8_t marks[MARKS / CHAR_BIT];
 
-static void mark_deep_keys(owner_id owner) { marks[owner % MARKS / CHAR_BIT] |= (uint8_t)(1 << owner % CHAR_BIT); }
+void mark_deep_keys(owner_id owner) { marks[owner % MARKS / CHAR_BIT] |= (uint8_t)(1 << owner % CHAR_BIT); }
 
 int may_have_deep_keys(owner_id owner) { return marks[owner % MARKS / CHAR_BIT] >> owner % CHAR_BIT & 1; }
 

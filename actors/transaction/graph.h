@@ -83,18 +83,29 @@ static inline int may_change_as_key(const struct undo_log *log, const struct sha
 int watch_new_key(struct undo_log *log, PyObject *key);
 /* Remember the hashes of the mutable objects in a key of the state. */
 int note_hashes(PyObject *key);
-/* Whether the hash of a key may differ after this change. Sets no exception. */
+/* Mark the owner of an adopted key if it has a twin (twin_keys.c). */
+void note_twins(PyObject *container, PyObject *key);
+/* Whether a key may have another hash, or equal another key, after this change. Sets no exception. */
 int may_misplace_key(const struct change *change);
 /* For each change of a commit, before the adoption. */
 int renew_note(const struct change *change);
-/* A key of a dict or a set whose hash is not the one under which it is stored, borrowed. NULL: none, or an exception. */
+/* A key of a dict or a set whose hash is not the one under which it is stored, or which equals another, borrowed. NULL: none,
+ * or an exception. */
 PyObject *misplaced_key(PyObject *container);
 
 /* deep_hashes.c */
 
 /* Mark the owner of an adopted key if its hash reads inside its parts. */
 int try_hash(PyObject *key);
+void mark_deep_keys(owner_id owner);
 int may_have_deep_keys(owner_id owner);
+
+/* twin_keys.c */
+
+enum twins { NO_TWINS, UNEQUAL_TWINS, EQUAL_TWIN };
+/* For a key of a dict or a set. Sets no exception. */
+enum twins twins_of(PyObject *container, PyObject *key, Py_hash_t hash);
+int add_twin_keys(PyObject *module);
 
 /* placement.c */
 
@@ -152,6 +163,6 @@ int adopt_whole(const struct shape *shape, PyObject *instance);
 
 /* addresses.c */
 
-int hide_addresses(void);
 /* 0: the running code may not call `id()`, and an exception is set. */
 int check_use_of_id(void);
+int add_addresses(PyObject *module);

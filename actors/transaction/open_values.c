@@ -314,7 +314,7 @@ static PyObject *prepare_graphs(PyObject *Py_UNUSED(module), PyObject *function)
     if (order_members)
         Py_RETURN_NONE;
     watcher = PyDict_AddWatcher(on_dict_event);
-    if (watcher < 0 || PySys_AddAuditHook(on_audit_event, NULL) < 0 || !hide_addresses())
+    if (watcher < 0 || PySys_AddAuditHook(on_audit_event, NULL) < 0)
         return NULL;
     plain_dict_clear = PyDict_Type.tp_clear;
     plain_ordered_clear = PyODict_Type.tp_clear;

@@ -44,7 +44,7 @@ from ..graphs.names import Names
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..table import Table, table_hint
-from . import tracked
+from . import own_code, tracked
 from .attributes import check_attributes, is_undeclared, watch_own_setter
 from .conversion import converter, has_own_behavior, takes_moments, zones_needed
 from .definitions import (
@@ -108,6 +108,7 @@ class Shapes:
         self._spread_flags()
         if names is not None:
             self._guard_fields()
+            self._prepare_own_code()
 
     def __deepcopy__(self, _memo: object) -> Shapes:
         return self  # Old logs hold the error that a handler got from copying its context.
@@ -134,6 +135,14 @@ class Shapes:
     def may_hold_undeclared(self, actor: type) -> bool:
         """Whether it has an open place, or one that admits a subclass."""
         return bool(self._flags[self.classes[actor]] & HAS_UNDECLARED)
+
+    def is_open(self, actor: type, field: str) -> bool:
+        """Whether a field has an open place, at any depth."""
+        place = next(place for place, name, _ in self._fields[actor] if name == field)
+        return "__holds_undeclared__" in vars(actor) and any(
+            self._flags[each] == OPEN_FLAGS and not self._inside[each]
+            for each in (place, *self._below(place))
+        )
 
     def has_identity(self, cls: type) -> bool:
         """Whether an instance of a declared class stays itself in all its places."""
@@ -200,6 +209,8 @@ class Shapes:
 
     def track_fields(self) -> None:
         """Log writes to the fields of all these classes from now on, in the whole process."""
+        if self._names is not None:
+            self._prepare_own_code()  # A class may be defined below the App.
         if self.has_open_places:
             _ = self.names.inner_functions
         for cls, fields in self._fields.items():
@@ -216,6 +227,12 @@ class Shapes:
                     cls.__setattr__ = setter
                 elif is_handwritten(cls.__setattr__):
                     watch_own_setter(cls)
+
+    def _prepare_own_code(self) -> None:
+        if self.has_open_places:
+            own_code.hide_addresses(self.names)
+        if any(flags & NEEDS_OWNER for flags in self._flags.values()):
+            own_code.admit_probes(self.names)
 
     def _declared(self, info: inspect.Type, *, is_field: bool = False) -> Shape:
         hint = hint_of(info)

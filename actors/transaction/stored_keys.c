@@ -61,6 +61,39 @@ static int is_rehashed(PyObject *noted)
 /* An object with a note has become a key again. With the second kind, it had another hash then. */
 static const struct change_kind reused = {.undo = undo_reuse}, reused_rehashed = {.undo = undo_reuse};
 
+static int has_twins(PyObject *container, PyObject *key)
+{
+    if (!may_be_rehashed(key))
+        return 0;
+    PyObject *noted = PyDict_Check(key) ? NULL : noted_for(key);
+    Py_hash_t hash = noted ? PyLong_AsSsize_t(note_of(noted)) : PyObject_Hash(key);
+    PyErr_Clear();
+    return hash == -1 || twins_of(container, key, hash) != NO_TWINS;
+}
+
+/* A `visitproc`. */
+static int mark_owner_within(PyObject *key, void *unused)
+{
+    if (PyTuple_Check(key) || PyFrozenSet_Check(key))
+        return Py_TYPE(key)->tp_traverse(key, mark_owner_within, unused);
+    if (!kind_of(key) && is_actors(owner_number(key)))
+        mark_deep_keys(owner_number(key));
+    return 0;
+}
+
+void note_twins(PyObject *container, PyObject *key)
+{
+    if (has_twins(container, key))
+        mark_owner_within(key, NULL);
+}
+
+/* A `visitproc`. */
+static int note_twins_of_member(PyObject *member, void *frozenset)
+{
+    note_twins(frozenset, member);
+    return 0;
+}
+
 struct noting {
     struct undo_log *log; /* NULL in a commit */
     size_t depth;
@@ -75,6 +108,8 @@ static int note_within(PyObject *value, void *context)
         return 0;
     if (outer->depth >= RECURSION_MAX && outer->log)
         return 0;
+    if (PyFrozenSet_Check(value) && !outer->log)
+        PyFrozenSet_Type.tp_traverse(value, note_twins_of_member, value);
     if (PyTuple_Check(value) || PyFrozenSet_Check(value))
         return Py_TYPE(value)->tp_traverse(value, note_within, &inner);
     if (!owner_number(value) || !has_own_hash(value))
@@ -114,6 +149,9 @@ int watch_new_key(struct undo_log *log, PyObject *key)
 int may_misplace_key(const struct change *change)
 {
     if (change->kind == &reused_rehashed || may_have_deep_keys(owner_number(change->owner)))
+        return 1;
+    int has_new_key = change->added && change->key && (PyDict_Check(change->owner) || PyAnySet_Check(change->owner));
+    if (has_new_key && has_twins(change->owner, change->key))
         return 1;
     PyObject *noted = noted_for(change->owner);
     return noted && is_rehashed(noted);
@@ -215,7 +253,7 @@ static int map_stored_hashes(PyObject *set, struct object_map *stored)
 }
 
 /* Negative: an exception is set. */
-static int is_found_in(PyObject *set, const struct object_map *stored, PyObject *key)
+static int is_found_in(PyObject *container, PyObject *set, const struct object_map *stored, PyObject *key)
 {
     PyObject *new_key = rebuilt(key);
     Py_hash_t hash = new_key ? uncached_hash(new_key) : -1;
@@ -225,7 +263,9 @@ static int is_found_in(PyObject *set, const struct object_map *stored, PyObject 
     const struct mapped *entry = find_object(stored, key, 0, NULL);
     if (entry && (Py_hash_t)entry->number != hash)
         return 0;
-    return hash == PyObject_Hash(key) ? PySet_Contains(set, key) : 0;
+    if (hash != PyObject_Hash(key) || twins_of(container, key, hash) == EQUAL_TWIN)
+        return 0;
+    return PySet_Contains(set, key);
 }
 
 PyObject *misplaced_key(PyObject *container)
@@ -242,7 +282,7 @@ PyObject *misplaced_key(PyObject *container)
             if (new_set && !map_stored_hashes(new_set, &stored))
                 Py_CLEAR(new_set);
         }
-        int is_found = new_set ? is_found_in(new_set, &stored, key) : -1;
+        int is_found = new_set ? is_found_in(container, new_set, &stored, key) : -1;
         if (is_found < 0 && !ignore_wrong_value())
             break;
         if (is_found <= 0)

@@ -173,3 +173,49 @@ def test_a_write_to_an_entity_does_not_hash_the_others():
         run(fold, note)
         assert len(HASHED) < 10
         restart(fold)
+
+
+class ByKind:
+    """Its `__eq__` reads more than its hash, and takes no strangers."""
+
+    def __init__(self, name: Any) -> None:
+        self.kind, self.name, self.label = 1, name, str(name)
+
+    def __hash__(self) -> int:
+        return self.kind
+
+    def __eq__(self, other: object) -> bool:
+        return type(other) is ByKind and other.name == self.name
+
+
+TWINS = {
+    "attribute": (lambda name: name, lambda key: setattr(key, "name", "b")),
+    "part": (lambda name: [name], lambda key: key.name.__setitem__(0, "b")),
+}
+HOLDERS = {
+    "set": set,
+    "dict": dict.fromkeys,
+    "tuples": lambda keys: {(1, key) for key in keys},
+    "frozenset": lambda keys: frozenset(map(ByPart, keys)),
+}
+
+
+@pytest.mark.parametrize("hold", HOLDERS.values(), ids=HOLDERS)
+@pytest.mark.parametrize(("name", "change"), TWINS.values(), ids=TWINS)
+def test_two_keys_that_become_equal_while_their_hashes_stay(name, change, hold):
+    fold = Folded(app, strict=False)
+    run(fold, keep(lambda: ByKind(name("a")), lambda key: hold([key, ByKind(name("b"))])))
+    for _ in range(2):
+        assert_fails(fold, lambda shelf: change(shelf.item))
+    run(fold, lambda shelf: setattr(shelf.item, "name", "c"))
+    fold.check_replay()
+
+
+def test_a_key_that_becomes_equal_to_another_in_the_command_that_adds_it():
+    def add(shelf: Shelf) -> None:
+        shelf.keys.add(key := ByKind("b"))
+        key.name = "a"
+
+    fold = Folded(app, strict=False)
+    run(fold, keep(lambda: ByKind("a")))
+    assert_fails(fold, add)

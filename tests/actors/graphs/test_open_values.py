@@ -265,37 +265,6 @@ def test_what_a_query_caches_is_undone() -> None:
     assert vars(fold.actor(Box, "k").content) == {}
 
 
-def test_the_default_repr_has_no_address() -> None:
-    fold = Folded(boxes)
-    run(fold, store(lambda: [f"{Thing()}", repr([Slotted()]), object.__repr__(Thing())]))
-    assert fold.actor(Box, "k").content == [
-        "<Thing object>",
-        "[<Slotted object>]",
-        "<Thing object>",
-    ]
-    assert " at 0x" in repr(Thing())
-
-
-class Edge:
-    def __init__(self) -> None:
-        self.end = Thing()
-
-    def _hash_of_end(self) -> int:
-        return hash(self.end)
-
-    def __hash__(self) -> int:
-        return self._hash_of_end()
-
-
-def test_other_uses_of_hash_stay_allowed() -> None:
-    values = "a", None, (1, frozenset([2.5])), Point(1, None), Color.RED, Named("a")
-    fold = Folded(boxes)
-    run(fold, store(lambda: [[hash(each) for each in values], {Edge(), Thing()}]))
-    restart(fold)
-    assert fold.actor(Box, "k").content[0] == [*map(hash, values)]
-    assert hash(NIL) == object.__hash__(NIL)
-
-
 def test_the_bytes_of_a_heap_stay_the_same() -> None:
     def fill(box: Box) -> None:
         box.content = thing = Thing(price=Decimal("1.10"), pair=(1, {2}))
