@@ -31,7 +31,7 @@ schema/compatibility.py.
 
 import decimal
 import inspect
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from difflib import get_close_matches
 from typing import Any, TypeAlias, TypeVar, cast
 
@@ -99,8 +99,8 @@ def upcast(
     in `reinterprets`. A field of a nested record is written as "Line.price".
 
     With `of=Order`, an actor's upcaster gets the attributes of each `Order` in the actor instead, once
-    for each object. Their values are real objects. So are the fields of an actor that has undeclared or
-    shared objects.
+    for each object. Their values are real objects. So is an actor's field that holds undeclared values
+    or a cycle.
     """
     if type(from_version) is not int or not 0 <= from_version < VERSION_MAX:
         raise DefinitionError(
@@ -242,9 +242,15 @@ class Versions:
         """The class in `of=`, if the upcaster from this version has one."""
         return getattr(self.steps[step][1], "__of__", None)
 
-    def lift_objects(self, step: int, fields: Fields) -> Fields:
-        """Like `lift_once`, for attributes that are real objects already."""
-        return self._run(step, _native.with_sorted_sets, fields)
+    def lift_objects(self, step: int, fields: Fields, plain: Collection[str] = ()) -> Fields:
+        """Like `lift_once`, for attributes that are real objects already, except the `plain` ones."""
+
+        def call(upcaster: Lift, fields: Fields) -> Fields:
+            converts = getattr(upcaster, "__converts__", {})
+            typed = {name: converts[name](fields[name]) for name in converts if name in plain}
+            return _native.with_sorted_sets(upcaster, fields | typed)
+
+        return self._run(step, call, fields)
 
     def _run(self, step: int, call: Callable[[Lift, Fields], Fields], fields: Fields) -> Fields:
         name, upcaster = self.steps[step]

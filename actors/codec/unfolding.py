@@ -148,7 +148,7 @@ class Unfolding:
             self._homes[id(value)] = spot, value
         if _native.is_undeclared_container(value):
             info = OPEN
-        member = _member_for(value, info)
+        member = member_for(value, info)
         if isinstance(member, inspect.AnyType):
             return self._undeclared(value, spot)
         return self._declared(value, member, spot)
@@ -191,7 +191,7 @@ class Unfolding:
         if cls in DECLARED_SCALARS or isinstance(value, Enum):
             return value
         fields = (
-            _field_types(cls) if is_record(cls) and not _native.is_plain_object(value) else None
+            declared_types(cls) if is_record(cls) and not _native.is_plain_object(value) else None
         )
         if fields is None:
             return self._undeclared(value, spot)
@@ -294,7 +294,7 @@ def _escaped(key: str) -> str:
     return f"${key}" if key.startswith("$") else key
 
 
-def _member_for(value: Any, info: Info) -> Info:
+def member_for(value: Any, info: Info) -> Info:
     """The alternative of a declared type that a value belongs to."""
     if info is None:
         return None
@@ -303,7 +303,7 @@ def _member_for(value: Any, info: Info) -> Info:
         return inspect.type_info(hint)
     if not isinstance(info, inspect.UnionType):
         return info
-    members = [_member_for(value, each) for each in info.types]
+    members = [member_for(value, each) for each in info.types]
     if is_record(value.__class__):
         records = [each for each in members if type(each) is inspect.DataclassType]
         return next(
@@ -319,7 +319,8 @@ def _member_for(value: Any, info: Info) -> Info:
 
 
 @lru_cache(1_024)
-def _field_types(cls: type) -> dict[str, inspect.Type] | None:
+def declared_types(cls: type) -> dict[str, inspect.Type] | None:
+    """Those of a record's fields; None if msgspec cannot describe them."""
     try:
         info: Any = inspect.type_info(cls)
     except TypeError, NameError:

@@ -1,7 +1,8 @@
 """Names the lambdas of a module, and the functions that are defined inside of others.
 
-The only one in its scope has Python's qualified name, so a release may change its body. Of several, each
-has its text as well. None is numbered, since a release that swapped two would swap their meanings.
+A lambda is named by its scope and its text, since a release may put another in its place. A function has
+Python's qualified name, if it is the only one with that. None is numbered, since a release that swapped
+two would swap their meanings.
 """
 
 import ast
@@ -14,11 +15,9 @@ lazy import warnings
 Span = tuple[int | None, ...]
 
 
-def inner_functions(module: ModuleType) -> dict[CodeType, str]:
-    """The names of those that use no variable of their surroundings. Without the source, there are none."""
-    tree = _parsed(module)
-    if tree is None:
-        return {}
+def inner_functions(module: ModuleType, source: str | bytes) -> dict[CodeType, str]:
+    """The names of those that use no variable of their surroundings."""
+    tree = parsed(source)
     with warnings.catch_warnings(action="ignore"):
         compiled = compile(tree, module.__name__, "exec", dont_inherit=True)
     codes = [code for code in _codes_in(compiled) if _is_inner(code)]
@@ -28,20 +27,34 @@ def inner_functions(module: ModuleType) -> dict[CodeType, str]:
     }
     found: dict[CodeType, str] = {}
     for code in (code for code in codes if not code.co_freevars):
-        if namesakes[code.co_qualname] == 1:
-            found[code] = code.co_qualname
-        elif text := _text_of(code, texts):
+        if text := _text_of(code, texts):
             found[code] = f"{code.co_qualname} {text}"
+        elif namesakes[code.co_qualname] == 1 and code.co_name != "<lambda>":
+            found[code] = code.co_qualname
     return found
 
 
-def _parsed(module: ModuleType) -> ast.Module | None:
+def is_same_lambda(name: str, other: str) -> bool:
+    """For two names with their modules. A release may move a lambda within its module, or move its
+    scope to another."""
+    (module, _, path), (other_module, _, other_path) = name.partition(":"), other.partition(":")
+    text, other_text = path.partition(" ")[2], other_path.partition(" ")[2]
+    return bool(text) and text == other_text and (module == other_module or path == other_path)
+
+
+def parsed(source: str | bytes) -> ast.Module:
+    """Python has given its warnings when it imported this source."""
+    with warnings.catch_warnings(action="ignore"):
+        return ast.parse(source)
+
+
+def source_of(module: ModuleType) -> str | bytes | None:
+    """None if its loader has none."""
     loader: Any = getattr(module, "__loader__", None)
     try:
-        source = loader.get_source(module.__name__)
+        return loader.get_source(module.__name__)
     except AttributeError, ImportError:
-        source = _file_text(module)
-    return None if source is None else ast.parse(source)
+        return _file_text(module)
 
 
 def _file_text(module: ModuleType) -> bytes | None:

@@ -20,7 +20,7 @@ from typing import Any
 
 from ..codec.records import field_names, is_record
 from .kinds import LIBRARIES, is_compiled, why_not_plain
-from .lambdas import inner_functions
+from .lambdas import inner_functions, is_same_lambda, source_of
 from .leaves import leaf_of
 from .registries import items_in
 from .stand_ins import STAND_INS
@@ -152,11 +152,17 @@ class Names:
     # Functions
 
     @cached_property
+    def sources(self) -> dict[str, str | bytes]:
+        """By module, where there is one. It reads files, which a handler may not."""
+        found = {name: source_of(module) for name, module in self.modules.items()}
+        return {name: source for name, source in found.items() if source is not None}
+
+    @cached_property
     def inner_functions(self) -> dict[CodeType, dict[str, str]]:
-        """Their names, by code and module. It reads the sources, which a handler may not."""
+        """Their names, by code and module."""
         found: dict[CodeType, dict[str, str]] = {}
-        for module_name, module in self.modules.items():
-            for code, name in inner_functions(module).items():
+        for module_name, source in self.sources.items():
+            for code, name in inner_functions(self.modules[module_name], source).items():
                 found.setdefault(code, {})[module_name] = f"{module_name}:{name}"
         return found
 
@@ -174,11 +180,18 @@ class Names:
         return name
 
     def _inner_function(self, name: str) -> object:
-        module = name.partition(":")[0]
-        for code, names in self.inner_functions.items():
-            if names.get(module) == name:
-                return FunctionType(code, vars(self.modules[module]))
-        return MISSING
+        functions = {
+            known: (code, module)
+            for code, names in self.inner_functions.items()
+            for module, known in names.items()
+        }
+        heirs = [known for known in functions if is_same_lambda(known, name)]
+        at_home = [known for known in heirs if known.partition(":")[0] == name.partition(":")[0]]
+        heirs = [name] if name in functions else at_home[:1] or heirs
+        if len(heirs) != 1:
+            return MISSING
+        code, module = functions[heirs[0]]
+        return FunctionType(code, vars(self.modules[module]))
 
     # Both ways
 

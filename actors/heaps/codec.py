@@ -5,7 +5,7 @@ places, is of a subclass that its place does not name, or lies very deep. That d
 """
 
 from collections.abc import Callable, Iterator, Sequence
-from functools import cached_property
+from functools import cache, cached_property, partial
 from typing import Any
 
 import msgspec
@@ -21,8 +21,11 @@ from ..transaction.shapes import Shapes
 from ..versions import Versions
 from .heap_format import BYTES_BEFORE_DATA, EXTENSION_HEAD, FORMAT, HEAD, HEAP, Forms, Layout
 from .loading import Loading, Reading, Unreadable
+from .plain_fields import PlainFields, field_decoder, plain_bodies
+from .upcasting import Upcasting
 
 Bytes = bytes | memoryview
+Repair = Callable[[object, Shapes], None]
 LAYOUTS_KEPT_MAX = 1_024
 PATH_STEPS_MAX = 8
 ARRAY_HEAD_BYTES = {0xDC: 3, 0xDD: 5}
@@ -60,6 +63,7 @@ class Heaps:
         self._cls = cls
         self._versions = versions
         self._get_shapes = shapes
+        self._decoder_of = cache(partial(field_decoder, cls))
         self._written_layouts: dict[tuple[Any, ...], bytes] = {}
         self._readings: dict[bytes, tuple[Reading, ...]] = {}
         self.is_always = "__holds_undeclared__" in vars(cls)
@@ -150,7 +154,8 @@ class Heaps:
             if loading is None:
                 self._shape.adopt_loaded(instance)
                 return instance
-        return self.convert(body, self._versions.current if version is None else version)[0]
+        stored_version = self._versions.current if version is None else version
+        return self._adopted(*self._load(body, stored_version))
 
     def read_untracked(self, body: Bytes) -> tuple[Any, Loading | None]:
         """The actor as the same build wrote it, and its loading if that has had to adapt anything."""
@@ -167,10 +172,20 @@ class Heaps:
         self._readings[layouts] = readings
         return instance, None
 
-    def convert(
-        self, body: Bytes, version: int, former: Heaps | None = None
+    def take_over(
+        self, actor: object, former: Heaps, repair: Repair | None = None
     ) -> tuple[Any, Loading]:
-        """Like `read`, for what another build may have written. Raises Unreadable or UpcastFailed."""
+        """Convert an actor of another build, which stays as it is. `repair` gets the result if a value
+        does not fit its place. Raises Unreadable or UpcastFailed."""
+        instance, loading = self._load(former.write(actor), former._versions.current, former, actor)
+        if repair is not None and not self._fits(instance, loading):
+            repair(instance, self.shapes)
+        return self._adopted(instance, loading), loading
+
+    def _load(
+        self, body: Bytes, version: int, former: Heaps | None = None, actor: object = None
+    ) -> tuple[Any, Loading]:
+        """What another build may have written, after the upcasters."""
         versions = self._versions
         if version < versions.oldest or (version > versions.current and former is None):
             raise UnreadableVersion(versions.refusal(version))
@@ -180,24 +195,66 @@ class Heaps:
             self.shapes, self._cls, former and former.shapes, former and former._cls, upcast
         )
         layouts, count, entries = _split(body)
-        instance = _native.read_heap(
-            entries, count, tuple(map(loading.reading_of, _decode_layouts(layouts)))
-        )
-        before = self._written_if_possible(instance) if upcast else b""
-        loading.finish(versions, version)
+        readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))
+        read = partial(_native.read_heap, entries, count, readings)
+
+        def upcast_all(instance: object) -> tuple[Any, Loading]:
+            loading.before_upcasters = self._written_if_possible(instance) if upcast else b""
+            has_own_step = not all(map(versions.class_upcast_from, steps))
+            plain = self._plain_fields(instance, former, actor) if has_own_step else None
+            Upcasting(instance, loading, versions, steps, plain).run()
+            return instance, loading
+
+        try:
+            instance = read()
+        except AttributeError, LookupError, TypeError, ValueError:
+            if not upcast:
+                raise
+        else:
+            return upcast_all(instance)
+        # A key's hash may need what an upcaster has yet to give it. `_adopted` hashes it again.
+        for adaptation in loading.adaptations:
+            adaptation.objects.clear()
+        classes = tuple(dict.fromkeys(each.cls for each in loading.adaptations))
+        return _native.with_default_hashes(lambda: upcast_all(read()), classes)
+
+    def _adopted(self, instance: object, loading: Loading) -> Any:
+        is_upcast = bool(loading.upcast_classes)
+        if is_upcast:
+            instance = self._read_again(instance, loading)
         self._check(instance, loading)
-        if upcast:  # They may have changed keys, and stored what belongs to a module.
-            after = self.write(instance)
-            loading.was_upcast_changing = after != before or bool(loading.losses)
-            instance, again = self.read_untracked(after)
-            if again is not None:
-                again.finish(versions, versions.current)
         self.check_places(instance)
-        if loading.adaptations and not upcast:  # A default may be shared with its class.
+        if loading.adaptations and not is_upcast:  # A default may be shared with its class.
             self._shape.adopt_anew(instance)
         else:
             self._shape.adopt_loaded(instance)
-        return instance, loading
+        return instance
+
+    def _read_again(self, instance: object, loading: Loading) -> Any:
+        """Upcasters may have changed the hashes of keys, and stored what belongs to a module."""
+        try:
+            body = self.write(instance)
+        except (TypeError, ValueError) as error:
+            raise Unreadable(_lack_of([*loading.gone]) if loading.gone else str(error)) from error
+        loading.was_upcast_changing = body != loading.before_upcasters or bool(loading.losses)
+        instance, again = self.read_untracked(body)
+        if again is not None:
+            again.finish({})
+        return instance
+
+    def _fits(self, instance: object, loading: Loading) -> bool:
+        try:
+            self._check(instance, loading)
+        except Unreadable:
+            return False
+        return True
+
+    def _plain_fields(self, loaded: object, former: Heaps | None, actor: object) -> PlainFields:
+        """Only the build that has stored an actor knows its declared types."""
+        is_tree = former is not None and not former.is_needed(actor)
+        source, shapes = (actor, former.shapes) if former else (loaded, self.shapes)
+        bodies = dict(plain_bodies(source, shapes, is_tree=is_tree))
+        return PlainFields(self.shapes, self._cls, self._decoder_of, bodies, is_tree)
 
     def _written_if_possible(self, instance: object) -> bytes:
         try:
@@ -213,10 +270,7 @@ class Heaps:
             self._shape.check_graph(instance, path)
         except (TypeError, ValueError, OverflowError) as error:
             if loading.gone:
-                raise Unreadable(
-                    f"it lacks {', '.join(loading.gone)}: keep each under its old name, as with "
-                    "`Old = New`, or replace the stored ones in an upcaster"
-                ) from error
+                raise Unreadable(_lack_of([*loading.gone])) from error
             steps = [
                 f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]
             ]
@@ -231,6 +285,13 @@ class Heaps:
             self._shape.check_places(instance)
         except TypeError as error:
             raise Unreadable(str(error)) from error
+
+
+def _lack_of(names: list[str]) -> str:
+    keeping = "keep each under its old name, as with `Old = New`"
+    if all("<lambda>" in name for name in names):
+        keeping = "a stored lambda is found by its text, so keep that in its module"
+    return f"it lacks {', '.join(names)}: {keeping}, or replace the stored ones in an upcaster"
 
 
 def _split(body: Bytes) -> tuple[bytes, int, memoryview]:

@@ -1,7 +1,7 @@
 """Gives the objects of a heap the classes of a build, which need not be the one that wrote it.
 
 Most layouts fit their class, and C fills their objects. Any other gets an `Adaptation`, which keeps each
-object's attributes as a dict. The upcasters then run, once for each object and with all objects linked.
+object's attributes as a dict. The upcasters then run (upcasting.py).
 What is left without a home is a *loss*, on which a release's judge decides. Whatever else does not fit
 raises `Unreadable`.
 """
@@ -25,7 +25,6 @@ from attrs import Factory, define
 from .. import _native
 from ..codec.former_names import former_names_of
 from ..determinism.handler_calls import is_nondeterministic
-from ..errors import UpcastFailed
 from ..fields.hooks import hook_of
 from ..graphs import kinds
 from ..graphs.kinds import Kind
@@ -36,7 +35,7 @@ from ..table import Table
 from ..transaction import definitions
 from ..transaction.open_shapes import bound
 from ..transaction.shapes import Shapes
-from ..versions import Fields, Versions
+from ..versions import Fields
 from . import heap_format
 from .heap_format import Layout
 
@@ -72,6 +71,7 @@ class Adaptation:
     """Their class in the build that wrote them, if that is known."""
     names: tuple[str, ...]
     """The stored attributes, under their new names."""
+    stored_names: tuple[str, ...]
     is_declared: bool
     objects: dict[int, tuple[object, Fields]] = Factory(dict[int, tuple[object, Fields]])
     """By `id`, each with its attributes."""
@@ -83,6 +83,11 @@ class Adaptation:
         lambda self: kinds.attributes_named_by(self.former or self.cls), takes_self=True
     )
     fields: list[str] = Factory(lambda self: kinds.stored_fields(self.cls), takes_self=True)
+    new_properties: frozenset[str] = Factory(
+        lambda self: _properties_of(self.cls) - _properties_of(self.former or self.cls),
+        takes_self=True,
+    )
+    """Each would hide a stored attribute of its name."""
     _are_drawn: dict[tuple[type, str], bool] = Factory(dict[tuple[type, str], bool])
 
     def is_needed(self) -> bool:
@@ -98,6 +103,7 @@ class Adaptation:
         if self.is_declared:
             return name in self.fields
         is_gone = name in self.formerly_known and name not in self.known
+        is_gone |= name in self.new_properties
         return not is_gone and (name in self.slots or self.cls.__dictoffset__ != 0)
 
     def _lacking(self, names: Any) -> Iterator[str]:
@@ -211,6 +217,11 @@ class Loading:
     gone: dict[str, None] = Factory(dict[str, None])
     """What the build lacks, in order. That is no fault if nothing holds it in the end."""
     losses: set[Loss] = Factory(set[Loss])
+    replaced: Fields = Factory(dict[str, Any])
+    decoded: Fields = Factory(dict[str, Any])
+    """See `PlainFields` for these two."""
+    before_upcasters: bytes = b""
+    """The heap as this build would write it then; empty if it cannot."""
     was_upcast_changing: bool = False
     """Whether an upcaster has changed anything."""
     is_reusable: bool = True
@@ -245,7 +256,7 @@ class Loading:
 
     def _stand_in(self, name: str) -> type:
         self.is_reusable = False
-        short = name.rpartition(":")[2]
+        short = name.partition(":")[2] or name
         self.gone[short] = None
         return type(short, (Gone, dict), {"__hash__": object.__hash__, "__eq__": object.__eq__})
 
@@ -296,7 +307,7 @@ class Loading:
                 f"{cls.__name__} is stored as a tuple, and is another kind of class now"
             )
         names: list[str] = [*getattr(cls, "_fields", ())]
-        stored = _renamed(stored, cls, None)
+        stored = renamed(stored, cls, None)
         if names == stored:
             return partial(tuple.__new__, cls)
         self.is_reusable = False
@@ -330,8 +341,13 @@ class Loading:
                 "install that release again, and store the items in a list before you change it"
             )
         former = self._former_class(layout.name)
-        names = tuple(map(intern, _renamed(layout.attributes, cls, former)))
-        adaptation = Adaptation(cls, former, names, is_declared)
+        if former and issubclass(former, dict) and not issubclass(cls, dict):
+            raise Unreadable(
+                f"{cls.__name__} is stored with the entries of a dict, and no longer derives from "
+                "one: give the new class another name, and convert the objects in an upcaster"
+            )
+        names = tuple(map(intern, renamed(layout.attributes, cls, former)))
+        adaptation = Adaptation(cls, former, names, layout.attributes, is_declared)
         if issubclass(cls, self.upcast_classes) or adaptation.is_needed():
             self.is_reusable = False
             self.adaptations.append(adaptation)
@@ -348,34 +364,13 @@ class Loading:
             return self.former_actor if name == heap_format.ACTOR else None
         return self.former.names.classes.get(name) or self.former.names.stored_under(name)
 
-    def finish(self, versions: Versions, version: int) -> None:
-        """Run the upcasters from this version on, and find the losses."""
-        stored: dict[int, Fields] = {}
-        with decimal.localcontext():  # Replicas convert in different orders and slices.
-            for step in range(version, versions.current):
-                self._upcast(versions, step, stored)
+    def finish(self, stored: dict[int, Fields]) -> None:
+        """Find the losses. `stored` has the attributes of the objects that upcasters have got."""
         for adaptation in self.adaptations:
             self.losses.update(adaptation.finish(stored))
 
-    def _upcast(self, versions: Versions, step: int, stored: dict[int, Fields]) -> None:
-        cls = versions.class_upcast_from(step) or self.actor
-        for adaptation in (each for each in self.adaptations if issubclass(each.cls, cls)):
-            for identity, (instance, attributes) in [*adaptation.objects.items()]:
-                stored.setdefault(identity, attributes)
-                try:
-                    adaptation.give(instance, versions.lift_objects(step, dict(attributes)))
-                except UpcastFailed as error:
-                    if cls is not self.actor or not isinstance(
-                        error.__cause__, TypeError | AttributeError
-                    ):
-                        raise
-                    raise UpcastFailed(
-                        f"{error}. The fields of this actor hold objects and not dicts, since it has "
-                        "undeclared or shared ones: convert a class with @upcast(..., of=ThatClass)"
-                    ) from error
 
-
-def _renamed(stored: Any, cls: type, former: type | None) -> list[str]:
+def renamed(stored: Any, cls: type, former: type | None) -> list[str]:
     """A rollback undoes a rename, which only the build that is leaving declares."""
     new_names: dict[str, str] = {
         was: name for name, names in former_names_of(cls).items() for was in names
@@ -385,6 +380,11 @@ def _renamed(stored: Any, cls: type, former: type | None) -> list[str]:
         if name not in fields:
             new_names[name] = next((was for was in names if was in fields), name)
     return [name if name in fields else new_names.get(name) or name for name in stored]
+
+
+def _properties_of(cls: type) -> frozenset[str]:
+    names = {name for base in cls.__mro__ for name in vars(base)}
+    return frozenset(name for name in names if isinstance(kinds.class_default(cls, name), property))
 
 
 def _start_deque(items: deque[Any], attributes: tuple[Any, ...]) -> None:

@@ -117,7 +117,7 @@ class ActorCheck:
         self.examples[self.unreadable] = reason
 
     def _read_heap(self, key: bytes, instance: object, unchanged: list[bytes]) -> object:
-        result = self.heaps.examine(instance)
+        result = self.heaps.examine(instance, self.change)
         self.findings.add(key, result.problems)
         if self.rewritten is not None:
             self.findings.rewritten.add(key, result.rewritten)

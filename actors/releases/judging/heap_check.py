@@ -8,16 +8,18 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Any, NamedTuple
 
-from attrs import frozen
+from attrs import evolve, frozen
 
 from ...codec.integers import encode
 from ...codec.message_codec import KINDS
 from ...fields.hooks import hook_of
-from ...heaps.loading import Loss, Unreadable
+from ...heaps.loading import Loading, Loss, Unreadable
 from ...schema.field_compatibility import Schema
 from ...schema.routes import ActorType
+from .class_change import ClassChange
 from .declarations import GONE, LEFT_OUT, Declarations, Problem, removal_of
 from .inventory import Harm
+from .whole_numbers import restore_integers
 
 
 class Result(NamedTuple):
@@ -53,14 +55,26 @@ class HeapCheck:
         """If not, the actor is a tree in both builds."""
         return self._takes_all or self.old.heaps.is_needed(instance)
 
-    def examine(self, instance: object) -> Result:
+    def examine(self, instance: object, change: ClassChange) -> Result:
         """Raises if the new build cannot read the actor."""
-        body = self.old.heaps.write(instance)
-        converted, loading = self.new.heaps.convert(body, self.old.version, self.old.heaps)
+        repair = restore_integers if change.restores_integers else None
+        converted, loading = self.new.heaps.take_over(instance, self.old.heaps, repair)
         self._check_hooks(converted)
         is_unchanged = not loading.was_upcast_changing
         rewritten = [] if is_unchanged else [*self._rewritten(instance, converted)]
-        return Result(converted, set(map(self._problem, loading.losses)), is_unchanged, rewritten)
+        problems = {
+            *map(self._problem, loading.losses),
+            *self._inside_plain_fields(loading, change),
+        }
+        return Result(converted, problems, is_unchanged, rewritten)
+
+    def _inside_plain_fields(self, loading: Loading, change: ClassChange) -> Iterator[Problem]:
+        """What an upcaster has rebuilt from plain values is judged as in a tree. The losses of the
+        actor's own fields are known already."""
+        if loading.replaced or loading.decoded:
+            for problem in change.problems_after(loading.replaced, [loading.decoded]):
+                if not (problem.is_loss and problem.owner == change.root.old.name):
+                    yield problem
 
     def _check_hooks(self, converted: object) -> None:
         heaps = self.new.heaps
@@ -97,4 +111,10 @@ class HeapCheck:
         if is_upcast:
             declaration = f'@upcast(..., drops=["{loss.name}"]) in {self.new.name}'
         change = LEFT_OUT if loss.is_left_out else GONE
-        return Problem(owner, loss.name, change, Harm.DROPPED, is_named, declaration, is_upcast)
+        problem = Problem(owner, loss.name, change, Harm.DROPPED, is_named, declaration, is_upcast)
+        if loss.cls in self.new.heaps.shapes.classes or issubclass(loss.cls, tuple):
+            return problem
+        step = self.old.version if is_upcast else self.new.version
+        upcaster = f'@upcast(from_version={step}, of={owner}, drops=["{loss.name}"])'
+        moving = f"move its value to another attribute with {upcaster} in {self.new.name}"
+        return evolve(problem, alternative=f"if it was renamed or is a property now, {moving}")

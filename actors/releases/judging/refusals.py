@@ -111,6 +111,8 @@ def declaring(problem: Problem) -> str:
         return f"correct the name in the upcaster, or {renaming}; {dropping}"
     if problem.change != GONE:
         return f'to keep it, return it from the upcaster as "{problem.name}"; {dropping}'
+    if problem.alternative:
+        return f"{problem.alternative}; {dropping}"
     name = problem.name
     return f'if {name} was renamed, annotate the new field with Was("{name}"); {dropping}'
 

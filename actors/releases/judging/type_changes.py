@@ -146,7 +146,7 @@ class TypeChanges:
         self.retypings: set[Retyping] = set()
         """How the types of numbers change, also from a field that is gone to one that is new."""
         self.has_integers_to_restore = False
-        self._restores_integers = restores_integers
+        self.restores_integers = restores_integers
         self._by_name = by_name
         self._refuses_draws = refuses_draws
         self.renames: dict[tuple[str, str], set[str]] = {}
@@ -264,7 +264,7 @@ class TypeChanges:
                 verdict = self._compare_alternative(choice, written, reader, where)
             elif self.declared.is_upcast:
                 verdict = self._compare_reshaped(choice, written, new, where)
-            elif kind in WIDENED and self._restores_integers and self._allows_int(new):
+            elif kind in WIDENED and self.restores_integers and self._allows_int(new):
                 choice.becomes_integer = self.has_integers_to_restore = True
                 verdict = Harm.UNREADABLE, is_no_integer
             elif kind == "class" and new_classes == 1:

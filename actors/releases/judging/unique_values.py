@@ -27,9 +27,7 @@ def broken_indexes(old: ActorType, new: ActorType, state: State, rules: Rules) -
     for key, instance in indexes.in_service(old, state).items():
         with suppress(Exception):  # The refusal lists the actors that cannot be read.
             if old.heaps.is_needed(instance) or new.heaps.is_always:
-                loaded[key] = new.heaps.convert(old.heaps.write(instance), old.version, old.heaps)[
-                    0
-                ]
+                loaded[key], _ = new.heaps.take_over(instance, old.heaps)
                 continue
             fields = decode_any(encode(instance))
             for version in range(old.version, new.version):

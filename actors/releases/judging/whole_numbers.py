@@ -4,7 +4,22 @@ The release has converted each stored integer, and the previous build's decoder 
 the whole numbers become integers again before it reads them. Any other number refuses the rollback.
 """
 
+# pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
+# pyright: reportUnknownVariableType=false
+
+from collections import deque
 from decimal import Decimal
+from itertools import repeat
+from typing import Any
+
+from msgspec import inspect
+
+from ...codec.containers import TypedDictType
+from ...codec.json_input import alternatives
+from ...codec.unfolding import Info, declared_types, member_for
+from ...heaps.object_graph import Anatomy, ObjectGraph
+from ...table import Table
+from ...transaction.shapes import Shapes
 
 WIDENED = ("Decimal", "float")
 DIGITS_MAX = 4_000
@@ -23,3 +38,56 @@ def as_integer(stored: str | float) -> int | None:
 def is_no_integer(stored: str | float) -> bool:
     """Whether no integer equals it."""
     return as_integer(stored) is None
+
+
+def restore_integers(actor: object, shapes: Shapes) -> None:
+    """In an actor that was just read from a heap. Containers change in place, so they stay shared."""
+    for record in ObjectGraph(actor, Anatomy(shapes)).values.values():
+        types = declared_types(type(record)) if type(record) in shapes.classes else None
+        for name, info in (types or {}).items():
+            object.__setattr__(record, name, _with_integers(getattr(record, name), info))
+
+
+def _with_integers(value: Any, info: Info) -> Any:
+    if info is None:
+        return value
+    if type(value) in (Decimal, float):
+        return _number_for(value, info)
+    member = member_for(value, info)
+    if isinstance(value, dict | Table):
+        _restore_entries(value, member)
+    elif isinstance(value, list | deque | set | tuple | frozenset):
+        infos = getattr(member, "item_types", None) or repeat(getattr(member, "item_type", None))
+        items = [*map(_with_integers, value, infos)]
+        if len(items) == len(value) and any(a is not b for a, b in zip(items, value, strict=True)):
+            return _refilled(value, items)
+    return value
+
+
+def _number_for(number: Decimal | float, info: inspect.Type) -> object:
+    allowed = {type(each) for each in alternatives(info)}
+    own = inspect.DecimalType if type(number) is Decimal else inspect.FloatType
+    if inspect.IntType not in allowed or own in allowed:
+        return number
+    integer = as_integer(str(number) if type(number) is Decimal else float(number))
+    return number if integer is None else integer
+
+
+def _restore_entries(mapping: Any, member: Info) -> None:
+    fields = member.fields if isinstance(member, TypedDictType) else ()
+    infos = {field.name: field.type for field in fields}
+    key_info, value_info = getattr(member, "key_type", None), getattr(member, "value_type", None)
+    entries = [*mapping.items()]
+    mapping.clear()
+    for key, item in entries:
+        mapping[_with_integers(key, key_info)] = _with_integers(item, infos.get(key, value_info))
+
+
+def _refilled(container: Any, items: list[Any]) -> Any:
+    if isinstance(container, tuple):
+        return tuple.__new__(type(container), items)
+    if isinstance(container, frozenset):
+        return frozenset(items)
+    container.clear()
+    (container.update if isinstance(container, set) else container.extend)(items)
+    return container

@@ -6,6 +6,7 @@ refusal_reasons.py      the other reasons against a build that is stopped before
 survey.py               what an operator's switch would drop, before the state is converted
 advice.py               warnings to the author
 skipped_hooks.py        the new fields that keep their default, although a hook assigns them
+attribute_types.py      the undeclared attributes that get another type
 schema_check.py         the verdict without any data, for `leftfold schema`
 conversion_history.py   what a saved schema remembers of each upcaster and migration
 conversion_check.py     those that a release would skip, repeat or run out of order

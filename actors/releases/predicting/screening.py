@@ -27,6 +27,7 @@ from ..inspecting.upcaster_comparisons import wrong_comparisons
 from ..judges import goes_back
 from ..judging.build_pair import BuildPair
 from ..judging.declarations import Declarations
+from .attribute_types import retyped_attributes
 from .conversion_check import reordered_conversions
 from .refusal_reasons import RefusalReasons
 from .skipped_hooks import skipped_hook_mistakes
@@ -62,9 +63,11 @@ def mistakes_in(machine: Upgradable, record: BuildRecord, saved: Schema | None =
             found += _skipped_releases(saved, schema, new, new.migrations_after(state.ids))
         mistakes += (each.sentence for each in found)
         mistakes += (sentence[0].lower() + sentence[1:] for sentence in new.stray_migrations())
-        if new.has_computed_fields and not goes_back(record, state):
-            builds = BuildPair(old, new, rules, is_rollback=False, compares_values=True)
+        is_rollback = goes_back(record, state)
+        builds = BuildPair(old, new, rules, is_rollback=is_rollback, compares_values=True)
+        if new.has_computed_fields and not is_rollback:
             mistakes += skipped_hook_mistakes(builds, state)
+        mistakes += retyped_attributes(builds, state)
     return mistakes
 
 

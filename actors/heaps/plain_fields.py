@@ -1,0 +1,143 @@
+"""Gives the upcaster of an actor its declared fields as plain values, even if the actor is a heap.
+
+So an upcaster gets the same from all actors of a version, whether or not one shares a record, and whatever
+fields the class gains later. It gets objects only for a field with an open place, and for one that has no
+plain form: with a cycle, a very long chain, or an instance of a subclass.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, get_type_hints
+
+from attrs import Factory, define
+
+from ..codec.integers import decode_any, encode
+from ..codec.records import is_record
+from ..fields.hooks import state_decoder
+from ..graphs import kinds
+from ..graphs.names import MISSING, SCALARS
+from ..transaction.shapes import Shapes
+from ..versions import Fields
+from .object_graph import Anatomy, ObjectGraph
+
+DEPTH_MAX = 500
+REPEATS_MAX = 64
+"""How many times as many values a field may have as a tree. Both limits are replicated state."""
+PLAIN = frozenset((*SCALARS, datetime, list, dict))
+ENCODING_ERRORS = (TypeError, ValueError, OverflowError, AttributeError)
+
+
+def plain_bodies(actor: object, shapes: Shapes, *, is_tree: bool) -> Iterator[tuple[str, bytes]]:
+    """Yield the name and the bytes of each field that has a plain form."""
+    cls = type(actor)
+    for name in kinds.stored_fields(cls):
+        value = getattr(actor, name, MISSING)
+        if value is MISSING or shapes.is_open(cls, name):
+            continue
+        if is_tree or _can_be_tree(value, shapes, cls):
+            with suppress(*ENCODING_ERRORS):  # Without its own build, it may not fit its class.
+                yield name, encode(value)
+
+
+def _has_subclass(graph: ObjectGraph, shapes: Shapes, actor: type) -> bool:
+    bases = (base for cls in {*map(type, graph.values.values())} for base in cls.__mro__[1:])
+    return shapes.may_hold_undeclared(actor) and any(base in shapes.classes for base in bases)
+
+
+def _can_be_tree(value: object, shapes: Shapes, actor: type) -> bool:
+    graph = ObjectGraph([value], Anatomy(shapes))
+    if _has_subclass(graph, shapes, actor):
+        return False
+    level, room = [graph.root], REPEATS_MAX * graph.places.total()
+    for _ in range(DEPTH_MAX):
+        room -= sum(len(graph.parts[id(holder)]) for holder in level)
+        if room < 0 or not level:
+            break
+        level = [part for holder in level for part in graph.parts[id(holder)].values()]
+    return not level
+
+
+@define(eq=False)
+class PlainFields:
+    """Those of one actor, on their way through its upcasters."""
+
+    shapes: Shapes
+    actor: type
+    decoder_of: Callable[[str], Callable[[bytes], object]]
+    bodies: dict[str, bytes]
+    """By the name under which each field was stored."""
+    is_tree: bool
+    replaced: Fields = Factory(dict[str, Any])
+    """The stored values of the fields whose objects are not kept."""
+    decoded: Fields = Factory(dict[str, Any])
+    """What the upcasters have returned for the fields that were decoded."""
+    _objects: Fields = Factory(dict[str, Any])
+
+    @property
+    def stored_names(self) -> list[str]:
+        """Those of all fields, once they are lowered."""
+        return [*self._objects]
+
+    def lowered(self, fields: Fields) -> Fields:
+        """The stored fields, as the first upcaster gets them."""
+        self._objects = fields
+        self.replaced = {name: decode_any(body) for name, body in self.bodies.items()}
+        return fields | {name: decode_any(body) for name, body in self.bodies.items()}
+
+    def raised(
+        self, result: Fields, new_names: list[str], anatomy: Anatomy, stored: Collection[int]
+    ) -> Fields:
+        """The last upcaster's result, with objects and under these names. `stored` has the `id` of
+        each object that the actor had."""
+        places = ObjectGraph(result, anatomy).places
+        raised: Fields = {}
+        for (name, value), field in zip(result.items(), new_names, strict=True):
+            raised[field] = value
+            if name in self.replaced and self._keeps_objects(name, field, value):
+                del self.replaced[name]
+                raised[field] = self._objects[name]
+            elif self._needs_decoder(field, ObjectGraph([value], anatomy), anatomy, stored, places):
+                self.decoded[name] = value
+                raised[field] = self.decoder_of(field)(encode(value))
+        return raised
+
+    def _keeps_objects(self, name: str, field: str, value: object) -> bool:
+        """What the upcasters leave alone is judged as if there were none."""
+        is_declared = self._is_field(field) and not self.shapes.is_open(self.actor, field)
+        with suppress(*ENCODING_ERRORS):
+            is_untouched = encode(value) == encode(self.replaced[name])
+            return is_untouched and not (self.is_tree and is_declared)
+        return False
+
+    def _is_field(self, name: str) -> bool:
+        return name in kinds.stored_fields(self.actor)
+
+    def _needs_decoder(
+        self,
+        field: str,
+        graph: ObjectGraph,
+        anatomy: Anatomy,
+        stored: Collection[int],
+        places: Counter[int],
+    ) -> bool:
+        """The decoder makes records of dicts. It would also copy objects, and forget their classes."""
+        if not self._is_field(field) or any(each in stored for each in graph.values):
+            return False
+        shared = [value for each, value in graph.values.items() if places[each] > 1]
+        if self.shapes.is_open(self.actor, field):
+            parts = (
+                part for each in graph.values.values() for part in anatomy.parts_of(each).values()
+            )
+            return not shared and PLAIN.issuperset(map(type, parts))
+        shares_records = any(
+            is_record(each.__class__) and anatomy.can_change(each) for each in shared
+        )
+        is_copy_wrong = shares_records and not self.is_tree
+        return not (is_copy_wrong or _has_subclass(graph, self.shapes, self.actor))
+
+
+def field_decoder(actor: type, field: str) -> Callable[[bytes], object]:
+    """For the plain value of one field."""
+    return state_decoder(get_type_hints(actor, include_extras=True)[field])

@@ -1,0 +1,145 @@
+"""Runs the upcasters of a release on one heap, after loading.py has linked its objects.
+
+One with `of=` runs once for each object of its class. The actor's own get its declared fields as plain
+values (plain_fields.py). Either way, shared objects stay shared (sharing.py).
+"""
+
+import decimal
+from functools import cached_property
+from typing import Any
+
+from attrs import Factory, define
+
+from .. import _native
+from ..errors import UpcastFailed
+from ..graphs import kinds
+from ..versions import Fields, Versions
+from .loading import Adaptation, Loading, renamed
+from .object_graph import Anatomy, ObjectGraph
+from .plain_fields import PlainFields
+from .sharing import Sharing
+
+
+@define(eq=False)
+class Upcasting:
+    """Of one actor, from the version in which it was stored."""
+
+    instance: object
+    loading: Loading
+    versions: Versions
+    steps: range
+    plain: PlainFields | None
+    """None if all steps have `of=`."""
+    _stored: dict[int, Fields] = Factory(dict[int, Fields])
+    """By `id`, the attributes of each object before its first upcaster."""
+    _sharing: Sharing | None = None
+
+    @cached_property
+    def _adaptations(self) -> dict[int, Adaptation]:
+        """By the `id` of each of their objects."""
+        return {identity: each for each in self.loading.adaptations for identity in each.objects}
+
+    @cached_property
+    def _anatomy(self) -> Anatomy:
+        return Anatomy(self.loading.shapes, self._attributes_of)
+
+    def _attributes_of(self, value: object) -> Fields | None:
+        adaptation = self._adaptations.get(id(value))
+        return adaptation and adaptation.objects[id(value)][1]
+
+    def run(self) -> None:
+        """Also finish the loading. Raises UpcastFailed or Unreadable."""
+        self._check_order()
+        fields = self._lowered(self.plain) if self.plain else {}
+        with decimal.localcontext():  # Replicas convert in different orders and slices.
+            for step in self.steps:
+                if cls := self.versions.class_upcast_from(step):
+                    self._upcast_objects(step, cls)
+                else:
+                    fields = self._upcast_actor(step, fields)
+        if self.plain:
+            self._raise(self.plain, fields)
+        if self._sharing:
+            upcasters: list[Any] = [self.versions.steps[step][1] for step in self.steps]
+            named = {name for each in upcasters for name in each.__reinterprets__}
+            self._sharing.restore(named, self._set_attribute)
+        if self.plain and self.plain.replaced:
+            self._forget_replaced_records()
+        self.loading.finish(self._stored)
+
+    def _check_order(self) -> None:
+        """The actor's upcasters would get the records without the work of `of=`, or undo it."""
+        classes = [*map(self.versions.class_upcast_from, self.steps)]
+        declared = self.loading.shapes.classes
+        for step, cls in zip(self.steps, classes, strict=True):
+            if cls and None in classes and any(issubclass(each, cls) for each in declared):
+                first = step if step > self.steps.start else self.steps[classes.index(None)]
+                raise UpcastFailed(
+                    f"{self.versions.steps[step][0]} converts a declared class, which one release "
+                    f"cannot combine with an upcaster of the actor: release version {first} first"
+                )
+
+    def _note_sharing(self) -> None:
+        """It visits every object, so it waits until an upcaster may replace one."""
+        self._sharing = self._sharing or Sharing(self.instance, self._anatomy)
+
+    # Objects
+
+    def _upcast_objects(self, step: int, cls: type) -> None:
+        for adaptation in (each for each in self.loading.adaptations if issubclass(each.cls, cls)):
+            for identity, (instance, attributes) in [*adaptation.objects.items()]:
+                self._stored.setdefault(identity, attributes)
+                result = self.versions.lift_objects(step, dict(attributes))
+                if self._sharing is None and self._displaces_objects(attributes, result):
+                    self._note_sharing()
+                adaptation.give(instance, result)
+
+    def _displaces_objects(self, attributes: Fields, result: Fields) -> bool:
+        changed = (value for name, value in attributes.items() if result.get(name) is not value)
+        return any(map(self._anatomy.has_parts, changed))
+
+    def _set_attribute(self, holder: object, name: str, value: object) -> None:
+        if adaptation := self._adaptations.get(id(holder)):
+            adaptation.give(holder, adaptation.objects[id(holder)][1] | {name: value})
+        elif name in kinds.slot_owners(type(holder)):
+            object.__setattr__(holder, name, value)
+        else:
+            _native.attributes_of(holder)[name] = value
+
+    # The actor
+
+    def _lowered(self, plain: PlainFields) -> Fields:
+        """As in a tree, the fields still have the names under which they were stored."""
+        if not plain.is_tree:
+            self._note_sharing()
+        adaptation = self._adaptations[id(self.instance)]
+        attributes = self._stored[id(self.instance)] = adaptation.objects[id(self.instance)][1]
+        return plain.lowered(dict(zip(adaptation.stored_names, attributes.values(), strict=True)))
+
+    def _upcast_actor(self, step: int, fields: Fields) -> Fields:
+        assert self.plain is not None
+        bodies = self.plain.bodies
+        objects = [name for name in self.plain.stored_names if name not in bodies]
+        try:
+            return self.versions.lift_objects(step, fields, plain=fields.keys() - objects)
+        except UpcastFailed as error:
+            if not (objects and isinstance(error.__cause__, TypeError | AttributeError)):
+                raise
+            raise UpcastFailed(
+                f"{error}. It gets objects and not dicts in {', '.join(objects)}, for an undeclared "
+                "value, a subclass or a cycle: convert a class with @upcast(..., of=ThatClass)"
+            ) from error
+
+    def _raise(self, plain: PlainFields, result: Fields) -> None:
+        names = renamed(result, type(self.instance), None)
+        stored = self._sharing.stored if self._sharing else ()
+        raised = plain.raised(result, names, self._anatomy, stored)
+        self._adaptations[id(self.instance)].give(self.instance, raised)
+        self.loading.replaced, self.loading.decoded = plain.replaced, plain.decoded
+
+    def _forget_replaced_records(self) -> None:
+        """They were judged as plain values, and need not fit their classes."""
+        kept = ObjectGraph(self.instance, self._anatomy).values
+        for each in self.loading.adaptations:
+            if each.is_declared:
+                each.objects = {key: found for key, found in each.objects.items() if key in kept}

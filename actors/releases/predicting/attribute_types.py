@@ -1,0 +1,254 @@
+"""Finds an undeclared attribute that a release gives another type, as when `self.n = 0` becomes `self.n = []`.
+
+Nothing declares that type, so it reads what the classes of both builds assign. Only if that has changed
+does it look for a stored value that the new class would not have made. An upcaster with `of=` has the last
+word on its class.
+"""
+
+import ast
+import builtins
+from collections import defaultdict
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import cache
+from types import ModuleType
+from typing import Any
+
+from attrs import Factory, define
+
+from ...graphs.lambdas import parsed
+from ...graphs.names import Names
+from ...heaps.object_graph import Anatomy, ObjectGraph, Role
+from ...machine_state.state import State
+from ...schema.routes import ActorType
+from ...snapshot.writer import named
+from ..judging.build_pair import BuildPair
+
+DISPLAYS: dict[type, type] = {
+    ast.List: list,
+    ast.ListComp: list,
+    ast.Dict: dict,
+    ast.DictComp: dict,
+    ast.Set: set,
+    ast.SetComp: set,
+    ast.Tuple: tuple,
+    ast.JoinedStr: str,
+}
+ABSTRACT_MODULES = ("typing", "collections.abc", "numbers")
+WIDER_THAN_INT = frozenset(("float", "Decimal", "Fraction", "complex"))
+"""An `int` can stand for each of these, as in a declared field."""
+
+
+@define
+class Assignments:
+    """What a class's own code gives one attribute. Classes are compared by name, and None fits all."""
+
+    made: set[str] = Factory(set[str])
+    """The classes of its literals and constructor calls."""
+    annotated: set[str] = Factory(set[str])
+    has_others: bool = False
+    """Whether it also gets values whose class the code does not show."""
+
+    @property
+    def classes(self) -> set[str]:
+        """All that are evident."""
+        return self.made | self.annotated
+
+    def fits(self, cls: type) -> bool:
+        """Whether a value of this class may be one of the evident ones."""
+        names = {base.__name__ for base in cls.__mro__}
+        return not self.classes.isdisjoint(names | WIDER_THAN_INT if "int" in names else names)
+
+    def has_replaced(self, former: Assignments, cls: type) -> bool:
+        """Whether a stored value of this class is one that only the former code would have given."""
+        if self.fits(cls):
+            return False
+        if former.fits(cls):
+            return bool(self.classes - former.classes)
+        return bool(self.made - former.made) and former.has_others and not self.has_others
+
+
+Change = tuple[Assignments, Assignments]
+"""Those of the active build, and those of the new one."""
+
+
+def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
+    """Yield the reasons to refuse this release, given the state before it."""
+    for id in sorted(builds.old.actor_types.keys() & builds.new.actor_types.keys()):
+        old, new = builds.old.actor_types[id], builds.new.actor_types[id]
+        if not (state.actors.get(id) and new.heaps.may_hold_undeclared):
+            continue
+        changes = _changes(old, new)
+        for key, instance in state.actors[id].items() if changes else ():
+            mistake = None
+            # The judge refuses an actor that cannot be read.
+            with suppress(Exception), builds.converting():
+                converted, _ = new.heaps.take_over(instance, old.heaps)
+                mistake = _mistake_in(converted, new, changes, is_rollback=builds.is_rollback)
+            if mistake:
+                yield f"in the stored {named(old, key)}, {mistake}"
+                break
+
+
+def _changes(old: ActorType, new: ActorType) -> dict[type, dict[str, Change]]:
+    """By new class and attribute."""
+    former, names = old.heaps.shapes.names, new.heaps.shapes.names
+    before, after = _Reader(former), _Reader(names)
+    upcast = [*map(new.versions.class_upcast_from, range(old.version, new.version))]
+    changes = defaultdict[type, dict[str, Change]](dict)
+    for name, old_class in former.classes.items():
+        cls = names.heir_of(name, former)
+        if not isinstance(cls, type) or cls in new.heaps.shapes.classes:
+            continue
+        if issubclass(cls, tuple(filter(None, upcast))):
+            continue
+        was, now = before.assignments_of(old_class), after.assignments_of(cls)
+        for attribute in was.keys() & now.keys():
+            if now[attribute].classes - was[attribute].classes:
+                changes[cls][attribute] = was[attribute], now[attribute]
+    return changes
+
+
+def _mistake_in(
+    actor: object, new: ActorType, changes: dict[type, dict[str, Change]], *, is_rollback: bool
+) -> str | None:
+    anatomy = Anatomy(new.heaps.shapes)
+    for holder in ObjectGraph(actor, anatomy).values.values():
+        for name, (was, now) in sorted(changes.get(holder.__class__, {}).items()):
+            value = anatomy.parts_of(holder).get((Role.ATTRIBUTE, name))
+            if value is None or not now.has_replaced(was, value.__class__):
+                continue
+            owner = type(holder).__name__
+            remedy = (
+                f"convert it with @upcast(from_version={new.version}, of={owner}) in {new.name}, "
+                "which may also leave it as it is"
+            )
+            if is_rollback:
+                remedy = "change such values with commands or `leftfold set`, and try again"
+            return (
+                f"{owner}.{name} is of type {value.__class__.__name__}, and its class now gives it "
+                f"{' or '.join(sorted(now.classes))}: {remedy}"
+            )
+    return None
+
+
+class _Reader:
+    """Of the sources of one build."""
+
+    def __init__(self, names: Names) -> None:
+        self._names = names
+        self._definitions_in = cache(self._find_definitions)
+
+    def _find_definitions(self, module: str) -> dict[str, ast.ClassDef]:
+        source = self._names.sources.get(module, "")
+        return {node.name: node for node in ast.walk(parsed(source)) if type(node) is ast.ClassDef}
+
+    def assignments_of(self, cls: type) -> dict[str, Assignments]:
+        """By attribute, with those of its bases."""
+        found = defaultdict[str, Assignments](Assignments)
+        for base in cls.__mro__:
+            definition = self._definitions_in(base.__module__).get(base.__name__)
+            if definition is None:
+                continue
+            module = self._names.modules[base.__module__]
+            for name, value, annotation in _assigned_in(definition):
+                if name.startswith("__") and not name.endswith("__"):
+                    name = f"_{base.__name__.lstrip('_')}{name}"
+                _note(found[name], value, annotation, module)
+        return found
+
+
+def _note(
+    found: Assignments, value: ast.expr | None, annotation: ast.expr | None, module: ModuleType
+) -> None:
+    found.annotated.update(_classes_in(annotation, module) if annotation else ())
+    if value is None or (type(value) is ast.Constant and value.value is None):
+        return
+    if cls := _class_of(value, module):
+        found.made.add(cls.__name__)
+    else:
+        found.has_others = True
+
+
+Assigned = tuple[str, ast.expr | None, ast.expr | None]
+"""The name of an attribute, its value and its annotation."""
+
+
+def _assigned_in(definition: ast.ClassDef) -> Iterator[Assigned]:
+    for member in definition.body:
+        if type(member) is not ast.FunctionDef:
+            for target, value, annotation in _targets_of(member):
+                if type(target) is ast.Name:
+                    yield target.id, value, annotation
+        elif parameters := [*member.args.posonlyargs, *member.args.args, *member.args.kwonlyargs]:
+            yield from _assigned_by(member, {each.arg: each.annotation for each in parameters})
+
+
+def _assigned_by(method: ast.FunctionDef, parameters: dict[str, Any]) -> Iterator[Assigned]:
+    own = next(iter(parameters))
+    for target, value, annotation in (
+        each for node in ast.walk(method) for each in _targets_of(node)
+    ):
+        match target:
+            case ast.Attribute(ast.Name(holder), name) if holder == own:
+                given = parameters.get(value.id) if type(value) is ast.Name else None
+                yield name, value, annotation or given
+            case _:
+                continue
+
+
+def _targets_of(node: ast.AST) -> Iterator[tuple[ast.expr, ast.expr | None, ast.expr | None]]:
+    """Each with its value and its annotation."""
+    if type(node) is ast.AnnAssign:
+        yield node.target, node.value, node.annotation
+    elif type(node) is ast.Assign:
+        for target in node.targets:
+            yield from ((each, value, None) for each, value in _unpacked(target, node.value))
+
+
+def _unpacked(target: ast.expr, value: ast.expr) -> Iterator[tuple[ast.expr, ast.expr]]:
+    if type(target) is not ast.Tuple:
+        yield target, value
+    elif type(value) is ast.Tuple and len(value.elts) == len(target.elts):
+        yield from zip(target.elts, value.elts, strict=True)
+    else:
+        yield from ((each, ast.Starred(value)) for each in target.elts)
+
+
+def _class_of(value: ast.expr, module: ModuleType) -> type | None:
+    """None if the expression does not show it."""
+    match value:
+        case ast.Constant(constant) | ast.UnaryOp(ast.USub(), ast.Constant(constant)):
+            return type(constant)
+        case ast.Call(function):
+            found = _look_up(function, module)
+            return found if isinstance(found, type) else None
+        case ast.Attribute(scope) if isinstance(owner := _look_up(scope, module), type):
+            return owner if type(_look_up(value, module)) is owner else None  # An enum's member.
+        case _:
+            return DISPLAYS.get(type(value))
+
+
+def _classes_in(annotation: ast.expr, module: ModuleType) -> Iterator[str]:
+    """Only concrete ones, whose names the values' classes have."""
+    if type(annotation) is ast.BinOp:
+        yield from _classes_in(annotation.left, module)
+        yield from _classes_in(annotation.right, module)
+        return
+    found = _look_up(annotation, module)
+    if isinstance(found, type) and found.__module__ not in ABSTRACT_MODULES:
+        yield found.__name__
+
+
+def _look_up(name: ast.expr, module: ModuleType) -> object:
+    """What a dotted name means at the top of a module. None if it is no such name."""
+    match name:
+        case ast.Name(first):
+            return vars(module).get(first, vars(builtins).get(first))
+        case ast.Subscript(generic):
+            return _look_up(generic, module)
+        case ast.Attribute(scope, member):
+            found = _look_up(scope, module)
+            return vars(found).get(member) if isinstance(found, type | ModuleType) else None
+        case _:
+            return None
