@@ -91,7 +91,9 @@ def index_at(history: History, moment: int | datetime) -> int:
 
 
 def time_ns_of(history: History, index: int) -> int:
-    """The log time of an entry, which may survive only in a snapshot."""
+    """The log time of an entry, which may survive only in a snapshot. Before the first, it is 0."""
+    if index == 0:
+        return 0
     for entry, _ in history.entries(index, index):
         return entry.time_ns
     return read_header(history.snapshots[index].stable_path).time_ns

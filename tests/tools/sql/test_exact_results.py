@@ -17,6 +17,7 @@ from leftfold.runtime.replica.acknowledged import Acknowledged
 from leftfold.tools.cli import call
 from leftfold.tools.history import committed
 from leftfold.tools.history.committed import Progress
+from leftfold.tools.history.log_reader import History
 from leftfold.tools.sql import formats, xlsx
 from leftfold.tools.sql.rounding import find_rounding
 
@@ -146,6 +147,12 @@ def test_a_running_replica_shows_only_what_is_committed(log, monkeypatch):
     with pytest.raises(OperatorError, match="may lack acknowledged commands"):
         newest(Progress(doubt="its leader could not be asked"))
     assert newest(Progress(doubt="it has no leader"), accepts_inexact=True) == LAST - 2
+
+
+def test_a_new_cluster_has_empty_tables(log, monkeypatch):
+    monkeypatch.setattr(History, "committed", 0)
+
+    assert answer_of(log.directory, "from commands", progress=Progress()).rows == []
 
 
 def test_commands_that_are_not_retained_are_left_out_only_on_request(log, capsys):
