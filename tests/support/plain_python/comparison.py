@@ -93,6 +93,8 @@ def comparable(value):
         return cls.__name__, *((name, comparable(getattr(value, name, ...))) for name in names)
     if isinstance(value, Enum):
         return value.value if value == value.value else (cls.__name__, value.value)
+    if cls.__module__.startswith("tiny_app") and cls.__bases__ == (object,):
+        return cls.__name__, *((name, comparable(item)) for name, item in vars(value).items())
     if isinstance(value, dict):
         return {comparable(key): comparable(item) for key, item in value.items()}
     if isinstance(value, set | frozenset):
