@@ -78,7 +78,7 @@ def constructor_of(cls: Any) -> Constructor | None:
     if is_named_tuple(cls):
         return _matched(cls, cls.__new__, {name: name for name in cls._fields})
     if attrs.has(cls):
-        parameters = {field.name: field.alias for field in attrs.fields(cls)}
+        parameters = {field.name: field.alias for field in attrs.fields(cls) if field.init}
     else:
         parameters = {field.name: field.name for field in dataclasses.fields(cls) if field.init}
     if "__message_id__" in vars(cls):
@@ -145,6 +145,7 @@ def _has_own_code(cls: Any) -> bool:
         return any(
             field.validator is not None
             or field.converter is not None
+            or not field.init
             or is_pydantic_field(field.default)
             or _may_vary(getattr(field.default, "factory", None))
             for field in attrs.fields(cls)

@@ -43,6 +43,7 @@ REMEDIES: dict[str, str] = {
     "SecretStr": "make it a field of a BaseModel",
     "SecretBytes": "use a SecretStr, as a field of a BaseModel",
     "ByteArrayType": "use bytes",
+    "array": "use a list",
     "ndarray": "use a list, and convert it with `numpy.array` and `tolist`",
     "MemoryViewType": "use bytes",
     "Iterator": "declare an Iterable, which arrives as a list",
@@ -54,6 +55,7 @@ REMEDIES: dict[str, str] = {
 ANY_REMEDY = (
     "use numbers, text, bytes, datetime, list, tuple, dict, set, dataclasses or @state classes"
 )
+NUMPY_REMEDY = "declare an int, a float or a bool, which takes a scalar of NumPy's as that number"
 UNSUPPORTED = {
     "typing.Final": "write ClassVar for a constant, or name the field's type",
     "InitVar": "a stored object is rebuilt from its fields, so take that value in a class method",
@@ -132,9 +134,9 @@ def _is_constant(cls: type, name: str) -> bool:
     return name.isupper() if hint is None else "ClassVar" in str(hint)
 
 
-def check_fields(cls: type, owner: str, *, may_convert: bool = False) -> None:
+def check_fields(cls: type, owner: str, *, is_ordinary: bool = False) -> None:
     """Refuse attrs fields that do not survive serialization. `owner` is for the error message.
-    `may_convert`: attrs alone has made the class, so its constructor runs converters."""
+    `is_ordinary`: attrs alone has made the class, and has written its constructor."""
     _check_not_mixed(get_origin(cls) or cls, owner)
     if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
         refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
@@ -142,7 +144,7 @@ def check_fields(cls: type, owner: str, *, may_convert: bool = False) -> None:
         refuse(f"{owner}: __del__ runs at different moments on each replica; remove it")
     for field in attrs.fields(cls):
         where = f"{owner}.{field.name}"
-        if field.converter is not None and not may_convert:
+        if field.converter is not None and not is_ordinary:
             refuse(
                 f"{where}: only a class of `attrs.define` may have a converter; convert the value "
                 "before you pass it"
@@ -157,7 +159,7 @@ def check_fields(cls: type, owner: str, *, may_convert: bool = False) -> None:
                 f"{where}: all objects would share this default; make the class with @state, or write "
                 f"attrs.field(factory=...)"
             )
-        if not field.init:
+        if not field.init and not is_ordinary:
             refuse(f"{where}: init=False is reset on decoding; remove it")
 
 
@@ -295,7 +297,7 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         ):
             raise DefinitionError(f"{where}: {GENERIC}")
         if attrs.has(info.cls):
-            check_fields(info.cls, info.cls.__qualname__, may_convert=True)
+            check_fields(info.cls, info.cls.__qualname__, is_ordinary=True)
         else:
             _check_dataclass(get_origin(info.cls) or info.cls)
         for field in info.fields:
@@ -335,7 +337,9 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         if isinstance(info, msgspec.inspect.CustomType):
             name = getattr(get_origin(info.cls) or info.cls, "__name__", name)
         is_of_model = is_model(getattr(info, "cls", None))
-        remedy = REMEDIES.get("BaseModel" if is_of_model else name, ANY_REMEDY)
+        is_of_numpy = getattr(getattr(info, "cls", None), "__module__", "") == "numpy"
+        usual = NUMPY_REMEDY if is_of_numpy else ANY_REMEDY
+        remedy = REMEDIES.get("BaseModel" if is_of_model else name, usual)
         raise DefinitionError(f"{where}: {name.removesuffix('Type')} is refused: {remedy}")
     for part in parts:
         _check_type(part, where, seen)

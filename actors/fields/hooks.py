@@ -104,7 +104,7 @@ class Hook:
 
     def __init__(self, cls: type, function: Callable[[Any], None]) -> None:
         self.cls, self.function, self.names = cls, function, field_names(cls)
-        fields = () if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
+        fields: Any = attrs.fields(cls) if attrs.has(cls) else dataclasses.fields(cast(Any, cls))
         self.computed = {field.name: field.default for field in fields if not field.init}
         """The fields with `init=False`, and their defaults."""
         self.is_needed = (attrs.has(cls) and cls.__dictoffset__ != 0) or _has_other_slots(cls)

@@ -108,6 +108,7 @@ def test_json_passes_them_as_one_array():
 @attrs.define
 class Tip:
     cents: int = attrs.field(converter=lambda euros: euros * 100)
+    is_checked: bool = attrs.field(init=False, default=False)
 
 
 class Jar(Actor[str]):
@@ -116,10 +117,10 @@ class Jar(Actor[str]):
         return tip
 
 
-def test_a_converter_runs_once_on_the_way_from_json():
+def test_an_attrs_class_is_constructed_once_on_the_way_from_json():
     fold = Folded(App(actors=[Jar]))
-    message = built_from_json(b'{"tip": {"cents": 2}}', Jar.add.message)
-    assert fold.ask("a", message).cents == 200
+    message = built_from_json(b'{"tip": {"cents": 2, "is_checked": true}}', Jar.add.message)
+    assert attrs.astuple(fold.ask("a", message)) == (200, False)
 
 
 def test_any_iterable_arrives_as_a_list(fold):
