@@ -8,6 +8,7 @@ declarations.py       hooks, constructors and defaults that would not take effec
 pydantic_features.py  validators, serializers and other features of pydantic that have no effect
 inheritance.py        overrides that lose an option or never run, and lookups that miss a subclass
 import_values.py      values that are taken from the clock or from randomness at import
+factories.py          default factories that count, or use `secrets`
 caches.py             cached functions that read the state
 shared_state.py       handlers that keep state in a class or a global
 shared_objects.py     the same for a global object, a closure or a generator of random numbers
@@ -32,6 +33,7 @@ from .constants import refuse_assigned_constants
 from .context_uses import refuse_context_misuse
 from .declarations import refuse_idle_declarations
 from .doomed_lines import refuse_doomed_lines
+from .factories import refuse_varying_factories
 from .identities import refuse_lost_identities
 from .import_values import refuse_import_values
 from .inheritance import refuse_misleading_inheritance
@@ -52,7 +54,8 @@ def refuse_mistakes(app: DefinedApp) -> None:
     refuse_misleading_inheritance(app, code)
     refuse_import_values(app, code)
     refuse_cached_state(app, code)
-    refuse_shared_state(app, code)
+    refuse_varying_factories(app, code)
+    refuse_shared_state(code)
     refuse_random_sources(app, code)
     refuse_changing_defaults(app)
     refuse_lost_identities(app, code)

@@ -9,11 +9,13 @@ from ... import _native
 from ...app_modules.class_scope import signature_of
 from ...app_modules.lazy_imports import names_in
 from ...app_modules.opaque_objects import globals_of, members_of
-from ...codec.records import is_frozen
+from ...codec.records import is_frozen, is_record
 from ...plain.mentions import reached_from
 from ..notices.refusals import refuse_new_code
-from ..reading.app_code import DOTTED, AppCode, is_cache, source_of
+from ..reading.app_code import CONSTRUCTORS, DOTTED, AppCode, is_cache, source_of, syntax_of
 from ..reading.defined_app import DefinedApp
+from ..reading.references import References
+from ..reading.writes import writes_in
 
 LOOKUPS = frozenset({"at", "all", "count", "exists", "find"})
 
@@ -24,7 +26,7 @@ def refuse_cached_state(app: DefinedApp, code: AppCode) -> None:
         function = getattr(cached, "__wrapped__", None)
         if not isinstance(function, FunctionType) or not code.is_own(function):
             continue
-        if _is_method_of_state(cached, app) or _takes_actor(function) or looks_up(function):
+        if _is_method_of_state(cached, app, code) or _takes_actor(function) or looks_up(function):
             refuse_new_code(
                 f"{function.__qualname__} is cached, so it would miss changes until a restart",
                 "Remove the cache",
@@ -54,12 +56,24 @@ def _takes_actor(function: FunctionType) -> bool:
     )
 
 
-def _is_method_of_state(cached: object, app: DefinedApp) -> bool:
+def _is_method_of_state(cached: object, app: DefinedApp, code: AppCode) -> bool:
     """A frozen object that compares by value is a complete key for a cache."""
-    for cls in app.shapes.classes:
-        if is_frozen(cls) and cls.__eq__ is not object.__eq__:
+    models = (cls for cls in code.stored_models if _changes_itself(cls, code))
+    for cls in (*app.shapes.classes, *models):
+        if is_record(cls) and is_frozen(cls) and cls.__eq__ is not object.__eq__:
             continue
         members = (member for base in cls.__mro__ for member in members_of(base).values())
         if any(cached is (each.fget if isinstance(each, property) else each) for each in members):
             return True
+    return False
+
+
+def _changes_itself(cls: type, code: AppCode) -> bool:
+    """Whether a method other than a constructor writes to its object."""
+    for method in code.functions:
+        is_later = code.owners.get(method) in cls.__mro__ and method.__name__ not in CONSTRUCTORS
+        if is_later and (definition := syntax_of(method)):
+            references = References(method, definition, code)
+            if any(references.path_from_self(each.target) for each in writes_in(definition)):
+                return True
     return False

@@ -13,6 +13,8 @@ from types import FunctionType
 
 from ...access.function_source import Definition, nodes_in
 from ...app_modules.class_scope import own_annotations
+from ...app_modules.lazy_imports import names_in
+from ...app_modules.opaque_objects import globals_of
 from ...codec.field_types import SCALARS
 from ...codec.records import field_names, is_record
 from ..notices.app_warnings import Place
@@ -28,11 +30,11 @@ WITHOUT_IDENTITY = (tuple, frozenset, *(row.cls for row in SCALARS.values() if r
 
 
 def refuse_lost_identities(app: DefinedApp, code: AppCode) -> None:
-    """Check the app's uses of `is`."""
+    """Check the app's uses of `is`, and of `==` for a record that equals only itself."""
     fields = {name for cls in app.shapes.classes for name in field_names(cls)}
     scalar_fields = cache(partial(_scalar_fields, app, code))
     for function in code.functions:
-        may_test = _may_test_identity(function, fields, is_handler=function in code.handlers)
+        may_test = _has_identity_test(function) or _names_unique_record(function)
         if may_test and (definition := syntax_of(function)):
             _Function(function, definition, app, code, scalar_fields).check(fields)
 
@@ -52,13 +54,21 @@ def _scalar_fields(app: DefinedApp, code: AppCode) -> set[str]:
     return {name for name, _ in hints} - others
 
 
-def _may_test_identity(function: FunctionType, fields: set[str], *, is_handler: bool) -> bool:
-    """This saves parsing most functions."""
+def _has_identity_test(function: FunctionType) -> bool:
+    """This saves parsing most functions. `is None` has other instructions where it is a condition."""
     code = function.__code__
     codes = [code, *(each for each in code.co_consts if isinstance(each, type(code)))]
-    has_test = any(dis.opmap["IS_OP"] in each.co_code[::2] for each in codes)
-    has_copies = is_handler or any(fields.intersection(each.co_names) for each in codes)
-    return has_test and has_copies
+    return any(dis.opmap["IS_OP"] in each.co_code[::2] for each in codes)
+
+
+def _names_unique_record(function: FunctionType) -> bool:
+    variables = globals_of(function)
+    return any(_is_unique_record(variables.get(name)) for name in names_in(function.__code__))
+
+
+def _is_unique_record(value: object) -> bool:
+    """Whether it is a record that equals only itself."""
+    return type(value).__eq__ is object.__eq__ and is_record(type(value))
 
 
 class _Function:
@@ -74,7 +84,7 @@ class _Function:
     ) -> None:
         self._function, self._definition, self._shapes = function, definition, app.shapes
         self._is_handler = function in code.handlers
-        self._scalar_fields = scalar_fields
+        self._code, self._scalar_fields = code, scalar_fields
         self._references = References(function, definition, code)
         self._resolver = Resolver(function, definition, code.owners.get(function))
         self._types: DeclaredTypes = self._references.types
@@ -87,6 +97,10 @@ class _Function:
                     self._check_constant(node, left, right, fields)
                     self._check_constant(node, right, left, fields)
                     self._check_places(node, left, right)
+                case ast.Compare(left, [ast.Eq() | ast.NotEq()], [right]):
+                    for copy, constant in ((left, right), (right, left)):
+                        if _is_unique_record(self._resolver.value_of(constant)):
+                            self._check_constant(node, copy, constant, fields)
                 case _:
                     pass
 
@@ -104,6 +118,8 @@ class _Function:
         field = self._field_read_by(copy, fields)
         is_argument = self._is_handler and getattr(copy, "id", "") in self._parameters
         is_copied = (field or is_argument) and _loses_identity(value)
+        if _is_unique_record(value) and type(value) not in self._shapes.classes:
+            is_copied = is_argument  # An undeclared one is stored by its name.
         if is_copied or (isinstance(value, Enum) and field in self._scalar_fields()):
             problem = (
                 f"{'a field' if field else 'an argument'} holds a copy of {ast.unparse(constant)}"
@@ -117,6 +133,8 @@ class _Function:
     def _field_read_by(self, node: ast.expr, fields: set[str]) -> str:
         """Empty if its object is declared to have a class that is neither stored nor received."""
         match self._references.origin(node):
+            case ast.Attribute(holder, name) if self._is_of_model(holder, name):
+                return name
             case ast.Attribute(holder, name) if name in fields:
                 typed = self._types.of(holder)
                 if typed is None or typed.cls is None or self._is_argument(typed):
@@ -126,6 +144,13 @@ class _Function:
                 return name if is_stored and not is_new else ""
             case _:
                 return ""
+
+    def _is_of_model(self, holder: ast.expr, name: str) -> bool:
+        """Whether an attribute is stored with an undeclared object."""
+        cls = self._types.class_of(holder)
+        if cls is None or cls not in self._code.stored_models:
+            return False
+        return name in field_names(cls) if is_record(cls) else self._code.assigns(name)
 
     def _is_argument(self, typed: Typed) -> bool:
         return self._is_handler and typed.source is Source.PARAMETER

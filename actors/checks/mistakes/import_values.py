@@ -37,7 +37,7 @@ Source = tuple[str, str]
 
 def refuse_import_values(app: DefinedApp, code: AppCode) -> None:
     """Check the defaults of all that is stored or sent, and the globals that their methods read."""
-    kept = code.decoded.copy()
+    kept = [*code.decoded, *code.stored_models]
     kept += (base for actor in app.actor_types.values() for base in actor.cls.__mro__[1:])
     modules = {cls.__module__ for cls in kept if code.is_own(cls)}
     names = {part for cls in kept for part in cls.__qualname__.split(".")[-2:]}

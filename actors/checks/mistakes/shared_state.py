@@ -6,10 +6,8 @@ not show is watched at run time (checks/warnings/hidden_state.py).
 """
 
 import ast
-import dataclasses
 from collections.abc import Iterator
 from enum import Enum
-from functools import partial
 from types import FunctionType, ModuleType
 from typing import Any
 
@@ -19,8 +17,7 @@ from ... import _native
 from ...access.function_source import Definition, nodes_in
 from ...app_modules.lazy_imports import names_in
 from ...app_modules.opaque_objects import globals_of, member_of, members_of
-from ...codec.records import field_names, is_record
-from ...plain.mentions import values_named_by
+from ...codec.records import field_names
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import (
@@ -28,11 +25,9 @@ from ..reading.app_code import (
     AppCode,
     data_of,
     is_cache,
-    place_of_field,
     source_of,
     syntax_of,
 )
-from ..reading.defined_app import DefinedApp
 from ..reading.readers import is_read, reads_parameter
 from ..reading.references import CONTAINERS, UNKNOWN, References, Shared, is_mutable
 from ..reading.writes import Write, fills_memo, holders_of, is_unchecked, name_of, writes_in
@@ -42,15 +37,13 @@ from .shared_objects import KEEP_IN_FIELD, hidden_changes
 STORING_METHODS = ("append", "appendleft", "insert", "setdefault")
 
 
-def refuse_shared_state(app: DefinedApp, code: AppCode) -> None:
-    """Check each function that a handler may call, and the defaults of the stored classes."""
-    for cls in app.shapes.classes:
-        _check_factories_do_not_count(cls)
+def refuse_shared_state(code: AppCode) -> None:
+    """Check each function that a handler may call."""
     constants = {
         name
-        for cls in filter(is_record, code.classes)
-        for base in filter(code.is_own, cls.__mro__)
-        for name, value in members_of(base).items()
+        for cls in code.classes
+        if cls not in code.enums
+        for name, value in members_of(cls).items()
         if not name.startswith("__") and is_mutable(value, code)
     }
     suspects = _with_callers({*constants, *_enum_data(code), *_sharing_helpers(code)}, code)
@@ -67,7 +60,8 @@ def _enum_data(code: AppCode) -> Iterator[str]:
 
 
 def _sharing_helpers(code: AppCode) -> Iterator[str]:
-    """The names of the functions through which a caller may change a cache, a default or a global."""
+    """The names of the functions through which a caller may change a cache, a default or a global,
+    and those of the functions' own attributes."""
     yield from (getattr(each, "__name__", "") for each in code.reached if is_cache(each))
     for function in code.functions:
         if function in code.handlers:
@@ -76,6 +70,15 @@ def _sharing_helpers(code: AppCode) -> Iterator[str]:
         named = map(globals_of(function).get, function.__code__.co_names)
         if any(is_mutable(value, code) for value in (*defaults, *named)):
             yield function.__name__
+        if function.__name__ == "__init__" and function in code.owners:
+            yield from _heirs_with(defaults, code.owners[function], code)
+        yield from (name for name in vars(function) if not name.startswith("__"))
+
+
+def _heirs_with(defaults: tuple[object, ...], owner: type, code: AppCode) -> Iterator[str]:
+    """The names by which a constructor is called, if one of its defaults can change."""
+    if any(is_mutable(value, code) for value in defaults):
+        yield from (cls.__name__ for cls in code.classes if owner in cls.__mro__)
 
 
 def _with_callers(suspects: set[str], code: AppCode) -> set[str]:
@@ -85,30 +88,6 @@ def _with_callers(suspects: set[str], code: AppCode) -> set[str]:
     while callers := {name for name, names in named if names & suspects} - suspects:
         suspects = suspects | callers
     return suspects
-
-
-def _check_factories_do_not_count(cls: type) -> None:
-    """As `id: int = field(default_factory=lambda: next(IDS))`."""
-    for name, factory in _factories_of(cls).items():
-        if any(issubclass(type(value), Iterator) for value in _values_used_by(factory)):
-            refuse_new_code(
-                f"The default of {cls.__qualname__}.{name} advances an iterator, which a restart resets",
-                f"{KEEP_IN_FIELD}, such as the next number",
-                at=place_of_field(cls, name),
-            )
-
-
-def _factories_of(cls: type) -> dict[str, object]:
-    if attrs.has(cls):
-        return {each.name: getattr(each.default, "factory", None) for each in attrs.fields(cls)}
-    fields = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
-    return {each.name: each.default_factory for each in fields}
-
-
-def _values_used_by(factory: Any) -> list[object]:
-    if isinstance(factory, FunctionType):
-        return [*values_named_by(factory)] if "next" in factory.__code__.co_names else []
-    return [*factory.args] if type(factory) is partial else [getattr(factory, "__self__", None)]
 
 
 def _may_share(function: FunctionType, suspects: set[str], code: AppCode) -> bool:
@@ -216,6 +195,7 @@ class _Function:
         for write in writes_in(self._definition):
             if write.node not in optional:
                 self._check_changes_nothing_shared(write)
+                self._refuses_shared_field(write)
         for node in nodes_in(self._definition):
             if isinstance(node, ast.Call) and node not in optional:
                 self._check_callee(node)
@@ -250,7 +230,9 @@ class _Function:
         if isinstance(target, ast.Attribute) and (cls := self._references.namespace(target.value)):
             is_field = isinstance(cls, type) and attrs.has(cls) and target.attr in field_names(cls)
             return None if is_field else target.attr  # That has its own refusal.
-        if isinstance(target, ast.Attribute) and self._references.enum_of(target.value):
+        holder, references = target.value, self._references
+        is_code = references.enum_of(holder) or references.is_function(holder)
+        if isinstance(target, ast.Attribute) and is_code:
             return target.attr
         shared = self._references.shared(target.value)
         return shared and shared.variable

@@ -12,6 +12,7 @@ from contextlib import suppress
 from functools import cached_property
 from itertools import filterfalse
 from types import FunctionType
+from typing import TypeGuard, cast, get_args, get_origin
 from weakref import WeakKeyDictionary
 
 from ...access.function_source import Definition, definition_of, nodes_in
@@ -23,6 +24,7 @@ from ...fields.constructors import is_handwritten
 from ...plain.mentions import is_library, packages_of, reached_from, values_named_by
 from ...plain.methods import function_of
 from ..notices.app_warnings import Place, place_of
+from .declared_types import alternatives_of, hints_of
 from .defined_app import DefinedApp
 
 CLASS_HOOKS = ("__init_subclass__", "__set_name__")
@@ -47,7 +49,8 @@ class AppCode:
         self.decoded = [*app.shapes.classes, *messages, *parts]
         """The classes whose instances leftfold itself creates."""
         self._own_modules: dict[object, bool] = {}
-        self.reached = [*filterfalse(is_opaque, reached_from(filter(self.is_own, roots)))]
+        self._declared = app.shapes.classes
+        self.reached = self._reached_from([*filter(self.is_own, roots)])
         """Also what is neither a function nor a class, such as a cache around a function."""
         functions = (each for each in self.reached if isinstance(each, FunctionType))
         self.functions = [each for each in functions if self._is_written(each)]
@@ -55,6 +58,16 @@ class AppCode:
             linecache.checkcache(file)  # It may have been edited, and imported again.
         bases = (base for cls in self.reached if isinstance(cls, type) for base in cls.__mro__)
         self.classes = [cls for cls in dict.fromkeys(bases) if self.is_own(cls)]
+
+    def _reached_from(self, roots: list[object]) -> list[object]:
+        """A global object of the app leads to its class."""
+        while True:
+            reached = [*filterfalse(is_opaque, reached_from(roots))]
+            known = {*map(id, reached)}
+            classes = dict.fromkeys(type(each) for each in reached if id(type(each)) not in known)
+            if not (more := [*filter(self.is_own, classes)]):
+                return reached
+            roots += more
 
     def is_own(self, thing: object) -> bool:
         """Whether a class, a function or a module is the app's."""
@@ -130,6 +143,20 @@ class AppCode:
         """Those among its classes."""
         return {cls for cls in self.classes if issubclass(cls, enum.Enum)}
 
+    @cached_property
+    def stored_models(self) -> set[type]:
+        """The undeclared classes that the fields name, their subclasses, and what their code leads to."""
+        hints = (hint for cls in self._declared for hint in hints_of(cls).values())
+        named = [cls for hint in hints for cls in _classes_in(hint) if self._is_model(cls)]
+        heirs = [cls for cls in self.classes if any(base in named for base in cls.__mro__[1:])]
+        return {*filter(self._is_model, reached_from((*named, *heirs)))}
+
+    def _is_model(self, value: object) -> TypeGuard[type]:
+        if not issubclass(type(value), type) or not self.is_own(value):
+            return False
+        cls = cast(type, value)
+        return cls not in self._declared and not issubclass(cls, enum.Enum | BaseException)
+
     def sole_owner_of(self, member: str) -> type | None:
         """The class that defines a member, if no other object of the app has that name."""
         owners = [cls for cls in self.classes if member in vars(cls)]
@@ -148,6 +175,16 @@ class AppCode:
         nodes = (node for _, definition in functions for node in nodes_in(definition))
         targets = (node for node in nodes if isinstance(node, ast.Attribute))
         return any(each.attr == attribute and isinstance(each.ctx, ast.Store) for each in targets)
+
+
+def _classes_in(hint: object) -> Iterator[object]:
+    """And its other parts. An alias is not entered twice, since it may be recursive."""
+    waiting, seen = [hint], set[int]()
+    for each in waiting:  # It grows.
+        for meant in () if id(each) in seen else alternatives_of(each):
+            yield get_origin(meant) or meant
+            waiting += get_args(meant)
+        seen.add(id(each))
 
 
 def data_of(member: enum.Enum) -> dict[str, object]:

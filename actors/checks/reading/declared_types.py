@@ -9,10 +9,11 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from enum import Enum
 from types import FunctionType, NoneType, UnionType
-from typing import Any, NamedTuple, cast, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, NamedTuple, cast, get_args, get_origin, get_type_hints
 
 from ... import _native
 from ...fields.aliases import without_alias
+from ...fields.open_hints import note_on
 from ...table import Table
 from .bindings import ANY_ITEM, is_of_values
 from .resolver import Resolver
@@ -74,7 +75,7 @@ class DeclaredTypes:
             case ast.Name():
                 return self._of_variable(node)
             case ast.Attribute(inner, name) if whole := self.of(inner):
-                return whole.part(_hints_of(whole.cls).get(name), name)
+                return whole.part(hints_of(whole.cls).get(name), name)
             case ast.Attribute():
                 return self._of_member(node)
             case ast.Subscript(inner, ast.Slice()):
@@ -94,7 +95,7 @@ class DeclaredTypes:
             origin = bindings.inner[node]
             return origin and self.of(origin)
         if name in bindings.parameters:
-            hint = _sole_type(_hints_of(self._function).get(name))
+            hint = _sole_type(hints_of(self._function).get(name))
             return hint and Typed(hint, Source.PARAMETER, (name,))
         if name not in bindings.names:
             return self._of_member(node)
@@ -128,7 +129,7 @@ class DeclaredTypes:
                 if issubclass(type(made), type) and not _is_actor(made):
                     return Typed(made, Source.OTHER)
                 function = self._resolver.function_called_by(call)
-                hint = _sole_type(_hints_of(function).get("return"))
+                hint = _sole_type(hints_of(function).get("return"))
                 return hint and Typed(hint, Source.OTHER, (ast.unparse(call.func),))
 
     def _item_of(self, node: ast.expr, *, is_iterated: bool = False) -> Typed | None:
@@ -155,15 +156,25 @@ def _is_collection(cls: type) -> bool:
     return issubclass(cls, Iterable) and cls.__module__.startswith(("builtins", "collections"))
 
 
-def _hints_of(owner: object) -> dict[str, Any]:
+def hints_of(owner: object) -> dict[str, Any]:
+    """The annotations of a class or a function; none if they cannot be evaluated."""
     with suppress(Exception):  # An annotation may name anything, also what is not defined yet.
-        return get_type_hints(owner)
+        return get_type_hints(owner, include_extras=True)
     return {}
 
 
 def _sole_type(hint: Any) -> Any:
+    members = [each for each in alternatives_of(hint) if each is not NoneType]
+    return members[0] if len(members) == 1 else None
+
+
+def alternatives_of(hint: Any) -> list[Any]:
+    """The members of a union, or else the type itself, without aliases and notes."""
     hint = without_alias(hint)
-    if not isinstance(hint, UnionType):
-        return hint
-    members = [each for each in get_args(hint) if each is not NoneType]
-    return without_alias(members[0]) if len(members) == 1 else None
+    if note := note_on(hint):
+        return [*note.classes]
+    if get_origin(hint) is Annotated:
+        return alternatives_of(get_args(hint)[0])
+    if isinstance(hint, UnionType):
+        return [each for member in get_args(hint) for each in alternatives_of(member)]
+    return [hint]

@@ -105,6 +105,11 @@ class References:
         value = self._resolver.value_of(node)
         return value if is_namespace(value) and self._code.is_own(value) else None
 
+    def is_function(self, node: ast.expr) -> bool:
+        """Whether an expression is one of the app's functions."""
+        value = self._resolver.value_of(node)
+        return type(value) is FunctionType and value in self._code.functions
+
     def _member_called_by(self, call: ast.Call) -> Any:
         """Only a call through `self` runs a handler. One such as `Order.pay(...)` makes a message."""
         if isinstance(call.func, ast.Attribute) and self.is_self(call.func.value):
@@ -114,6 +119,8 @@ class References:
     def resolved(self, call: ast.Call) -> ResolvedCall | None:
         """None unless it certainly calls a function of the app, with arguments that it spells out."""
         member = self._member_called_by(call)
+        if is_constructor := issubclass(type(member), type):
+            member = member_of(member, "__init__")
         is_wrapped = type(member) in (classmethod, staticmethod)
         callee = member.__func__ if is_wrapped else member
         if not isinstance(callee, FunctionType) or callee not in self._code.functions:
@@ -123,7 +130,7 @@ class References:
         if is_unpacked or (definition := syntax_of(callee)) is None:
             return None
         is_on_self = isinstance(call.func, ast.Attribute) and self.is_self(call.func.value)
-        is_bound = type(member) is classmethod or (is_on_self and not is_wrapped)
+        is_bound = is_constructor or type(member) is classmethod or (is_on_self and not is_wrapped)
         parameters = callee.__code__.co_varnames[is_bound : callee.__code__.co_argcount]
         positional = dict(zip(parameters, call.args, strict=False))
         return ResolvedCall(callee, definition, positional | named)
@@ -155,7 +162,7 @@ class References:
             case ast.Attribute(value=inner, attr=name):
                 return (
                     self._copied_attribute(inner, name)
-                    or self._constant_of_record(name)
+                    or self._constant_of_class(node)
                     or self._in_each_result(node, References.shared)
                 )
             case ast.Subscript(value=inner, slice=index) if not isinstance(index, ast.Slice):
@@ -383,18 +390,20 @@ class References:
         return name_of(node.func) in CONTAINER_MAKERS or (is_record(cls) and not is_frozen(cls))
 
     def _constant_of_self(self, name: str) -> Shared | None:
-        """An instance of any other class may have its own attribute of that name."""
+        """An instance of a plain class may be given its own attribute of that name."""
         owner: Any = self._owner
-        if not is_record(owner) or name in field_names(owner):
+        shared = self._if_mutable(name, member_of(owner, name))
+        if shared is None:
             return None
-        return self._if_mutable(name, member_of(owner, name))
+        is_hidden = name in field_names(owner) if is_record(owner) else self._code.assigns(name)
+        return None if is_hidden else shared
 
-    def _constant_of_record(self, name: str) -> Shared | None:
-        """As `notes = []` in a dataclass, if no object has an attribute of its own with that name."""
-        records = filter(is_record, self._code.classes)
-        shared = next(
-            (self._if_mutable(name, vars(c)[name]) for c in records if name in vars(c)), None
-        )
+    def _constant_of_class(self, node: ast.Attribute) -> Shared | None:
+        """As `notes = []` in a class, if no object has an attribute of its own with that name."""
+        name, declared = node.attr, self.types.class_of(node.value)
+        classes = declared.__mro__ if declared else filter(is_record, self._code.classes)
+        owners = (cls for cls in classes if name in vars(cls) and self._code.is_own(cls))
+        shared = next((self._if_mutable(name, vars(cls)[name]) for cls in owners), None)
         if shared is None or name in self._code.field_names or self._code.assigns(name):
             return None
         return shared

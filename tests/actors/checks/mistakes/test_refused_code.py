@@ -89,6 +89,12 @@ REFUSED = {
         member="@timer\ndef due(self) -> None: ...",
         handler="self.context.set_timer(self.due, after_ns=1)  # here",
     ),
+    "default of Key.text uses secrets.token_hex": case(
+        "import secrets\n@dataclass\nclass Key:\n"
+        "    text: str = field(default_factory=secrets.token_hex)  # here",
+        "keys: list[Key] = []",
+        "self.keys.append(Key())",
+    ),
     # Constants, and fields on the class
     "uses Account.cents, but a field": case(handler="assert not Account.cents  # here"),
     r"uses type\(self\).cents": case(handler="assert not type(self).cents  # here"),
@@ -277,6 +283,17 @@ ACCEPTED = {
         "total: Sum = ZERO",
         "self.total = ZERO\nself.total = self.total.add()",
     ),
+    "a sentinel in a plain class": case(
+        "@dataclass(frozen=True, eq=False)\nclass Tier: ...\nGOLD = Tier()\nclass Card:\n"
+        "    def __init__(self): self.tier = GOLD\n    def is_gold(self): return self.tier is GOLD",
+        "card: Card = field(default_factory=Card)",
+        "self.card.is_gold()",
+    ),
+    "a secret that only clients draw": case(
+        "import secrets\n@dataclass\nclass Key:\n"
+        "    text: str = field(default_factory=secrets.token_hex)",
+        "keys: list[Key] = []\n@command\ndef add(self, key: Key) -> None: self.keys.append(key)",
+    ),
     "a cache of a constant": case(
         "@functools.cache\ndef fee(): return Account.FEE", "FEE = 5", "fee()"
     ),
@@ -350,6 +367,16 @@ def test_a_name_in_capitals_is_a_field_if_it_is_assigned_on_the_actor(release, i
 def test_a_final_stays_a_constant_if_its_namesake_is_assigned(release):
     module = release(*case(member="fee: Final = 5\ndef bill(self, order): order.fee = self.fee"))
     assert module.Account.fee == 5
+
+
+def test_a_model_whose_factory_uses_secrets_is_refused(release):
+    model = "import pydantic, secrets\nclass Key(pydantic.BaseModel):\n"
+    model += "    text: str = Field(default_factory={})"
+    parts = "keys: list[Key] = []", "self.keys.append(Key())"
+    with pytest.raises(DefinitionError, match=r"Key.text uses secrets.token_hex.*uuid4"):
+        release(*case(model.format("secrets.token_hex"), *parts))
+    module = release(*case(model.format("lambda: uuid.uuid4().hex"), *parts))
+    assert Folded(module.app).at(module.Account, "a").step() is None
 
 
 def test_a_field_cannot_be_assigned_on_its_class(release):

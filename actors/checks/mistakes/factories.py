@@ -1,0 +1,68 @@
+"""Refuses a default factory of a stored class that would give each replica another value."""
+
+import dataclasses
+from collections.abc import Iterator
+from functools import partial
+from types import FunctionType
+from typing import Any
+
+import attrs
+
+from ...app_modules.lazy_imports import names_in
+from ...determinism.handler_code import refused
+from ...plain.mentions import values_named_by
+from ..notices.refusals import refuse_new_code
+from ..reading.app_code import AppCode, place_of_field
+from ..reading.defined_app import DefinedApp
+from .shared_objects import KEEP_IN_FIELD
+
+SECRETS_REMEDY = "Use `uuid4` or the functions of `random`, which a secret key in the log seeds"
+
+
+def refuse_varying_factories(app: DefinedApp, code: AppCode) -> None:
+    """Check the declared classes, and the undeclared ones that their fields name."""
+    for cls in (*app.shapes.classes, *code.stored_models):
+        for name, factory in _factories_of(cls).items():
+            _check_factory(cls, name, factory, code)
+
+
+def _check_factory(cls: type, field: str, factory: object, code: AppCode) -> None:
+    """As `default_factory=lambda: next(IDS)`, or `default_factory=secrets.token_hex`."""
+    subject = f"The default of {cls.__qualname__}.{field}"
+    if any(issubclass(type(value), Iterator) for value in _values_used_by(factory)):
+        problem = f"{subject} advances an iterator, which a restart resets"
+        remedy = f"{KEEP_IN_FIELD}, such as the next number"
+    elif (source := _secrets_function(factory)) and _is_made_by_handlers(cls, code):
+        problem, remedy = f"{subject} uses {source}, which differs on each replica", SECRETS_REMEDY
+    else:
+        return
+    refuse_new_code(problem, remedy, at=place_of_field(cls, field))
+
+
+def _is_made_by_handlers(cls: type, code: AppCode) -> bool:
+    """A client may draw what it likes."""
+    return any(cls.__name__ in names_in(function.__code__) for function in code.called)
+
+
+def _secrets_function(factory: Any) -> str | None:
+    """The name of the function of `secrets` that a factory is or calls."""
+    called: list[object] = [getattr(factory, "func", factory)]
+    if type(factory) is FunctionType and factory.__module__ != "secrets":
+        called += values_named_by(factory)
+    names = (name for name, _ in filter(None, map(refused, called)))
+    return next((name for name in names if name.startswith("secrets.")), None)
+
+
+def _factories_of(cls: Any) -> dict[str, object]:
+    if fields := getattr(cls, "__pydantic_fields__", None):
+        return {name: each.default_factory for name, each in fields.items()}
+    if attrs.has(cls):
+        return {each.name: getattr(each.default, "factory", None) for each in attrs.fields(cls)}
+    declared = dataclasses.fields(cls) if dataclasses.is_dataclass(cls) else ()
+    return {each.name: each.default_factory for each in declared}
+
+
+def _values_used_by(factory: Any) -> list[object]:
+    if isinstance(factory, FunctionType):
+        return [*values_named_by(factory)] if "next" in factory.__code__.co_names else []
+    return [*factory.args] if type(factory) is partial else [getattr(factory, "__self__", None)]
