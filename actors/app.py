@@ -188,7 +188,9 @@ class App:
             self.web = tuple(dict.fromkeys((*self._listed_for_web, *marked)))
             self.imports = tuple(map(message_class, imports))
             self._check_classes()
-            self._shapes = lazy_shapes([cls for cls, _ in self._contents.actors])
+            self._shapes = lazy_shapes(
+                [cls for cls, _ in self._contents.actors], self._contents.names
+            )
             self._connect(assign({}, self.claims))
             if Definitions.are_checked:
                 with making_utc(self.makes_utc(Definitions.rules)):
@@ -406,6 +408,11 @@ class App:
         methods = (method for _, declared in self._contents.actors for method in declared.methods)
         roots = [*self._types, *(method.function for method in methods)]
         return _rejections_named_by(roots)
+
+    @property
+    def defined_rejections(self) -> list[type[Rejected]]:
+        """Those that its modules define. Unlike `rejections`, they do not depend on any function."""
+        return self._contents.names.subclasses(Rejected)
 
     @cached_property
     def web_rejections(self) -> dict[str, type[Rejected]]:

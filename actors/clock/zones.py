@@ -14,7 +14,7 @@ from io import BytesIO
 from struct import Struct, pack, unpack_from
 from zoneinfo import ZoneInfo
 
-from ..codec.zone_names import tzdata_file, zone_names
+from ..protocol.zone_files import INSTALLED_ZONES
 
 SINCE_S = 1_577_836_800
 HEADER = Struct(">4sc15x6L")
@@ -27,13 +27,13 @@ def zone_of(name: str, recorded: Mapping[str, bytes]) -> tzinfo | None:
         return UTC
     if recorded:
         return _read(recorded[name]) if name in recorded else None
-    return _read(_installed(name)) if name in zone_names() else None
+    return _read(_installed(name)) if name in INSTALLED_ZONES.names else None
 
 
 @cache
 def installed_rules() -> dict[str, bytes]:
     """What the log records of the installed tzdata."""
-    return {name: _trimmed(_installed(name)) for name in sorted(zone_names())}
+    return {name: _trimmed(_installed(name)) for name in sorted(INSTALLED_ZONES.names)}
 
 
 @lru_cache(2_048)
@@ -43,7 +43,7 @@ def _read(tzif: bytes) -> tzinfo:
 
 @lru_cache(64)
 def _installed(name: str) -> bytes:
-    return tzdata_file(f"zoneinfo/{name}")
+    return INSTALLED_ZONES.file(name)
 
 
 def _trimmed(tzif: bytes) -> bytes:

@@ -10,7 +10,6 @@ msgpack_writer.h   writes msgpack from C
 key_runs.h         packs the keys of a job
 integers.py        integers of any size
 datetimes.py       datetimes that are not in UTC; local_times.c and local_times.h find them
-zone_names.py      the time zones that every replica knows
 object_keys.py     the same, beside a dict whose keys are objects
 former_names.py    fields that were renamed
 client_json.py     JSON with all the names of such a field

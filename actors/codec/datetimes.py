@@ -25,9 +25,10 @@ from zoneinfo import ZoneInfo
 import msgspec
 
 from .. import _native
+from ..protocol.entry_rules import RUNNING_ENTRY
+from ..protocol.zone_files import INSTALLED_ZONES
 from ..table import Table
 from .records import field_names, is_record
-from .zone_names import zone_names
 
 Form = Callable[[datetime], bytes]
 """Encodes a local datetime."""
@@ -58,6 +59,11 @@ _decode_parts = msgspec.msgpack.Decoder(_Parts).decode
 
 
 # Zones
+
+
+def zone_names() -> frozenset[str]:
+    """Those that every replica knows."""
+    return (RUNNING_ENTRY.zone_files or INSTALLED_ZONES).names
 
 
 def zone_parts(zone: Any) -> ZoneParts:

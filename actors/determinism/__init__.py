@@ -4,6 +4,7 @@ advice.py          the sources of nondeterminism, and what to use in place of ea
 handler_code.py    checks a handler's bytecode when its class is defined
 handler_calls.py   checks the calls that a handler makes while it runs; with handler_calls.c
 logged_sources.py  answers those of the clock and of randomness from the log; with logged_sources.c
+logged_zones.py    gives every `ZoneInfo` the log's rules; with logged_zones.c
 numpy_random.py    shows the check when NumPy's global generator is used
 stack_frames.py    whose code a frame runs
 caching.py         recognizes the functions that fill a cache, which that check leaves alone

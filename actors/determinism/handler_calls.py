@@ -54,6 +54,7 @@ from .breakpoints import BREAKPOINTS
 from .caching import fills_cache
 from .handler_code import STORE_GLOBAL
 from .logged_sources import DRAWS, READINGS, SEEDED, note_seeded, role_of
+from .logged_zones import divert_zones
 from .python_versions import RUNNING, sum_of
 from .stack_frames import (
     EXEMPT,
@@ -118,6 +119,7 @@ def install(actors: Iterable[type]) -> None:
     """Prepare for these classes' handlers. Calls outside of handlers are unaffected."""
     note_app_packages(actors)
     patch_interpreter()
+    divert_zones()
     numpy_random.watch_numpy(partial(_native.if_checked, {numpy_random.EVENT: _draw_from_numpy}))
 
 

@@ -141,6 +141,7 @@ class Executor(ABC):
         """Whether all commands and queries must run in Python."""
         RUNNING_ENTRY.encodes_deques = self._entry_rules.encodes_deques
         RUNNING_ENTRY.encodes_object_keys = rules.object_keys_encoded
+        RUNNING_ENTRY.zone_files = self._entry_rules.zone_files
         self.change_log = ChangeLog()
         self.live_reads = Reads()
         self.transaction: _native.Transaction | None = None

@@ -16,6 +16,7 @@ from ..machine_state.state import State
 from ..protocol.build_record import BuildRecord, environment_of
 from ..protocol.entry_rules import EntryRules
 from ..protocol.rules import FIRST, Rules
+from ..protocol.zone_files import zone_files_of
 
 
 @frozen(eq=False, kw_only=True)
@@ -70,7 +71,12 @@ class Program:
             is_watched=strict,
             checks_calls=checks_calls,
             entry_rules=EntryRules(
-                rules, sorts_sets, encodes_deques, rules.object_keys_encoded, app.makes_utc(rules)
+                rules,
+                sorts_sets,
+                encodes_deques,
+                rules.object_keys_encoded,
+                app.makes_utc(rules),
+                zone_files_of(state.build, rules),
             ),
             query_mode=_query_mode(state, rules, sorts_sets, checks_calls),
             calls_max=stack_allowance.calls_max(recursion_limit, state.writer_python, rules),

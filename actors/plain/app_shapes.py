@@ -12,10 +12,14 @@ from ..transaction.shapes import Shapes
 from .mentions import is_library, packages_of
 
 
-def lazy_shapes(actors: list[type]) -> Callable[[], Shapes]:
-    """The function makes them when it is first called, which a mere client never does."""
+def names_of(actors: list[type]) -> Names:
+    """What the modules of these actors define, and the app's own modules that those lead to."""
     packages = packages_of(actors)
-    names = Names(actors, lambda thing: not is_library(thing, packages))
+    return Names(actors, lambda thing: not is_library(thing, packages))
+
+
+def lazy_shapes(actors: list[type], names: Names) -> Callable[[], Shapes]:
+    """The function makes them when it is first called, which a mere client never does."""
     for cls in (cls for cls in actors if "__holds_undeclared__" in vars(cls)):
         _ = names.inner_functions  # The files may change later.
         if any(hasattr(cls, hook) for hook in HOOKS):

@@ -21,6 +21,7 @@ from ..protocol.assigned_ids import ACTOR, Claim
 from ..protocol.rules import Definitions
 from ..schema.routes import reply_types
 from .actor_class import Actor
+from .app_shapes import names_of
 from .mentions import reached_from
 from .relayed_events import is_event, relayed_events
 from .unsent import check_messages_are_sent
@@ -50,6 +51,7 @@ class Contents:
         nearby += (value for value in namespace.values() if is_migration(value))
         if functions := list(dict.fromkeys((*functions, *nearby))):
             self._add_functions(functions)
+        self.names = names_of([cls for cls, _ in self.actors])
         self.messages = dict.fromkeys(
             message for _, declared in self.actors for message in _messages(declared)
         )

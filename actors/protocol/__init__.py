@@ -4,6 +4,7 @@ slot_layout.py       the bytes of commands, replies and events; slot_layout.h fo
 build_parts.py       a build whose sources take several entries
 build_bodies.py      what an entry that may change the build says
 build_record.py      which build of the app is active as of an entry
+zone_files.py        the time zones that every replica knows, and their rules
 time_bodies.py       the kinds of TIME entries, and their bytes
 guest_sessions.py    the session ids that no user can have
 rules.py             which of leftfold's behaviors are active as of an entry

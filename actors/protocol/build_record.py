@@ -193,6 +193,8 @@ class Environment:
     recursion_limit: int = 0
     zones: dict[str, bytes] = field(factory=dict[str, bytes])
     """The rules of the time zones (clock/zones.py), if the build may have schedules."""
+    zone_files: bytes = b""
+    """The whole files of those zones (zone_files.py), if the build may use `ZoneInfo`."""
 
 
 @lru_cache(4)

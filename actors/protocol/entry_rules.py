@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from attrs import define
 
 from .rules import NEWEST, Rules
+from .zone_files import ZoneFiles
 
 
 @define
@@ -25,6 +26,8 @@ class EntryRules:
     encodes_object_keys: bool = True
     makes_utc: bool = False
     """Whether the App has asked for datetimes in UTC, under rules that would keep their zones."""
+    zone_files: ZoneFiles | None = None
+    """The rules of each `ZoneInfo`; None for the system's."""
 
     @property
     def keeps_zones(self) -> bool:
@@ -37,6 +40,7 @@ class EntryRules:
         self.encodes_deques = other.encodes_deques
         self.encodes_object_keys = other.encodes_object_keys
         self.makes_utc = other.makes_utc
+        self.zone_files = other.zone_files
 
 
 RUNNING_ENTRY = EntryRules()

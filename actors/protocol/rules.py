@@ -551,7 +551,8 @@ class Rules:
     zones_kept = Rule(17)
     """A datetime keeps its hour and its date, and may be naive, unless the App asks for UTC
     (codec/datetimes.py). Before, it became UTC in a message, and failed a command that stored it. A
-    release must choose between the two (releases/judging/zone_changes.py). A `ZoneInfo` is encoded."""
+    release must choose between the two (releases/judging/zone_changes.py). A `ZoneInfo` is encoded,
+    and has the rules that the build has recorded (zone_files.py). Before, it had the system's."""
 
     sources_logged = Rule(17)
     """The log answers the app's calls of the clock, `random` and `uuid4` (determinism/logged_sources.py).

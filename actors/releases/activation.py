@@ -264,7 +264,9 @@ class Activation:
         check_zones(self.old_state, request.build)
         check_jobs_can_continue(self.old_state.jobs, machine.active_rules, request.rules)
         is_same_app = app.written is self.old_app.written
-        if is_same_app and not build_change.resets_fields(app, machine.active_rules, request.rules):
+        resets_fields = build_change.resets_fields(app, machine.active_rules, request.rules)
+        moves_instants = build_change.changed_zone_files(self.old_state.build, request.build)
+        if is_same_app and not (resets_fields or moves_instants):
             self._check_datetimes(app)
             return
 

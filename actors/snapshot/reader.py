@@ -18,6 +18,7 @@ from attrs import Factory, define, evolve
 
 from ..app import App
 from ..codec.integers import decode_untyped
+from ..determinism.logged_zones import divert_zones
 from ..errors import ActorDoesNotFit, SnapshotRefused
 from ..fields.hooks import decoding_other_build
 from ..heaps.codec import heaps_in, holds_heaps
@@ -29,6 +30,7 @@ from ..protocol.assigned_ids import FIRST_ASSIGNED
 from ..protocol.build_record import BuildRecord
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import FIRST, Rules
+from ..protocol.zone_files import zone_files_of
 from ..schema.compatibility import of_stored
 from ..schema.routes import ActorType, encode_body
 from ..table import Table
@@ -72,6 +74,7 @@ def read(
     try:
         RUNNING_ENTRY.rules = Rules(FIRST)
         RUNNING_ENTRY.makes_utc = False
+        divert_zones()
         reader = Reader(app, seed, empty(limits), warn, load, is_upgrade, compares_types)
         with more_depth(), reader.stack:
             reader.read(chunks, is_digested)
@@ -215,6 +218,7 @@ class Reader:
         if build is not None:
             self._rules = Rules(build.rules)
             RUNNING_ENTRY.rules = self._rules
+            RUNNING_ENTRY.zone_files = zone_files_of(state.build, self._rules)
             if self.load is not None:
                 self.app = self.load(build)
             RUNNING_ENTRY.makes_utc = self.app.makes_utc(self._rules)

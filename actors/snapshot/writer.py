@@ -31,6 +31,7 @@ from ..machine_state.streams import Streams
 from ..protocol.build_record import BuildRecord
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import FIRST, Rules
+from ..protocol.zone_files import zone_files_of
 from ..schema.routes import ActorType, decode_key, encode_body
 from ..table import Table
 from . import format as records
@@ -138,13 +139,19 @@ class Writer:
     # Mutable objects, in all actors, that may be in two places.
     seen: round_trip.Seen = Factory(round_trip.Seen)
 
-    def records(self) -> Iterator[bytes]:
-        """Everything but the end."""
-        state = self.state
-        build = BuildRecord.read(state.build)
+    def _take_rules(self) -> Rules:
+        """Encode from now on as the state's build does."""
+        build = BuildRecord.read(self.state.build)
         RUNNING_ENTRY.rules = rules = Rules(build.rules if build else FIRST)
         RUNNING_ENTRY.sorts_sets = self.app.sorts_sets(rules)
         RUNNING_ENTRY.makes_utc = self.app.makes_utc(rules)
+        RUNNING_ENTRY.zone_files = zone_files_of(self.state.build, rules)
+        return rules
+
+    def records(self) -> Iterator[bytes]:
+        """Everything but the end."""
+        state = self.state
+        rules = self._take_rules()
         if state.build:
             optional = [
                 state.unchecked_build,

@@ -27,6 +27,7 @@ from ...actors.clock.zones import installed_rules
 from ...actors.plain.annotated_constants import constant_findings
 from ...actors.protocol.build_record import Environment
 from ...actors.protocol.rules import NEWEST
+from ...actors.protocol.zone_files import packed_installed_zones
 from ..errors import OperatorError
 from .code_hash import SHIPPED, Code, code_hash, schedule_versions
 from .data_files import DataFiles, find_data_files
@@ -39,6 +40,7 @@ FILE_BYTES_MAX = 4 * 1024 * 1024
 """A larger data file is not even tried."""
 IMPORT = re.compile(r"^\s*(?:lazy\s+)?(?:import|from)\s+(\w+)", re.MULTILINE)
 SCHEDULES = re.compile(r"\.\s*schedule\b")
+USES_ZONES = re.compile(r"\b(?:zoneinfo|ZoneInfo|django|pendulum|Hours)\b")
 SHOWS_PATHS = re.compile(
     r"\b(?:format_(?:exc|exception|tb|stack)|extract_(?:tb|stack)|print_(?:exc|exception|tb|stack)"
     r"\(.*file=|TracebackException|co_filename|getframeinfo|inspect\.stack)\b"
@@ -144,6 +146,7 @@ class SourceArchive:
             libraries=versions_of(named | imported.packages),
             recursion_limit=app.recursion_limit,
             zones=installed_rules() if SCHEDULES.search(text) else {},
+            zone_files=packed_installed_zones() if USES_ZONES.search(text) else b"",
             decimal=DecimalContext.current(),
             paths=paths if SHOWS_PATHS.search(text) else {},
             written_for=NEWEST,

@@ -6,6 +6,7 @@ with a rule in protocol/rules.py.
 build_change.py      converts the state; build_change.c repeats its common case, and
                      tests/actors/releases/test_preparation.py compares the two
 kept_types.py        which classes need not be encoded
+new_zone_rules.py    renews the actors whose datetimes get other rules of time zones
 preparation.py       converts the actors in slices before the switch
 slice_sizes.py       how it measures them
 findings.py          what it needs of a judge's checks

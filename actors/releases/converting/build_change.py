@@ -26,11 +26,13 @@ from ...machine_state.timers import Timers
 from ...protocol.assigned_ids import assign
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import FIRST, Rules
+from ...protocol.zone_files import ZoneFiles, zone_files_of
 from ...schema.routes import ActorType
 from ...snapshot import reader, writer
 from ...snapshot.actor_codec import ActorCodec
 from ...table import Table
 from .kept_types import doubtful_effects, plans_for
+from .new_zone_rules import renewed
 
 Indexes: TypeAlias = dict[int, dict[str, _native.Index]]
 """The indexes of an App, by actor type and name."""
@@ -114,6 +116,11 @@ def take_over(
         old_indexes = None
     moved = _without_encoding(old, new, state, build, old_indexes, prepared)
     converted = _through_snapshot(old, new, state, limits, seed, build, ids, moved, compares_types)
+    if files := changed_zone_files(state.build, build):
+        for id, actors in moved.items():
+            if instances := renewed(new.actor_types[id], actors.instances, *files):
+                converted.actors[id] = instances
+                moved[id] = Actors(instances, {}, untracked=instances)
     filled = {id: actors.indexes for id, actors in moved.items()}
     new_indexes = _indexed(new, converted, rules, filled, checks=True)
     if old_indexes is None:
@@ -275,6 +282,12 @@ def rules_of(build: bytes) -> Rules:
     """The rules in a build record, which may be empty."""
     record = BuildRecord.read(build)
     return Rules(FIRST if record is None else record.rules)
+
+
+def changed_zone_files(old_build: bytes, build: bytes) -> tuple[ZoneFiles, ZoneFiles] | None:
+    """The files of both builds, if a stored datetime may mean another instant under the second."""
+    old, new = (zone_files_of(each, rules_of(each)) for each in (old_build, build))
+    return (old, new) if old and new and old != new else None
 
 
 def is_exact(state: State, build: bytes) -> bool:

@@ -17,6 +17,7 @@ from ...errors import ActorsError
 from ...fields.constraints import all_members
 from ...machine_state.state import State
 from ...protocol.rules import Rules
+from ...replies.rejections import boxes_of
 from ..converting.build_change import rules_of
 from ..converting.findings import converting
 from .inventory import PARTS, Part, Stake
@@ -71,14 +72,16 @@ def _zones_needed(cls: type) -> list[bool]:
 
 
 def _message_with_datetime(app: App) -> str | None:
-    return next(
-        (
-            cls.__qualname__.removesuffix(":reply")
-            for _, cls in sorted(app.messages.items())
-            if _has_datetime(cls)
-        ),
-        None,
-    )
+    messages = [cls for _, cls in sorted(app.messages.items())]
+    classes = chain(messages, _fields_of_rejections(app))
+    names = (cls.__qualname__ for cls in classes if _has_datetime(cls))
+    return next((name.removesuffix(":reply") for name in names), None)
+
+
+def _fields_of_rejections(app: App) -> Iterator[type]:
+    """No schema has them. A rejection counts if the build defines it, whether or not it is raised."""
+    for cls in app.defined_rejections:
+        yield from boxes_of(cls).values()
 
 
 def _has_datetime(cls: type) -> bool:

@@ -16,7 +16,7 @@ from leftfold.actors.codec import datetimes
 from leftfold.actors.codec.integers import decode_any, encode, encode_as_request, output_form
 from leftfold.actors.codec.json_input import from_plain, type_info
 from leftfold.actors.codec.state_json import to_state
-from leftfold.actors.codec.zone_names import tzdata_file
+from leftfold.actors.protocol.zone_files import INSTALLED_ZONES
 from leftfold.testing import Scenario
 
 BERLIN, NEW_YORK = ZoneInfo("Europe/Berlin"), ZoneInfo("America/New_York")
@@ -214,7 +214,7 @@ def test_a_zone_is_an_argument_a_reply_and_a_field(diary):
 
 
 def test_a_zone_that_could_not_be_restored_is_not_stored(diary, tmp_path):
-    (tmp_path / "zone").write_bytes(tzdata_file("zoneinfo/Europe/Berlin"))
+    (tmp_path / "zone").write_bytes(INSTALLED_ZONES.file("Europe/Berlin"))
     with (tmp_path / "zone").open("rb") as file:
         zone = ZoneInfo.from_file(file)
     for store in (

@@ -194,3 +194,31 @@ def test_the_migrations_of_a_release_follow_its_own_choice(books, older):
     fold = Folded(books().app)
     with pytest.raises(UpgradeRefused, match="would be stored in UTC"):
         fold.upgrade(books("utc", BOOKS + MIGRATING).app)
+
+
+LATE = """
+from datetime import datetime
+from zoneinfo import ZoneInfo
+from leftfold import Rejected
+
+class Late(Rejected):
+    since: {hint}
+
+class Account(Actor[str]):
+    @command
+    def pay(self) -> None:
+        moment = self.context.now.astimezone(ZoneInfo("Asia/Tokyo"))
+        raise Late("too late", since={value})
+"""
+
+
+@pytest.mark.parametrize(
+    ("hint", "value"), [("datetime", "moment"), ("dict[str, list[datetime]]", "{'a': [moment]}")]
+)
+def test_a_datetime_in_a_rejection_needs_the_choice_too(books, hint, value):
+    source = LATE.format(hint=hint, value=value)
+    with code_of_a_log(ZONES_KEPT - 1):
+        fold = Folded(books(source=source).app, rules=ZONES_KEPT - 1)
+    with pytest.raises(UpgradeRefused, match=r"Late\.since has a datetime"):
+        fold.upgrade(books(source=source).app)
+    fold.upgrade(books("utc", source).app)

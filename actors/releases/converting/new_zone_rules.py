@@ -1,0 +1,39 @@
+"""Renews the actors that hold local datetimes, for a build that brings other rules of time zones.
+
+Such a datetime keeps its wall clock, so its instant may move. Its hash, its place in a set and its entries
+in indexes must then be those that a replica gets which restores a snapshot.
+"""
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from ... import _native
+from ...errors import BuildRefused
+from ...protocol.entry_rules import RUNNING_ENTRY
+from ...protocol.zone_files import ZoneFiles
+from ...schema.routes import ActorType
+from ...table import Table
+
+
+def renewed(
+    actor: ActorType, instances: Mapping[bytes, Any], old: ZoneFiles, new: ZoneFiles
+) -> Table[bytes, Any] | None:
+    """The instances under the new files; None if none has to change. Raises BuildRefused."""
+    keys = [key for key in instances if _native.may_hold_local_time(instances[key])]
+    if not keys:
+        return None
+    result = Table[bytes, Any](instances.items())
+    for key in keys:
+        RUNNING_ENTRY.zone_files = old
+        body = actor.encode(instances[key])
+        RUNNING_ENTRY.zone_files = new
+        try:
+            result[key] = actor.decode(body)
+        except msgspec.ValidationError, ValueError:
+            raise BuildRefused(
+                f"an actor of the class {actor.name} holds a time zone that its tzdata lacks: "
+                "install a newer tzdata"
+            ) from None
+    return result

@@ -1,0 +1,137 @@
+"""Every ZoneInfo has the rules that the active build has recorded, and never those of the system."""
+
+import zoneinfo
+from datetime import UTC, datetime
+from struct import pack
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+import pytest
+
+from leftfold import Actor, App, Folded, command, index, query
+from leftfold.actors.clock.zones import HEADER
+from leftfold.actors.protocol.build_record import BuildRecord, environment_of
+from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
+from leftfold.actors.protocol.rules import NEWEST, ZONES_KEPT, Rules
+from leftfold.actors.protocol.slot_layout import EntryKind
+from leftfold.actors.protocol.zone_files import INSTALLED_ZONES, pack_zone_files, zone_files_of
+from leftfold.runtime.builds.source_archive import Extras, SourceArchive
+
+NAME = "Asia/Almaty"
+AT_IMPORT = ZoneInfo(NAME)
+UNCACHED = ZoneInfo.no_cache(NAME)
+NOON = datetime(2030, 6, 1, 12, tzinfo=UTC)
+
+
+class Meeting(Actor[str]):
+    start: datetime | None = index(None)
+    rooms: dict[datetime, str] = {}  # noqa: RUF012
+
+    @command
+    def plan(self) -> None:
+        self.start = datetime(2030, 6, 1, 12, tzinfo=AT_IMPORT)
+        self.rooms[self.start] = "blue"
+
+    @query
+    def found_at(self, instant: datetime) -> tuple[int, str | None]:
+        return len(Meeting.find(start=instant)), self.rooms.get(instant)
+
+    @command
+    def clocks(self) -> list[str]:
+        zones = AT_IMPORT, UNCACHED, ZoneInfo(NAME)
+        return [f"{NOON.astimezone(zone):%H:%M %z %Z}" for zone in zones]
+
+    @command
+    def hour_in(self, name: str) -> int | str:
+        try:
+            return NOON.astimezone(ZoneInfo(name)).hour
+        except (ZoneInfoNotFoundError, ValueError) as error:
+            return type(error).__name__
+
+
+app = App(actors=[Meeting])
+
+
+@pytest.fixture(autouse=True)
+def leave_no_rules(monkeypatch):
+    monkeypatch.setattr(RUNNING_ENTRY, "zone_files", None)
+
+
+def fixed(hours):
+    header = HEADER.pack(b"TZif", b"\0", 0, 0, 0, 0, 1, 4)
+    return header + pack(">lBB", hours * 3600, 0, 0) + b"LOG\0"
+
+
+def activate(fold, hours_by_zone):
+    files = pack_zone_files({name: fixed(hours) for name, hours in hours_by_zone.items()})
+    sources = SourceArchive("meetings:app", extras=Extras(zone_files=files)).pack()
+    fold.machine.load = lambda _: app
+    fold.apply(EntryKind.UPGRADE, BuildRecord(str(hours_by_zone), NEWEST, sources).encode())
+
+
+def test_a_zone_has_the_recorded_rules_wherever_it_came_from():
+    fold = Folded(app)
+    meeting = fold.at(Meeting, "a")
+    assert meeting.clocks() == ["17:00 +0500 +05"] * 3
+    activate(fold, {NAME: 9})
+    assert meeting.clocks() == ["21:00 +0900 LOG"] * 3
+    assert Folded(app).at(Meeting, "a").clocks() == ["17:00 +0500 +05"] * 3
+    assert meeting.clocks() == ["21:00 +0900 LOG"] * 3
+    fold.check_replay()
+
+
+def test_exactly_the_recorded_zones_exist():
+    activate(fold := Folded(app), {"Mars/Olympus": 3})
+    meeting = fold.at(Meeting, "a")
+    assert meeting.hour_in("Mars/Olympus") == 15
+    assert meeting.hour_in(NAME) == "ZoneInfoNotFoundError"
+    assert meeting.hour_in("../outside") == "ValueError"
+
+
+def test_only_older_entries_read_the_files_of_the_system(tmp_path):
+    for name, hours in ("localtime", 1), ("Iceland", 2):
+        (tmp_path / name).write_bytes(fixed(hours))
+    zoneinfo.reset_tzpath([tmp_path])
+    try:
+        for rules, hours in (ZONES_KEPT - 1, [13, 14]), (ZONES_KEPT, ["ZoneInfoNotFoundError", 12]):
+            meeting = Folded(app, rules=rules).at(Meeting, "a")
+            assert [meeting.hour_in("localtime"), meeting.hour_in("Iceland")] == hours
+    finally:
+        zoneinfo.reset_tzpath()
+        ZoneInfo.clear_cache(only_keys=["localtime", "Iceland"])
+
+
+def test_the_repeated_hour_keeps_its_fold():
+    Folded(app).at(Meeting, "a").clocks()
+    berlin = ZoneInfo("Europe/Berlin")
+    later = datetime(2030, 10, 27, 1, 30, tzinfo=UTC).astimezone(berlin)
+    assert (later.hour, later.fold, later.tzinfo, later.tzname()) == (2, 1, berlin, "CET")
+
+
+def test_a_stored_time_is_found_at_its_new_instant():
+    activate(fold := Folded(app), {NAME: 5})
+    meeting = fold.at(Meeting, "a")
+    meeting.plan()
+    assert meeting.found_at(NOON.replace(hour=7)) == (1, "blue")
+    activate(fold, {NAME: 6})
+    assert meeting.found_at(NOON.replace(hour=6)) == (1, "blue")
+    assert meeting.found_at(NOON.replace(hour=7)) == (0, None)
+    meeting.plan()
+    assert len(fold.actor(Meeting, "a").rooms) == 1
+    fold.check_replay()
+
+
+def test_a_build_that_lacks_a_stored_zone_is_refused():
+    activate(fold := Folded(app), {NAME: 5})
+    meeting = fold.at(Meeting, "a")
+    meeting.plan()
+    activate(fold, {"Europe/Berlin": 1})
+    assert "install a newer tzdata" in fold.machine.refused_build
+    assert meeting.found_at(NOON.replace(hour=7)) == (1, "blue")
+
+
+def test_a_build_that_imports_zoneinfo_records_all_zones():
+    build = BuildRecord("", NEWEST, SourceArchive.of(app, f"{__name__}:app").pack()).encode()
+    assert 0 < len(environment_of(build).zone_files) < 100_000
+    files = zone_files_of(build, Rules(NEWEST))
+    assert files.names == INSTALLED_ZONES.names
+    assert files.file(NAME) == INSTALLED_ZONES.file(NAME)
