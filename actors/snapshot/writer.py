@@ -139,19 +139,18 @@ class Writer:
     # Mutable objects, in all actors, that may be in two places.
     seen: round_trip.Seen = Factory(round_trip.Seen)
 
-    def _take_rules(self) -> Rules:
+    def _take_rules(self) -> None:
         """Encode from now on as the state's build does."""
         build = BuildRecord.read(self.state.build)
         RUNNING_ENTRY.rules = rules = Rules(build.rules if build else FIRST)
         RUNNING_ENTRY.sorts_sets = self.app.sorts_sets(rules)
         RUNNING_ENTRY.makes_utc = self.app.makes_utc(rules)
         RUNNING_ENTRY.zone_files = zone_files_of(self.state.build, rules)
-        return rules
 
     def records(self) -> Iterator[bytes]:
         """Everything but the end."""
         state = self.state
-        rules = self._take_rules()
+        self._take_rules()
         if state.build:
             optional = [
                 state.unchecked_build,
