@@ -58,6 +58,7 @@ from .schema.routes import (
     ActorType,
     Decode,
     Route,
+    SharedEvents,
     decode_key,
     known_fields_only,
     reply_types,
@@ -179,11 +180,11 @@ class App:
         self._written: App | None = None
         with all_at_once():
             self._declare_access(deny_by_default)
-            self._contents = Contents(actors, functions, self.namespace)
+            self._listed_for_web = tuple(map(message_class, web))
+            self._contents = Contents(actors, functions, self.namespace, self._listed_for_web)
             if not self._contents.actors:
                 raise DefinitionError(f"App {name!r} has no actors")
             self._resp = {name: message_class(sent) for name, sent in (resp or {}).items()}
-            self._listed_for_web = tuple(map(message_class, web))
             marked = (cls for cls in self._contents.messages if vars(cls).get("__web__"))
             self.web = tuple(dict.fromkeys((*self._listed_for_web, *marked)))
             self.imports = tuple(map(message_class, imports))
@@ -576,7 +577,8 @@ class App:
 
     def _check_web(self) -> None:
         """Browsers name a message by its class's name, so each may be listed once."""
-        events = {event for actor in self.actor_types.values() for event in actor.emits}
+        actors = self.actor_types.values()
+        events = {event for actor in actors for event in (*actor.emits, *actor.shared.withheld)}
         names: dict[str, type] = {}
         for cls in self.web:
             route = self._routes.get(cls)
@@ -610,6 +612,7 @@ class App:
             cls is self._contents.keyless,
             any(method.creates for method in declared.methods),
             domains_of(cls),
+            self._contents.shared_events.get(cls) or SharedEvents(),
         )
         check_event_guards(actor)
         self.actor_types[id] = actor

@@ -520,6 +520,8 @@ class Context:
         id = actor.emits.get(type(event))
         if id is None:
             name = type(event).__qualname__
+            if objection := actor.shared.withheld.get(type(event)):
+                raise ContextMisuse(". ".join(objection))
             if issubclass(actor.cls, _native.ActorBase):
                 raise ContextMisuse(
                     f"{actor.name} emits {name}: mark that class with @event; if the actor's code does "
@@ -530,12 +532,13 @@ class Context:
         if self._outputs_count() >= self._limits.outputs_per_command_max:
             self._check_room()
         callers = named_receivers(event, to)
+        is_for_nobody = callers is None and self._app.lacks_receivers(actor, type(event))
+        if is_for_nobody and self._rules.access_offered:
+            raise ContextMisuse(
+                f"no page would receive this {type(event).__qualname__}: give it `allow=`, or "
+                "name the receivers in `to=`"
+            )
         if callers is None and actor.audience_of(id).callers is None:
-            if self._rules.access_offered and self._app.lacks_receivers(actor, type(event)):
-                raise ContextMisuse(
-                    f"no page would receive this {type(event).__qualname__}: give it `allow=`, or "
-                    "name the receivers in `to=`"
-                )
             self._outputs.append((actor.id, self._key, id, body))
         else:
             self._emit_to(event, (actor.id, self._key, id, body), callers)

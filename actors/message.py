@@ -125,14 +125,15 @@ def event(
     version: int = 0,
     oldest: int = 0,
 ) -> Any:
-    """Declare an event class. Any `Actor` whose code mentions the class may emit it.
+    """Declare an event class. Any `Actor` of the app may emit it.
 
         @event
         class Sold:
             cents: int
 
     - `web`: lets browsers subscribe to the event. It reaches the callers whom the emitting class
-      admits, by its `allow=` or its @audience method.
+      admits, by its `allow=` or its @audience method. If that class's code does not mention the
+      event, it needs its own `allow`, or `to=`.
     - `allow`: who receives it, in place of that rule of its class. It works as for `Actor`, so a
       function gets the actor that emits the event. Only `to=` overrides it.
     - `needs_key`: whether a browser must specify an actor's key to subscribe. With False, it can
@@ -150,6 +151,11 @@ def event(
         return defined
 
     return decorate if cls is None else decorate(cls)
+
+
+def is_event(value: object) -> bool:
+    """Whether it is a class with `@event`."""
+    return issubclass(type(value), type) and bool(vars(cast(type, value)).get("__event__"))
 
 
 def needs_key(cls: type) -> bool | None:

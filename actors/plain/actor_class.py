@@ -287,8 +287,7 @@ class Actor(_native.ActorBase, Generic[K], metaclass=ActorClass):
       and the recipients' names are stored. With "current", the function runs when the event is
       delivered to pages, and no names are stored.
     - `indexes`: a list of compound indexes; see `Index`.
-    - `emits`: event classes that neither the actor's code nor its annotations name, if they have a
-      guard, are for pages, or come from another module.
+    - `emits`: events for pages that other code builds, and that the actor's own guard should cover.
     - `was`: its former name, after a rename.
     - `removed`: the fields and methods that you have deleted. Their stored values may be dropped.
     - `version`, `oldest`: the class's current version, and the oldest version that it can still

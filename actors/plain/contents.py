@@ -16,14 +16,14 @@ from ..actor import Declaration, Method, declaration
 from ..app_modules.lazy_imports import import_own_modules
 from ..effect import is_effect
 from ..errors import DefinitionError
-from ..message import is_message, message_id, message_names
+from ..message import is_event, message_id, message_names
 from ..protocol.assigned_ids import ACTOR, Claim
 from ..protocol.rules import Definitions
-from ..schema.routes import reply_types
+from ..schema.routes import SharedEvents, reply_types
 from .actor_class import Actor
 from .app_shapes import names_of
-from .mentions import reached_from
-from .relayed_events import is_event, relayed_events
+from .mentions import messages_named_by
+from .shared_events import Emitter, defined_events
 from .unsent import check_messages_are_sent
 
 KEYLESS = "App"
@@ -34,7 +34,11 @@ class Contents:
     """The classes of one App."""
 
     def __init__(
-        self, classes: Iterable[type], functions: Iterable[object], namespace: dict[str, Any]
+        self,
+        classes: Iterable[type],
+        functions: Iterable[object],
+        namespace: dict[str, Any],
+        listed_for_web: tuple[type, ...] = (),
     ) -> None:
         """`namespace`: the globals of the module that creates the App."""
         classes = list(classes)
@@ -52,6 +56,10 @@ class Contents:
         if functions := list(dict.fromkeys((*functions, *nearby))):
             self._add_functions(functions)
         self.names = names_of([cls for cls, _ in self.actors])
+        self.shared_events: dict[type, SharedEvents] = {}
+        """By plain actor class."""
+        if Definitions.rules.events_relayed:
+            self._share_events(listed_for_web)
         self.messages = dict.fromkeys(
             message for _, declared in self.actors for message in _messages(declared)
         )
@@ -72,6 +80,17 @@ class Contents:
                 for cls in self.messages
             ),
         ]
+
+    def _share_events(self, listed_for_web: tuple[type, ...]) -> None:
+        taken = dict.fromkeys(cls for _, declared in self.actors for cls in _messages(declared))
+        named = (cls for _, declared in self.actors for cls in declared.emits if is_event(cls))
+        events = [*dict.fromkeys(named), *defined_events(self.names, taken)]
+        for position, (cls, declared) in enumerate(self.actors):
+            if declared.names:
+                listed = declaration(cls).emits
+                emitter = Emitter(cls, declared, listed, cls is self.keyless, listed_for_web)
+                emits, self.shared_events[cls] = emitter.share_of(events)
+                self.actors[position] = cls, evolve(declared, emits=emits)
 
     def _add_functions(self, functions: list[Any]) -> None:
         for function in functions:
@@ -127,15 +146,17 @@ def complete_declaration(cls: type) -> Declaration:
     return _with_mentions(declared, [cls])
 
 
+def possible_events(cls: type, declared: Declaration) -> tuple[type, ...]:
+    """For a client, which has no App: the events that an actor names, and those of its modules."""
+    others = defined_events(names_of([cls]), declared.emits) if declared.names else ()
+    return *declared.emits, *others
+
+
 def _with_mentions(declared: Declaration, roots: list[Any]) -> Declaration:
     for method in declared.methods if Definitions.are_checked else ():
         check_messages_are_sent(method.function, method.name)
-    reached = reached_from(roots)
-    classes = (value for value in reached if isinstance(value, type))
-    named = sorted(filter(is_message, classes), key=lambda cls: cls.__qualname__)
-    events = [*filter(is_event, named)]
-    if Definitions.rules.events_relayed:
-        events += relayed_events(roots, reached)
+    named = sorted(messages_named_by(roots), key=lambda cls: cls.__qualname__)
+    events = filter(is_event, named)
     awaited = {method.message for method in declared.methods}
     ignored = (
         Method("on_result", True, cls, ignore_result, False, cls.__qualname__)

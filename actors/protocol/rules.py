@@ -568,8 +568,8 @@ class Rules:
     """In an actor's class, `MAX: int = 5` and `fee: Final[int] = 5` are constants unless the app assigns
     them (plain/annotated_constants.py). Before, they were fields."""
     events_relayed = Rule(17)
-    """An actor also has the events that it may be given to emit (plain/relayed_events.py). Before, it had
-    only those that its code names."""
+    """An actor may emit any event of its app that suits it (plain/shared_events.py). Before, it had only
+    those that its code names."""
     extremes_taken_back = Rule(17)
     """A correction may hold an extreme number if the value that it replaces holds one. Before, it was
     refused, even if it changed only another part of that value."""

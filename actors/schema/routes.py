@@ -11,7 +11,7 @@ from collections.abc import Callable
 from enum import Enum
 from functools import partial
 from types import NoneType, UnionType
-from typing import Any, Union, cast, get_args, get_origin
+from typing import Any, NamedTuple, Union, cast, get_args, get_origin
 from uuid import UUID
 
 import attrs
@@ -80,6 +80,23 @@ def decode_key(kind: type | TextKey, encoded: bytes) -> Key:
     return kind.from_bytes(encoded) if isinstance(kind, TextKey) else encoded
 
 
+class Objection(NamedTuple):
+    """Why an actor may not emit an event. Both are sentences without their final period."""
+
+    problem: str
+    remedy: str
+
+
+@attrs.frozen(eq=False)
+class SharedEvents:
+    """How a plain actor stands to its app's events (plain/shared_events.py)."""
+
+    borrowed: frozenset[type] = frozenset()
+    """Those that its own code does not name."""
+    withheld: dict[type, Objection] = attrs.field(factory=dict[type, Objection])
+    """Those that it may not emit, whether it names them or not."""
+
+
 @attrs.frozen(eq=False)
 class ActorType:
     """One actor class, and what is needed to store its instances."""
@@ -100,6 +117,7 @@ class ActorType:
     """Whether only a `@command(creates=True)` creates its actors."""
     domains: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
     """Each `Domain` (indexes/domains.py), by the name of its field."""
+    shared: SharedEvents = attrs.field(factory=SharedEvents, repr=False)
     audience: AudienceRule = attrs.field(
         default=attrs.Factory(lambda self: AudienceRule.of(self.cls), takes_self=True),
         init=False,
@@ -128,6 +146,15 @@ class ActorType:
     def _own_audiences(self) -> dict[int, AudienceRule]:
         guarded = (event for event in self.emits if event_guard(event))
         return {self.emits[event]: AudienceRule.of(self.cls, event) for event in guarded}
+
+    @property
+    def named_events(self) -> dict[type, int]:
+        """Those of `emits` that it does not borrow."""
+        return {cls: id for cls, id in self.emits.items() if cls not in self.shared.borrowed}
+
+    def needs_receivers(self, event: type) -> bool:
+        """Whether an event of `emits` reaches pages only with `to=`, because it is borrowed."""
+        return event in self.shared.borrowed and event_guard(event) is None
 
     def audience_of(self, message_id: int) -> AudienceRule:
         """Who receives one of its events. For any other id, it is the class's rule."""

@@ -32,6 +32,7 @@ from ...actors.fields.text_keys import Key, TextKey, key_as_sent, text_key_of
 from ...actors.message import (
     Command,
     is_boxed,
+    is_event,
     is_message,
     keys_of,
     message_id,
@@ -65,7 +66,7 @@ from .errors import (
 from .key_checks import NAMED
 from .positions import ClusterPosition, position_class, position_in
 from .request import Request
-lazy from ...actors.plain.contents import complete_declaration
+lazy from ...actors.plain.contents import complete_declaration, possible_events
 
 M_co = TypeVar("M_co", default=Any, covariant=True)
 M = TypeVar("M")
@@ -464,6 +465,11 @@ def _declaration_of(cls: type) -> Declaration:
     return complete_declaration(cls)
 
 
+@lru_cache(maxsize=256)
+def _events_of(actor: type) -> tuple[type, ...]:
+    return possible_events(actor, _declaration_of(actor))
+
+
 @frozen(eq=False)
 class EventFilter:
     """Which events a subscription wants: those of one actor class or all, of one key or all, of some
@@ -493,13 +499,14 @@ class EventFilter:
         """Build the filter from the caller's arguments."""
         messages = () if message is None else message if isinstance(message, tuple) else (message,)
         declared = None if actor is None else _declaration_of(actor)
-        classes = messages or (declared.emits if declared else ())
+        classes = messages or (_events_of(actor) if actor else ())
         for emitted in classes:
             if not is_message(emitted):
                 raise TypeError(f"{emitted!r} is not a message; decorate it with @message(id=...)")
-            if declared and emitted not in declared.emits:
+            may_be_borrowed = declared and declared.names and is_event(emitted)
+            if declared and emitted not in declared.emits and not may_be_borrowed:
                 raise TypeError(f"{actor!r} does not emit {emitted.__qualname__}: see its `emits=`")
-        kinds = classes or (None,)
+        kinds = messages or (declared and declared.emits) or (None,)
         if actor and not all_private and any(has_current_audience(actor, kind) for kind in kinds):
             raise TypeError(
                 f'{actor.__qualname__} has audience="current", which only the web server can check '

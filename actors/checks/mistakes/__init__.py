@@ -18,6 +18,7 @@ utc_dates.py          schedules in a time zone that take their date from UTC
 stored_values.py      defaults that storing would change
 identities.py         `is` with a value that storing or sending copies
 open_access.py        what pages would get although no guard has offered it
+emit_calls.py         events that their actor may not emit
 keyword_guards.py     guard functions that return a keyword, such as "owner"
 context_uses.py       assignments of the context's times, and hooks that would send something twice
 doomed_lines.py       an attribute that is no field, and a method in place of its message
@@ -33,6 +34,7 @@ from .constants import refuse_assigned_constants
 from .context_uses import refuse_context_misuse
 from .declarations import refuse_idle_declarations
 from .doomed_lines import refuse_doomed_lines
+from .emit_calls import refuse_failing_emits
 from .factories import refuse_varying_factories
 from .identities import refuse_lost_identities
 from .import_values import refuse_import_values
@@ -62,6 +64,7 @@ def refuse_mistakes(app: DefinedApp) -> None:
     refuse_ambiguous_options(code)
     refuse_utc_dates(code)
     refuse_open_access(app, code)
+    refuse_failing_emits(app, code)
     refuse_keyword_guards(app)
     refuse_context_misuse(app, code)
     refuse_doomed_lines(app, code)

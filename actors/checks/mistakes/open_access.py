@@ -14,17 +14,17 @@ from typing import Any
 from msgspec import inspect
 
 from ... import _native
-from ...access import Admits, admits_all_of
+from ...access import admits_all_of
 from ...access.function_source import body_of
 from ...access.private_events import event_guard
 from ...app_modules.opaque_objects import member_of
 from ...errors import Rejected
 from ...fields.constraints import all_members
 from ...fields.constructors import class_of
-from ...message import needs_key
 from ...plain.mentions import values_named_by
 from ...plain.methods import function_of
 from ...replies.rejections import FieldCodec, fields_so_far
+from ...schema.access_rules import GUARDS, objection_of_pages
 from ...schema.routes import ActorType, Route
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
@@ -32,8 +32,6 @@ from ..reading.app_code import AppCode, syntax_of
 from ..reading.defined_app import DefinedApp
 from ..reading.resolver import Resolver
 from ..reading.writes import name_of
-
-RULES = '"owner", "users", a function, or "anyone" if it is public'
 
 
 def refuse_open_access(app: DefinedApp, code: AppCode) -> None:
@@ -50,7 +48,9 @@ def refuse_open_access(app: DefinedApp, code: AppCode) -> None:
         for event in (each for each in actor.emits if each in web):
             _check_event(actor, event)
     for route in (app.commands | app.timers).values():
-        if events := [each for each in web & {*route.actor.emits} if _needs_receivers(route, each)]:
+        if events := [
+            each for each in web & {*route.actor.named_events} if _needs_receivers(route, each)
+        ]:
             _check_emits(route, events, code)
 
 
@@ -59,7 +59,7 @@ def _check_method(route: Route) -> None:
     if route.allow is None:
         refuse_new_code(
             f"{name} has no guard, so every page could call it",
-            f"Give it{'' if route.actor.is_keyless else ' or its class'} `allow=`: {RULES}",
+            f"Give it{'' if route.actor.is_keyless else ' or its class'} `allow=`: {GUARDS}",
             at=function,
         )
     for reply in route.replies:
@@ -67,22 +67,9 @@ def _check_method(route: Route) -> None:
 
 
 def _check_event(actor: ActorType, event: type) -> None:
-    name, audience = event.__qualname__, actor.audience_of(actor.emits[event])
-    _check_holds_no_actor(event, f"The event {name}", at=event)
-    if actor.is_keyless:
-        return
-    if audience.admits is Admits.UNDECLARED:
-        refuse_new_code(
-            f"The event {name} has no guard, so every page could receive it",
-            f"Give it or {actor.name} `allow=`: {RULES}",
-            at=event,
-        )
-    if audience.callers is None and needs_key(event) is None:
-        refuse_new_code(
-            f"A page could follow {name} without a key, and so learn the key of every {actor.name}",
-            "Declare `@event(needs_key=True)`, or `needs_key=False` if the keys are no secret",
-            at=event,
-        )
+    _check_holds_no_actor(event, f"The event {event.__qualname__}", at=event)
+    if not actor.is_keyless and (objection := objection_of_pages(actor.cls, event)):
+        refuse_new_code(*objection, at=event)
 
 
 def _check_rejection(rejection: type[Rejected]) -> None:

@@ -23,6 +23,7 @@ from .declared_access import (
     handlers_of,
     name_of_call,
     name_of_event,
+    recorded_events,
     rule_of,
     saved_access,
     with_access,
@@ -113,7 +114,7 @@ def _of_call(was: Permission, now: Permission) -> Iterator[Change]:
 
 def _of_events(saved: Schema, old: Access, app: App) -> Iterator[tuple[str, Change]]:
     for actor in app.actor_types.values():
-        for event, id in actor.emits.items():
+        for event, id in recorded_events(actor, app).items():
             name = name_of_event(app.shared_schema(), actor.id, id)
             was = old.events.get(name_of_event(saved, actor.id, id))
             now = access_of(app).events[name]

@@ -87,7 +87,7 @@ def _read_access(app: App) -> Access:
     events = {
         name_of_event(schema, actor.id, id): _of_event(actor, event, of_classes[actor.id], app)
         for actor in actors.values()
-        for event, id in actor.emits.items()
+        for event, id in recorded_events(actor, app).items()
     }
     reader = DecisionReader(app)
     handlers = {
@@ -98,11 +98,19 @@ def _read_access(app: App) -> Access:
     return Access(calls, events, app.corrections, handlers)
 
 
+def recorded_events(actor: ActorType, app: App) -> dict[type, int]:
+    """The events that a class names. A borrowed one has a guard of its own or names its receivers, so it
+    counts only if no class that names it shows that guard."""
+    named = {event for each in app.actor_types.values() for event in each.named_events}
+    guarded = {cls: id for cls, id in actor.emits.items() if event_guard(cls) and cls not in named}
+    return actor.named_events | guarded
+
+
 def with_access(schema: Schema, app: App, was_current: WasCurrent) -> Schema:
     """A copy of the App's schema that also records access."""
     access, events = access_of(app), dict[str, Permission]()
     for actor in app.actor_types.values():
-        for id in actor.emits.values():
+        for id in recorded_events(actor, app).values():
             name = name_of_event(app.shared_schema(), actor.id, id)
             event = access.events[name]
             is_marked = not event.current and was_current(actor.id, id)

@@ -114,6 +114,8 @@ def openapi(exposure: Exposure, config: WebConfig) -> dict[str, Any]:
             operation["responses"] |= _problems(COMMAND_FAILURES, problem)
             paths[f"/ask/{path}"] = {"post": operation}
     for (actor, name), (actor_type, id) in exposure.events.items():
+        if app.actor_types[actor_type].needs_receivers(app.messages[id]):
+            continue  # Every class could send it with `to=`, which would only clutter the document.
         events = app.actor_types[actor_type], name, schemas[app.messages[id]]
         for path, by_key in ((f"{actor}/{{key}}/{name}", True), (f"{actor}/{name}", False)):
             operation = _events(*events, by_key=by_key)

@@ -90,7 +90,7 @@ class Exposure:
     _current_names: dict[tuple[str, str], tuple[str, str]] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
-        schema = web_schema(self.app, with_former_names=True)
+        schema = web_schema(self.app, for_script=True)
         self.schema = msgspec.json.encode(schema)
         for number, message in schema["messages"].items():
             id, name = int(number), message["name"]

@@ -18,7 +18,8 @@ A command that `leaves` is marked as the one for leaving. The members of `flags`
 
 For the script, a renamed field is listed under each of its names, as if it had a default, so that the
 script of an earlier release accepts any of them. A fourth item has all these names, oldest last.
-A renamed actor, method or event has its former names in `was`.
+A renamed actor, method or event has its former names in `was`. The script also learns of each actor that
+could borrow an event and send it with `to=`, which would only clutter the declarations for TypeScript.
 """
 
 from collections.abc import Iterator
@@ -39,7 +40,7 @@ SAFE_INTEGER_MAX = 2**53 - 1
 KINDS = {"handler": "command", "query": "query"}
 
 
-def web_schema(app: App, *, with_former_names: bool = False) -> dict[str, Any]:
+def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
     """The schema. Raises OperatorError if the App lists nothing."""
     if not app.web:
         raise OperatorError(
@@ -50,7 +51,7 @@ def web_schema(app: App, *, with_former_names: bool = False) -> dict[str, Any]:
     all_boxes = (box for fields in boxes.values() for box in fields.values())
     ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
     schema = app.schema({id: box for box, id in ids.items()})
-    if with_former_names:
+    if for_script:
         for entry in (*schema["messages"].values(), *schema["classes"].values()):
             entry["fields"] = [*_under_all_names(entry["fields"])]
     rejections = {
@@ -73,13 +74,13 @@ def web_schema(app: App, *, with_former_names: bool = False) -> dict[str, Any]:
             if int(id) in app.commands and app.commands[int(id)].method.leaves:
                 message["leaves"] = True
         emitted = [
-            _actor(schema, actor, actors)
-            for actor, entry in schema["actors"].items()
-            if int(id) in entry["emits"]
+            _actor(schema, actor_type, actors)
+            for actor_type, actor in sorted(app.actor_types.items())
+            if cls in actor.emits and (for_script or not actor.needs_receivers(cls))
         ]
         if emitted:
             message["emitted"] = emitted
-    if with_former_names:
+    if for_script:
         _add_former_names(app, actors, messages)
     for message in [*messages.values()]:
         for reply in message.get("replies", ()):

@@ -1,0 +1,96 @@
+"""Which of the app's events each plain actor may emit, wherever they were built.
+
+The app's events are those that its own modules define. An actor *names* some of them in its code
+(mentions.py), and *borrows* all others. Declarations alone decide whether it may emit one:
+
+- The event's own guard must suit the actor's keys.
+- An event for pages needs a guard, and must say whether they may learn the actors' keys.
+- If it is borrowed, nothing says that the actor's guard was meant for it. So it needs its own, or `to=`.
+- Pages learn of no actor class only because it could borrow an event.
+
+Any other event is *withheld*, and emitting it fails the command. checks/mistakes/emit_calls.py refuses
+that at import where the source shows it.
+"""
+
+from collections import Counter
+from collections.abc import Collection, Iterable
+
+from attrs import frozen
+
+from ..access.private_events import event_guard
+from ..actor import Declaration
+from ..errors import DefinitionError
+from ..fields.text_keys import text_key_of
+from ..graphs.names import Names
+from ..message import is_event, message_id, message_names
+from ..schema.access_rules import check_event_guard, objection_of_pages, objection_to_unaddressed
+from ..schema.routes import Objection, SharedEvents
+
+
+def defined_events(names: Names, taken: Iterable[type]) -> list[type]:
+    """The events of these modules, besides the messages in `taken`. One that shares a name or an id
+    with another message is left out, since it must be of another app."""
+    taken = set(taken)
+    events = [cls for _, cls in sorted(names.classes.items()) if is_event(cls) and cls not in taken]
+    marks = Counter(mark for cls in (*taken, *events) for mark in _marks_of(cls))
+    return [cls for cls in events if all(marks[mark] == 1 for mark in _marks_of(cls))]
+
+
+def _marks_of(message: type) -> set[str | int | None]:
+    """What tells it from other messages, in a log and for pages."""
+    return {*message_names(message), message_id(message), message.__name__} - {None}
+
+
+@frozen
+class Emitter:
+    """A plain actor class, or the stand-in of the app's functions."""
+
+    cls: type
+    declared: Declaration
+    """With the events that it names."""
+    listed: tuple[type, ...]
+    """Those in `emits=`, which the App's checks refuse where others would be withheld."""
+    is_keyless: bool
+    listed_for_web: Collection[type]
+
+    def share_of(self, events: Iterable[type]) -> tuple[tuple[type, ...], SharedEvents]:
+        """Those of the app's events that it may emit, and what restricts it."""
+        named = self.declared.emits
+        objections = {each: self._objection(each) for each in named if each not in self.listed}
+        kept = (each for each in named if not objections.get(each))
+        messages = (*kept, *(method.message for method in self.declared.methods))
+        is_exposed = any(map(self._is_for_pages, messages))
+        others = [each for each in events if each not in named]
+        objections |= {each: self._objection_to_borrowing(each, is_exposed) for each in others}
+        withheld = {event: objection for event, objection in objections.items() if objection}
+        emits = tuple(each for each in (*named, *others) if each not in withheld)
+        return emits, SharedEvents(frozenset(others), withheld)
+
+    def _is_for_pages(self, message: type) -> bool:
+        return bool(vars(message).get("__web__")) or message in self.listed_for_web
+
+    def _objection(self, event: type) -> Objection | None:
+        key = tuple if text_key_of(self.cls) else self.declared.key
+        try:
+            check_event_guard(event, self.cls.__qualname__, None if self.is_keyless else key)
+        except DefinitionError as error:
+            return Objection(
+                str(error), "Give the event a guard that suits each class that emits it"
+            )
+        if self.is_keyless or not self._is_for_pages(event):
+            return None
+        return objection_of_pages(self.cls, event)
+
+    def _objection_to_borrowing(self, event: type, is_exposed: bool) -> Objection | None:
+        objection = self._objection(event)
+        if not self._is_for_pages(event):
+            return objection
+        name, actor = event.__qualname__, self.cls.__qualname__
+        if objection and not event_guard(event):
+            objection = objection_to_unaddressed(self.cls, event)
+        if is_exposed:
+            return objection
+        remedy = f"Write `class {actor}(Actor[...], emits=[{name}])`"
+        if self.is_keyless:
+            remedy = f"Name {name} in the function, or emit it from an actor"
+        return Objection(f"{name} is for pages, which know nothing of {actor}", remedy)
