@@ -24,9 +24,10 @@ from uuid import UUID, uuid5
 import attrs
 
 from .checks.notices.refusals import refuse_new_code
+from .codec.records import field_names, is_model
 from .errors import ContextMisuse, DefinitionError
 from .limits import SECOND_NS
-from .message import message
+from .message import message_decorator
 
 Result_co = TypeVar("Result_co", covariant=True)
 C = TypeVar("C", bound=type)
@@ -233,6 +234,8 @@ def effect(
 ) -> Any:
     """Declare an effect class. `id`, `version`, `oldest` and `was` are as for `@message`.
 
+    A pydantic model is written `class SendMail(BaseModel, Effect[str])`.
+
     `retry` is its retry policy. `lease_s` is the timeout for one attempt, after which another
     worker gets the effect.
 
@@ -262,7 +265,7 @@ def effect(
         )
     if per_second is not None:
         _check_rate(per_second)
-    as_message = message(id=id, version=version, oldest=oldest, was=was)
+    as_message = message_decorator(id, version, oldest, was, takes_models=True)
 
     def decorate(cls: C) -> C:
         if Effect not in cls.__bases__:
@@ -429,7 +432,7 @@ def _check_rate(per_second: Any) -> None:
 
 
 def _check_group(cls: Any, group: object) -> None:
-    names = [field.name for field in attrs.fields(cls)]
+    names = [*cls.model_fields] if is_model(cls) else field_names(cls)
     if group not in names:
         raise DefinitionError(
             f"{cls.__qualname__}: group={group!r} must name one of its fields: "

@@ -28,6 +28,7 @@ from . import _native
 from .access import Allow, guard_of
 from .checks.notices.refusals import all_at_once
 from .codec.message_codec import FIELDS_MAX
+from .codec.records import is_model
 from .errors import DefinitionError
 from .fields.annotations import PLAIN, prepare_annotations
 from .fields.default_values import with_own_defaults
@@ -89,14 +90,23 @@ def message(
         class Bid(Command[None]):
             cents: int
     """
+    decorate = message_decorator(id, version, oldest, was, takes_models=False)
+    return decorate if cls is None else decorate(cls)
+
+
+def message_decorator(
+    id: int | None, version: int, oldest: int, was: str | Iterable[str], *, takes_models: bool
+) -> Callable[[type], Any]:
+    """What `@message`, `@event` and `@effect` have in common."""
     check_id(id, "@message(")
     check_version(version, oldest, f"@message(id={id}, ")
 
-    def decorate(cls: C) -> C:
+    def decorate(cls: type) -> type:
         names = (cls.__name__, *former_names(was)) if id is None or was else ()
-        return make_message(cls, id, names, version, oldest)
+        make = _mark_model if takes_models and is_model(cls) else make_message
+        return make(cls, id, names, version, oldest)
 
-    return decorate if cls is None else decorate(cls)
+    return decorate
 
 
 @overload
@@ -125,7 +135,7 @@ def event(
     version: int = 0,
     oldest: int = 0,
 ) -> Any:
-    """Declare an event class. Any `Actor` of the app may emit it.
+    """Declare an event class, which may be a pydantic model. Any `Actor` of the app may emit it.
 
         @event
         class Sold:
@@ -143,7 +153,7 @@ def event(
     """
 
     def decorate(cls: Any) -> Any:
-        defined: Any = message(id=id, version=version, oldest=oldest, was=was)(cls)
+        defined = message_decorator(id, version, oldest, was, takes_models=True)(cls)
         defined.__event__, defined.__web__ = True, web
         defined.__needs_key__ = needs_key
         # The App checks it against the keys of each actor that emits the event.
@@ -192,12 +202,7 @@ def make_message(
     the checks that they cannot fail.
     """
     check_body(cls, "message")
-    for base in cls.__mro__[1:]:
-        if is_message(base):
-            raise DefinitionError(
-                f"{cls.__qualname__} inherits from the message {base.__qualname__}; messages do "
-                "not inherit: put shared fields into an attrs class and use it as a field"
-            )
+    _check_inherits_no_message(cls)
     inherits = _has_fields_only(cls)
     has_own_init = is_implicit and "__init__" in vars(cls)
     defined = attrs.define(
@@ -224,6 +229,29 @@ def make_message(
     versions = first_version_of(defined) if is_implicit else versions_of(defined, version, oldest)
     defined.__versions__ = versions  # type: ignore[attr-defined]
     return defined
+
+
+@all_at_once()
+def _mark_model(cls: Any, id: int | None, names: tuple[str, ...], version: int, oldest: int) -> Any:
+    """A model of pydantic's stays the class that it is (fields/models.py)."""
+    if is_message(cls):
+        raise DefinitionError(f"{cls.__qualname__} is an event or an effect already")
+    _check_inherits_no_message(cls)
+    cls.__message_id__, cls.__message_names__ = id, names
+    check_types(cls)
+    cls.__versions__ = versions_of(cls, version, oldest)
+    return cls
+
+
+def _check_inherits_no_message(cls: type) -> None:
+    for base in filter(is_message, cls.__mro__[1:]):
+        remedy = "put shared fields into an attrs class and use it as a field"
+        if is_model(cls):
+            remedy = "derive both from a model without a decorator"
+        raise DefinitionError(
+            f"{cls.__qualname__} inherits from the message {base.__qualname__}; messages do "
+            f"not inherit: {remedy}"
+        )
 
 
 def _has_plain_fields(cls: type) -> bool:

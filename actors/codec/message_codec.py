@@ -22,7 +22,7 @@ from .. import _native
 from ..table import dict_hint
 from .field_types import BY_NAME
 from .former_names import former_names_of
-from .records import field_names, is_record, slots_of
+from .records import field_names, is_model, is_record, slots_of
 
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
 TABLE_DEPTH_MAX = 3
@@ -52,7 +52,7 @@ Places = tuple[dict[str, tuple[Any, ...]], dict[str, Typed]]
 @lru_cache(CLASSES_MAX)
 def codec_for(cls: type) -> _native.MessageCodec | None:
     """The codec for the messages of this class; None: msgspec must read and write them."""
-    if cls is NoneType or not is_bare(cls):
+    if cls is NoneType or is_model(cls) or not is_bare(cls):
         return None
     return _codec(cls, get_type_hints(cls, include_extras=True))
 

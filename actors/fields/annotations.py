@@ -116,6 +116,8 @@ def takes_models(root: type) -> bool:
 
 def prepare_annotations(root: type, *, may_be_open: bool = False) -> None:
     """Rewrite the annotations. Raises NameError if a type is not defined yet; retry later."""
+    if is_model(root) and takes_models(root):
+        adapt_model(root)
     fields: dict[type, dict[str, Contents]] = {}
     waiting = [root]
     while waiting:

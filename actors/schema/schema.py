@@ -147,6 +147,7 @@ class Description:
 
     def body(self, info: msgspec.inspect.Type) -> dict[str, Any]:
         """The fields of a class, and the hooks that run when an instance is created."""
+        info = expanded(info)  # A model has one more field for msgspec.
         assert isinstance(info, msgspec.inspect.DataclassType)
         # The class itself, if this is a generic class with arguments.
         cls = cast(type, getattr(info.cls, "__origin__", info.cls))

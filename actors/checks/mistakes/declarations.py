@@ -72,10 +72,15 @@ def _check_ignored_tags(function: Any) -> None:
         )
 
 
+def _attrs_fields(cls: type) -> tuple[attrs.Attribute[Any], ...]:
+    """A model has none, and checks its own defaults."""
+    return attrs.fields(cls) if attrs.has(cls) else ()
+
+
 def _check_class(cls: type, role: Role, at: object) -> None:
     """`at` is where the author has written it."""
     classes = [cls]
-    has_field_as_default = any(is_pydantic_field(field.default) for field in attrs.fields(cls))
+    has_field_as_default = any(is_pydantic_field(field.default) for field in _attrs_fields(cls))
     is_plain = has_only_scalars(cls) and not has_field_as_default
     if is_plain and not isinstance(at, type):  # leftfold has written it, without hooks.
         return
@@ -174,7 +179,7 @@ def _check_defaults_fit(message: type, method: object) -> None:
 
 def _suspect_defaults(cls: type) -> Iterator[tuple[str, Any]]:
     """The defaults that are not exactly of their field's type."""
-    for field in attrs.fields(cls):
+    for field in _attrs_fields(cls):
         default: Any = field.default
         is_value = default is not attrs.NOTHING and not hasattr(default, "factory")
         if is_value and default.__class__ is not field.type and not is_pydantic_field(default):

@@ -34,6 +34,7 @@ from leftfold import (
     command,
     effect,
     event,
+    message,
     on_result,
     query,
     timer,
@@ -395,6 +396,6 @@ def test_an_event_for_pages_cannot_hold_a_secret():
         App(actors=[Shop])
 
 
-def test_a_model_cannot_be_the_class_of_an_event():
+def test_a_model_cannot_be_the_class_of_a_command():
     with pytest.raises(DefinitionError, match="with a field of type Address"):
-        event(Address)
+        message(Address)
