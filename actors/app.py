@@ -24,7 +24,14 @@ from .checks.mistakes.marked_methods import check_marked_methods
 from .checks.mistakes.result_methods import check_result_methods
 from .checks.mistakes.stray_migrations import mark_picked_up, stray_migrations
 from .checks.notices.limit_warnings import RESULT_REMEDY
-from .checks.notices.refusals import all_at_once, refuse_new_code, stop_if_refused
+from .checks.notices.refusals import (
+    Refusals,
+    all_at_once,
+    despite_invalid_classes,
+    going_on,
+    refuse_new_code,
+    stop_if_refused,
+)
 from .codec.integers import decoder, encode_as_request
 from .codec.set_order import holds_sets
 from .determinism.handler_code import check_method
@@ -189,6 +196,9 @@ class App:
             self.web = tuple(dict.fromkeys((*self._listed_for_web, *marked)))
             self.imports = tuple(map(message_class, imports))
             self._check_classes()
+            if Refusals.has_invalid_class:
+                self._look_for_more_mistakes()
+            stop_if_refused()
             self._shapes = lazy_shapes(
                 [cls for cls, _ in self._contents.actors], self._contents.names
             )
@@ -217,20 +227,36 @@ class App:
         return self.guards_by_default and event in self.web and not has_rule_for_event(actor, event)
 
     def _check_classes(self) -> None:
-        for cls in (*(cls for cls, _ in self._contents.actors), *self._contents.messages):
-            check_types(cls, is_last_try=True, is_state="__actor__" in vars(cls))
+        for cls, _ in self._contents.actors:
+            with going_on(at=cls):
+                check_types(cls, is_last_try=True, is_state=True)
+        for cls, author in self._contents.messages.items():
+            with going_on(at=author):
+                check_types(cls, is_last_try=True)
         for cls, declared in self._contents.actors:
-            check_fields_get_values(cls, any(method.creates for method in declared.methods))
-        stop_if_refused()
+            with going_on(at=cls):
+                check_fields_get_values(cls, any(method.creates for method in declared.methods))
+
+    def _look_for_more_mistakes(self) -> None:
+        """The App is refused anyway, so this only saves its author a round."""
+        with despite_invalid_classes():
+            self._shapes = lazy_shapes(
+                [cls for cls, _ in self._contents.actors], self._contents.names
+            )
+            self._connect(assign({}, self.claims))
+            if Definitions.are_checked:
+                refuse_mistakes(self)
 
     def _check_new_code(self) -> None:
         """The checks that need the whole App, and that the code of a log is spared."""
         refuse_mistakes(self)
-        self.shapes.check_holds_no_actors()
-        for actor in self.actor_types.values():
-            self.shapes.check_defaults(actor.cls)
+        with going_on():
+            self.shapes.check_holds_no_actors()
         for cls, declared in self._contents.actors:
-            check_marked_methods(cls, declared)
+            with going_on(at=cls):
+                self.shapes.check_defaults(cls)
+            with going_on(at=cls):
+                check_marked_methods(cls, declared)
         check_result_methods(self._contents.actors)
 
     def _check_imports(self) -> None:
@@ -620,7 +646,8 @@ class App:
         for method in declared.methods:
             # It may call functions that the module defines later. `numbered` need not check again.
             if method.kind != "query" and self._written is None:
-                check_method(cls, method.function, method.name)
+                with going_on(at=method.function):
+                    check_method(cls, method.function, method.name)
             if method.kind in RESULT_KINDS:
                 self._add_result(actor, method)
             else:
@@ -684,7 +711,8 @@ class App:
             if cls not in self._contents.messages:  # `__init__` has checked those.
                 check_types(cls, is_last_try=True)
             self._ids_by_class[cls] = id
-            self._decoders[id] = decoder(cls)
+            # An App with an invalid class is connected only for its checks.
+            self._decoders[id] = bytes if Refusals.has_invalid_class else decoder(cls)
             version = message_versions(cls).current
             if version:
                 self.versions[id] = version

@@ -304,6 +304,11 @@ def is_boxed(cls: type) -> bool:
     return "__boxed__" in vars(cls)
 
 
+def is_implicit(cls: type) -> bool:
+    """Whether leftfold has written this class, for the arguments or the reply of a method."""
+    return is_boxed(cls) or cls.__dict__.get("__repr__") is _repr
+
+
 def _has_fields_only(cls: type) -> bool:
     """Whether the class has only fields, so that nothing of its own runs when an instance is
     created. C then constructs it (message_base.c)."""

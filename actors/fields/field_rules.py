@@ -6,19 +6,20 @@ A class with forward references is checked again when the App is created.
 
 import dataclasses
 from collections.abc import Iterator
-from contextlib import suppress
 from functools import cached_property
 from typing import Any, cast, get_args, get_origin, get_type_hints
 
 import attrs
 import msgspec.inspect
 
+from .. import _native
 from ..app_modules.class_scope import own_annotations
-from ..checks.notices.refusals import going_on, refuse, refuse_new_code
+from ..checks.notices.field_places import place_of_field
+from ..checks.notices.refusals import going_on, is_for_an_author, refuse, refuse_new_code
 from ..codec.containers import MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import FIELD_TYPES, SCALARS, has_only_scalars
 from ..codec.integers import Untyped
-from ..codec.records import field_names, is_frozen, is_model
+from ..codec.records import field_names, is_frozen, is_model, is_record
 from ..codec.unions import expanded
 from ..errors import DefinitionError
 from ..protocol.rules import Definitions
@@ -234,7 +235,8 @@ def check_types(cls: type, *, is_last_try: bool = False, is_state: bool = False)
             raise DefinitionError(f"{where}: {GENERIC}") from error
         if isinstance(error, DefinitionError):
             raise
-        raise DefinitionError(f"{_culprit(cls)}: {error}; {_remedy_for(error)}") from error
+        if not _refuse_by_field(cls, seen):
+            raise DefinitionError(f"{cls.__qualname__}: {error}; {_remedy_for(error)}") from error
     if Table in seen and "__message_id__" in vars(cls):
         raise DefinitionError(f"{cls.__qualname__}: a Table is for state; in a message, use a dict")
     if any(map(is_model, seen)):
@@ -250,15 +252,30 @@ def _remedy_for(error: TypeError) -> str:
     return next(remedies, UNION_REMEDY)
 
 
-def _culprit(cls: type) -> str:
-    """The field whose type msgspec rejects, or else the class."""
-    with suppress(NameError, TypeError):
-        for name, hint in get_type_hints(cls, include_extras=True).items():
-            try:
-                msgspec.inspect.type_info(hint)
-            except TypeError:
-                return f"{cls.__qualname__}.{name}"
-    return cls.__qualname__
+def _refuse_by_field(cls: type, seen: set[type]) -> bool:
+    """Check each field alone, since msgspec rejects the class. Returns whether it rejects one of them."""
+    try:
+        hints = get_type_hints(cls, include_extras=True)
+    except NameError, TypeError:
+        return False
+    described: list[msgspec.inspect.Field] = []
+    names = [name for name in field_names(cls) if name in hints] if is_record(cls) else []
+    for name in names:
+        try:
+            info = msgspec.inspect.type_info(hints[name])
+        except TypeError as error:
+            _refuse_field(cls, name, f"{cls.__qualname__}.{name}: {error}; {_remedy_for(error)}")
+        else:
+            described.append(msgspec.inspect.Field(name, name, info))
+    for field in described:
+        _check_field(cls, field, seen)
+    return len(described) < len(names)
+
+
+def _refuse_field(cls: type, name: str, problem: str) -> None:
+    """leftfold's own classes have no source, so the place is then that of their method."""
+    is_written = cls.__name__.isidentifier() and _native.Arguments not in cls.__mro__
+    refuse(problem, at=place_of_field(cls, name) if is_written and is_for_an_author() else None)
 
 
 def _admits_any(info: msgspec.inspect.Type, seen: set[type]) -> bool:
@@ -289,23 +306,7 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
             _check_field(info.cls, field, seen)
         return
     if isinstance(info, msgspec.inspect.DataclassType):
-        if info.cls in seen:
-            return
-        seen.add(info.cls)
-        if is_generic_dataclass(info.cls) and "__is_parametrized__" not in vars(
-            get_origin(info.cls)
-        ):
-            raise DefinitionError(f"{where}: {GENERIC}")
-        if attrs.has(info.cls):
-            check_fields(info.cls, info.cls.__qualname__, is_ordinary=True)
-        else:
-            _check_dataclass(get_origin(info.cls) or info.cls)
-        for field in info.fields:
-            if table_hint(field.type) and _makes_dict(field.default_factory):
-                raise DefinitionError(
-                    f"{info.cls.__qualname__}.{field.name}: the default is a dict; write `= Table()`"
-                )
-            _check_field(info.cls, field, seen)
+        _check_record(info, where, seen)
         return
     if isinstance(info, SETS):
         _check_type(info.item_type, where, seen)
@@ -345,15 +346,41 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         _check_type(part, where, seen)
 
 
-@going_on()
+def _check_record(info: msgspec.inspect.DataclassType, where: str, seen: set[type]) -> None:
+    if info.cls in seen:
+        return
+    seen.add(info.cls)
+    if Undeclared not in seen and _is_actor_with_open_places(info):
+        raise DefinitionError(
+            f"{where}: the actor {info.cls.__qualname__} holds objects that only the state can; "
+            "send a dataclass with what the receiver needs"
+        )
+    if is_generic_dataclass(info.cls) and "__is_parametrized__" not in vars(get_origin(info.cls)):
+        raise DefinitionError(f"{where}: {GENERIC}")
+    if attrs.has(info.cls):
+        check_fields(info.cls, info.cls.__qualname__, is_ordinary=True)
+    else:
+        _check_dataclass(get_origin(info.cls) or info.cls)
+    for field in info.fields:
+        if table_hint(field.type) and _makes_dict(field.default_factory):
+            raise DefinitionError(
+                f"{info.cls.__qualname__}.{field.name}: the default is a dict; write `= Table()`"
+            )
+        _check_field(info.cls, field, seen)
+
+
 def _check_field(cls: type, field: msgspec.inspect.Field, seen: set[type]) -> None:
     where = f"{cls.__qualname__}.{field.name}"
     try:
         _check_type(field.type, where, seen)
     except DefinitionError as error:
-        if not get_origin(cls) and where in generic_fields(cls):
-            raise DefinitionError(f"{where}: {GENERIC}") from error
-        raise
+        is_generic = not get_origin(cls) and where in generic_fields(cls)
+        problem = f"{where}: {GENERIC}" if is_generic else str(error)
+        _refuse_field(get_origin(cls) or cls, field.name, problem)
+
+
+def _is_actor_with_open_places(info: msgspec.inspect.DataclassType) -> bool:
+    return hasattr(info.cls, "__actor__") and any(note_on(field.type) for field in info.fields)
 
 
 def _holds(info: msgspec.inspect.Type, cls: type, above: tuple[object, ...] = ()) -> bool:

@@ -220,7 +220,7 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
         posted = cast(object, mark.message)
         if isinstance(posted, FunctionType):  # `@returned(credit)`, in the class of `credit`.
             mark = attrs.evolve(mark, message=message_class(getattr(cls, posted.__name__, posted)))
-        with going_on():
+        with going_on(at=function):
             if mark.is_plain or (mark.is_plain is None and not _takes_message(function)):
                 method: Any = make_method(cls, name, function, mark, names, key)
                 setattr(cls, name, method)

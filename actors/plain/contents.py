@@ -14,9 +14,10 @@ from attrs import evolve
 from .. import _native
 from ..actor import Declaration, Method, declaration
 from ..app_modules.lazy_imports import import_own_modules
+from ..checks.notices.refusals import going_on
 from ..effect import is_effect
 from ..errors import DefinitionError
-from ..message import is_event, message_id, message_names
+from ..message import is_event, is_implicit, message_id, message_names
 from ..protocol.assigned_ids import ACTOR, Claim
 from ..protocol.rules import Definitions
 from ..schema.routes import SharedEvents, reply_types
@@ -60,9 +61,8 @@ class Contents:
         """By plain actor class."""
         if Definitions.rules.events_relayed:
             self._share_events(listed_for_web)
-        self.messages = dict.fromkeys(
-            message for _, declared in self.actors for message in _messages(declared)
-        )
+        self.messages = dict(pair for _, declared in self.actors for pair in _messages(declared))
+        """Each with the class or the method that its author has written."""
         _check_names_differ({cls: declared.names for cls, declared in self.actors})
         _check_names_differ({cls: message_names(cls) for cls in self.messages})
         self.claims = [
@@ -82,9 +82,8 @@ class Contents:
         ]
 
     def _share_events(self, listed_for_web: tuple[type, ...]) -> None:
-        taken = dict.fromkeys(cls for _, declared in self.actors for cls in _messages(declared))
-        named = (cls for _, declared in self.actors for cls in declared.emits if is_event(cls))
-        events = [*dict.fromkeys(named), *defined_events(self.names, taken)]
+        taken = [cls for _, declared in self.actors for cls, _ in _messages(declared)]
+        events = [*dict.fromkeys(filter(is_event, taken)), *defined_events(self.names, taken)]
         for position, (cls, declared) in enumerate(self.actors):
             if declared.names:
                 listed = declaration(cls).emits
@@ -174,9 +173,11 @@ def ignore_result(actor: object, effect: object, result: object) -> None:
     """Stands in for the @on_result method of an actor that has none."""
 
 
-def _messages(declared: Declaration) -> Iterable[type]:
-    yield from declared.emits
+def _messages(declared: Declaration) -> Iterable[tuple[type, object]]:
+    yield from ((event, event) for event in declared.emits)
     for method in declared.methods:
-        yield method.message
+        classes = [method.message]
         if method.kind not in ("on_timer", "on_returned"):
-            yield from (reply for reply in reply_types(method.message) if reply is not NoneType)
+            with going_on(at=method.function):
+                classes += (reply for reply in reply_types(method.message) if reply is not NoneType)
+        yield from ((cls, method.function if is_implicit(cls) else cls) for cls in classes)

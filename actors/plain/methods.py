@@ -32,7 +32,7 @@ from .. import _native
 from ..access import Allow, guard_of
 from ..actor import Mark, Method, check_plain_function
 from ..app_modules.class_scope import signature_of, type_parameters
-from ..checks.notices.refusals import refuse_new_code
+from ..checks.notices.refusals import refuse, refuse_new_code
 from ..codec.message_codec import kinds_of
 from ..codec.records import field_names, holds_any, holds_models
 from ..context import Context
@@ -309,7 +309,10 @@ def make_method(
     takes_context = cls is None and bool(parameters) and _is_context(parameters[0].annotation)
     parameters = parameters[cls is not None or takes_context :]
     body: dict[str, Any] = {"__module__": function.__module__, "__doc__": function.__doc__}
-    body["__annotations__"] = {parameter.name: field_hint(parameter) for parameter in parameters}
+    # A missing annotation is refused below, and the others are still checked.
+    body["__annotations__"] = {
+        each.name: int if each.annotation is each.empty else field_hint(each) for each in parameters
+    }
     if constructor := constructor_for(parameters):
         body["__init__"] = constructor
     if generic := type_parameters(function):
@@ -428,9 +431,7 @@ def _check_parameter(parameter: inspect.Parameter, where: str, count: int) -> No
             f"{where}: name each argument, or take a dict instead of `{parameter}`"
         )
     if parameter.annotation is parameter.empty:
-        raise DefinitionError(
-            f"{where}: annotate `{parameter.name}`, since it travels in a message"
-        )
+        refuse(f"{where}: annotate `{parameter.name}`, since it travels in a message")
     if _is_context(parameter.annotation):
         raise DefinitionError(f"{where}: leave `{parameter.name}` out, and use self.context")
     if count > _native.ARGUMENTS_MAX:

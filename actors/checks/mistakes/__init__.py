@@ -27,6 +27,9 @@ result_methods.py     @on_result methods that would mistake or miss an outcome
 stray_migrations.py   migrations that no App has picked up
 """
 
+from functools import partial
+
+from ..notices.refusals import despite_invalid_classes, going_on
 from ..reading.app_code import AppCode
 from ..reading.defined_app import DefinedApp
 from .caches import refuse_cached_state
@@ -51,20 +54,25 @@ from .utc_dates import refuse_utc_dates
 def refuse_mistakes(app: DefinedApp) -> None:
     """Run the checks that read the code of the whole App."""
     code = AppCode(app)
-    refuse_assigned_constants(app, code)
-    refuse_idle_declarations(app)
-    refuse_misleading_inheritance(app, code)
-    refuse_import_values(app, code)
-    refuse_cached_state(app, code)
-    refuse_varying_factories(app, code)
-    refuse_shared_state(code)
-    refuse_random_sources(app, code)
-    refuse_changing_defaults(app)
-    refuse_lost_identities(app, code)
-    refuse_ambiguous_options(code)
-    refuse_utc_dates(code)
-    refuse_open_access(app, code)
-    refuse_failing_emits(app, code)
-    refuse_keyword_guards(app)
-    refuse_context_misuse(app, code)
-    refuse_doomed_lines(app, code)
+    checks = (
+        partial(refuse_assigned_constants, app, code),
+        partial(refuse_idle_declarations, app),
+        partial(refuse_misleading_inheritance, app, code),
+        partial(refuse_import_values, app, code),
+        partial(refuse_cached_state, app, code),
+        partial(refuse_varying_factories, app, code),
+        partial(refuse_shared_state, code),
+        partial(refuse_random_sources, app, code),
+        partial(refuse_changing_defaults, app),
+        partial(refuse_lost_identities, app, code),
+        partial(refuse_ambiguous_options, code),
+        partial(refuse_utc_dates, code),
+        partial(refuse_open_access, app, code),
+        partial(refuse_failing_emits, app, code),
+        partial(refuse_keyword_guards, app),
+        partial(refuse_context_misuse, app, code),
+        partial(refuse_doomed_lines, app, code),
+    )
+    for check in checks:
+        with going_on(), despite_invalid_classes():
+            check()

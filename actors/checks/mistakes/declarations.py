@@ -17,8 +17,8 @@ from ...fields.default_values import defaults_of
 from ...indexes.indexes import Options
 from ...protocol.plain_text import shown
 from ...transaction.conversion import converter, has_own_behavior
+from ..notices.field_places import place_of_field
 from ..notices.refusals import refuse_new_code
-from ..reading.app_code import place_of_field
 from ..reading.defined_app import DefinedApp
 from .pydantic_features import Role, exposed_secrets, ignored_features, stray_decorators
 

@@ -55,7 +55,7 @@ def _check_attributes(function: FunctionType, heirs: list[type], code: AppCode) 
                 if references.is_self(owner) and references.keeps_receiver:
                     refuse_new_code(
                         f"{function.__qualname__} assigns {name}, which is no field of its actor",
-                        _remedy_for(name, heirs[0]),
+                        _remedy_for(name, heirs[0], function),
                         at=Place(function.__code__.co_filename, node.lineno),
                     )
             case _:
@@ -81,8 +81,10 @@ def _is_in_any(name: str, classes: list[type]) -> bool:
     return any(name in vars(base) for cls in classes for base in cls.__mro__)
 
 
-def _remedy_for(name: str, actor: type) -> str:
-    if similar := get_close_matches(name, field_names(actor), 1):
+def _remedy_for(name: str, actor: type, function: FunctionType) -> str:
+    """A field that the function assigns too is not what it has misspelled."""
+    candidates = {*field_names(actor)}.difference(_stored_by(function))
+    if similar := get_close_matches(name, sorted(candidates), 1):
         return f"Write `{similar[0]}`, or declare `{name}` in the class's body"
     return f"Declare it in the class's body, as in `{name}: int = 0`"
 

@@ -11,8 +11,9 @@ import attrs
 from ...app_modules.lazy_imports import names_in
 from ...determinism.handler_code import refused
 from ...plain.mentions import values_named_by
+from ..notices.field_places import place_of_field
 from ..notices.refusals import refuse_new_code
-from ..reading.app_code import AppCode, place_of_field
+from ..reading.app_code import AppCode
 from ..reading.defined_app import DefinedApp
 from .shared_objects import KEEP_IN_FIELD
 

@@ -17,8 +17,9 @@ from ...app_modules.lazy_imports import names_in
 from ...indexes.indexes import Options
 from ...plain.methods import function_of
 from ...schema.routes import Route
+from ..notices.field_places import declaring_class, place_of_field
 from ..notices.refusals import refuse_new_code
-from ..reading.app_code import AppCode, declaring_class, place_of_field
+from ..reading.app_code import AppCode
 from ..reading.defined_app import DefinedApp
 from .caches import LOOKUPS
 

@@ -7,8 +7,8 @@ import attrs
 from ...fields.default_values import defaults_of
 from ...fields.open_hints import is_any
 from ...transaction.conversion import check_unchanged, converter, has_own_behavior
+from ..notices.field_places import place_of_field
 from ..notices.refusals import refuse_new_code
-from ..reading.app_code import place_of_field
 from ..reading.defined_app import DefinedApp
 
 

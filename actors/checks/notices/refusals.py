@@ -9,7 +9,7 @@ accepted: the class is still usable, and must stay so, because a log may hold it
 """
 
 from collections.abc import Generator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import ClassVar, NamedTuple
 
 from ...errors import DefinitionError
@@ -35,6 +35,8 @@ class Refusals:
     """The refusals of `all_at_once`, each with its class statement; None outside of that block."""
     has_invalid_class: ClassVar[bool] = False
     """Whether one of them came from `refuse`."""
+    subject: ClassVar[object] = None
+    """The function, the class or the Place that the innermost `going_on` block is about, if any."""
     tolerated: ClassVar[list[Mistake] | None] = None
     """The list of `listing_mistakes`; None outside of that block."""
 
@@ -43,11 +45,18 @@ class Refused(DefinitionError):
     """Its text says where each class is."""
 
 
-def refuse(problem: str) -> None:
+def is_for_an_author() -> bool:
+    """Whether a refusal may read the source, and quote its lines. That of a handler's class, or of a
+    log's code, may be replicated."""
+    return Definitions.are_checked and running_handler() is None
+
+
+def refuse(problem: str, *, at: object = None) -> None:
     """Raise DefinitionError, at the end of the open block if there is one."""
     if Refusals.found is None:
         raise DefinitionError(problem)
-    Refusals.found.setdefault(problem, place_of(running_line()))
+    subject = (at or Refusals.subject) if is_for_an_author() else None
+    Refusals.found.setdefault(problem, place_of(subject or running_line()))
     Refusals.has_invalid_class = True
 
 
@@ -57,8 +66,7 @@ def refuse_new_code(problem: str, remedy: str, *, at: object = None) -> None:
 
     `at` is a Place, a function or a class; by default, the app's line that is running.
     """
-    is_replicated = running_handler() is not None  # A handler may define a class.
-    if is_replicated or not Definitions.are_checked:
+    if not is_for_an_author():
         return
     mistake = Mistake(problem, remedy, place_of(running_line() if at is None else at))
     if Refusals.tolerated is not None:
@@ -81,19 +89,34 @@ def listing_mistakes() -> Generator[list[Mistake]]:
 
 
 @contextmanager
-def going_on() -> Generator[None]:
-    """A DefinitionError ends only this block, if an outer one collects it."""
+def going_on(*, at: object = None) -> Generator[None]:
+    """A DefinitionError ends only this block, if an outer one collects it. `at` is what it is about."""
+    outer = Refusals.subject
+    Refusals.subject = at or outer
     try:
         yield
     except DefinitionError as error:
         if Refusals.found is None:
             raise
         refuse(str(error))
+    finally:
+        Refusals.subject = outer
+
+
+@contextmanager
+def despite_invalid_classes() -> Generator[None]:
+    """For a check that needs valid classes. Once one is refused, its errors may be mere consequences,
+    so it goes only as far as it can."""
+    if not Refusals.has_invalid_class:
+        yield
+        return
+    with suppress(Exception):
+        yield
 
 
 @contextmanager
 def all_at_once(*, with_lines: bool = False) -> Generator[None]:
-    """Also a decorator. `with_lines`: say where each class is, since no traceback will."""
+    """Also a decorator. `with_lines`: say where each is even if there is only one, since no traceback will."""
     if Refusals.found is not None:
         yield
         return
@@ -110,8 +133,9 @@ def all_at_once(*, with_lines: bool = False) -> Generator[None]:
     finally:
         Refusals.found, Refusals.has_invalid_class = None, False
     if found:
+        shows_places = with_lines or (len(found.keys() - {""}) > 1 and is_for_an_author())
         lines = (
-            f"{problem} ({place})" if with_lines and place != UNKNOWN else problem
+            f"{problem} ({place})" if shows_places and place != UNKNOWN else problem
             for problem, place in found.items()
             if problem
         )

@@ -16,14 +16,12 @@ from typing import TypeGuard, cast, get_args, get_origin
 from weakref import WeakKeyDictionary
 
 from ...access.function_source import Definition, definition_of, nodes_in
-from ...app_modules.class_scope import own_annotations
 from ...app_modules.lazy_imports import names_in
 from ...app_modules.opaque_objects import is_opaque, members_of
 from ...codec.records import HOOKS, field_names, is_record
 from ...fields.constructors import is_handwritten
 from ...plain.mentions import is_library, packages_of, reached_from, values_named_by
 from ...plain.methods import function_of
-from ..notices.app_warnings import Place, place_of
 from .declared_types import alternatives_of, hints_of
 from .defined_app import DefinedApp
 
@@ -222,22 +220,3 @@ def _parse(function: FunctionType) -> Definition | None:
             if isinstance(node, ast.FunctionDef) and node.name == function.__code__.co_name:
                 return node
     return definition_of(function)
-
-
-def declaring_class(cls: type, field: str) -> type:
-    """The nearest class that annotates a field."""
-    return next((base for base in cls.__mro__ if field in own_annotations(base)), cls)
-
-
-def place_of_field(cls: type, field: str) -> Place:
-    """The line that declares a field; without a source, that of its class."""
-    owner = declaring_class(cls, field)
-    place = place_of(owner)
-    try:
-        lines, first = inspect.getsourcelines(owner)
-    except OSError, TypeError, SyntaxError:
-        return place
-    for number, line in enumerate(lines, first):
-        if line.partition(":")[0].strip() == field:
-            return Place(place.file, number)
-    return place

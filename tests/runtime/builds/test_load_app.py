@@ -26,7 +26,7 @@ def test_a_broken_rule_is_reported_at_the_line_of_the_app(tmp_path, monkeypatch,
     with pytest.raises(OperatorError, match="books: ByteArray is refused") as refused:
         load_app("shelves:app", source.parent)
 
-    assert f"({source}:3)" in str(refused.value)
+    assert f"({source}:4)" in str(refused.value)
 
 
 @pytest.mark.parametrize("module", ["shelves", "mailbox"])

@@ -1,0 +1,25 @@
+"""Where a field is declared, for a refusal or a warning."""
+
+import inspect
+
+from ...app_modules.class_scope import own_annotations
+from .app_warnings import Place, place_of
+
+
+def declaring_class(cls: type, field: str) -> type:
+    """The nearest class that annotates a field."""
+    return next((base for base in cls.__mro__ if field in own_annotations(base)), cls)
+
+
+def place_of_field(cls: type, field: str) -> Place:
+    """The line that declares a field; without a source, that of its class."""
+    owner = declaring_class(cls, field)
+    place = place_of(owner)
+    try:
+        lines, first = inspect.getsourcelines(owner)
+    except OSError, TypeError, SyntaxError:
+        return place
+    for number, line in enumerate(lines, first):
+        if line.partition(":")[0].strip() == field:
+            return Place(place.file, number)
+    return place
