@@ -96,6 +96,12 @@ class SharedEvents:
     withheld: dict[type, Objection] = attrs.field(factory=dict[type, Objection])
     """Those that it may not emit, whether it names them or not."""
 
+    @property
+    def withheld_from_pages(self) -> list[type]:
+        """Those that it names. They may be in no App, yet their other mistakes belong in its report."""
+        named = (event for event in self.withheld if event not in self.borrowed)
+        return [event for event in named if vars(event).get("__web__")]
+
 
 @attrs.frozen(eq=False)
 class ActorType:

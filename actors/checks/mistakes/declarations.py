@@ -57,6 +57,8 @@ def _sent_to_pages(app: DefinedApp) -> Iterator[type]:
     routes = {route.message: route for route in (app.commands | app.queries).values()}
     for cls in app.web:
         yield from routes[cls].replies if cls in routes else (cls,)
+    for actor in app.actor_types.values():
+        yield from actor.shared.withheld_from_pages
 
 
 def _check_ignored_tags(function: Any) -> None:

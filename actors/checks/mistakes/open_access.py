@@ -47,6 +47,8 @@ def refuse_open_access(app: DefinedApp, code: AppCode) -> None:
     for actor in app.actor_types.values():
         for event in (each for each in actor.emits if each in web):
             _check_event(actor, event)
+        for event in actor.shared.withheld_from_pages:
+            _check_holds_no_actor(event, f"The event {event.__qualname__}", at=event)
     for route in (app.commands | app.timers).values():
         if events := [
             each for each in web & {*route.actor.named_events} if _needs_receivers(route, each)

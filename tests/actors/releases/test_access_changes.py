@@ -158,11 +158,9 @@ def test_other_edits_are_not_mentioned(changes, before, after):
 
 
 def test_a_new_event_is_named_if_it_is_more_open_than_its_class(changes):
-    source = f"@event(allow='users')\nclass Opened: ...\n{SOURCE}"
+    emitting = "credit(self): self.context.emit(Opened())\n@event(allow='users')\nclass Opened: ..."
 
-    (sentence,) = changes(
-        "open(self) -> None: ...", "open(self): self.context.emit(Opened())", source=source
-    )
+    (sentence,) = changes("credit(self) -> None: ...", emitting)
 
     assert "the event Opened of Account: it is new, and admits all users" in sentence
 
