@@ -11,6 +11,7 @@ key_runs.h         packs the keys of a job
 integers.py        integers of any size
 datetimes.py       datetimes that are not in UTC; local_times.c and local_times.h find them
 object_keys.py     the same, beside a dict whose keys are objects
+field_names.py     tells quickly that a message has no unknown field; with field_names.c
 former_names.py    fields that were renamed
 client_json.py     JSON with all the names of such a field
 records.py         attrs classes and dataclasses alike

@@ -29,7 +29,6 @@ from ..checks.notices.limit_warnings import (
     near_limit,
 )
 from ..checks.warnings import strict_mode
-from ..codec.integers import encode
 from ..codec.message_codec import codec_for
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, NoFinalMethod, Output, SetTimer, hash_of
@@ -63,10 +62,9 @@ from . import lost_writes
 from .cancellations import Cancellations
 from .jobs.starting import JobStarter
 from .message_encoding import (
-    encode_records,
-    encode_unmistaken,
+    encoder_in_handler,
     form_in_handler,
-    passed_classes,
+    has_records,
 )
 from .nested_guards import admits, not_allowed_to_call
 from .recording.creation_log import CreationLog
@@ -128,12 +126,8 @@ class TransactionContext(Context):
         self._has_reserve, self._asking = False, None
         if self._app.keeps_zones(self._rules):
             self._form_of = form_in_handler(self._app)
-            self._encode_body = partial(encode, form_of=self._form_of)
-        if any("__record_types__" in vars(cls) for cls in self._app.messages.values()):
-            passed = passed_classes(self._app) if self._rules.values_unchanged else set[type]()
-            self._encode_body = partial(encode_records, passed, self._form_of)
-        if self._rules.mistaken_values_refused:
-            self._encode_body = partial(encode_unmistaken, self._encode_body)
+        if self._rules.any_integer or has_records(self._app):
+            self._encode_body = encoder_in_handler(self._app, self._rules, self._form_of)
         if self._checks_outgoing:
             classes = (cls for cls in _outgoing_classes(self._app) if _may_need_python(cls))
             self._message_shapes = {cls: message_shape(cls) for cls in classes}

@@ -47,6 +47,7 @@
 #include "default_marks.h"
 #include "fix_layout.h"
 #include "heap.h"
+#include "field_names.h"
 #include "in_place.h"
 #include "local_times.h"
 #include "logged_zones.h"
@@ -111,7 +112,7 @@ PyMODINIT_FUNC PyInit__native(void)
         add_type(module, &index_spec, &index_type) && add_actor_functions(module) && add_method_functions(module) &&
         add_index_functions(module) && add_condition_functions(module) && add_reader(module) && add_reducers(module) &&
         add_build_change(module) && add_in_place(module) && add_default_marks(module) && add_local_times(module) &&
-        add_arguments_type(module) && add_logged_zones(module) &&
+        add_arguments_type(module) && add_logged_zones(module) && add_field_names(module) &&
         add_tracked_fields(module) && add_list_functions(module) && add_pop_orders(module) && add_savepoint_functions(module) &&
         add_context_calls(module) && add_handler_calls(module) && add_stack_allowance(module) && add_sorted_sets(module) &&
         add_fix_writing(module) && add_fix_splitting(module) && add_fix_reading(module) && add_fix_framing(module) &&

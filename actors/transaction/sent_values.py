@@ -43,6 +43,18 @@ def encode_request(message: object) -> bytes:
     return body
 
 
+def request_encoder(cls: type) -> Callable[[object], bytes]:
+    """`encode_request` for the messages of one class."""
+    fits = exactness_test(cls)
+    return lambda message: encode_as_request(message) if fits(message) else encode_request(message)
+
+
+def exactness_test(cls: type) -> Callable[[object], bool]:
+    """A quick test. A message that passes holds only the declared classes, and needs no other check."""
+    shape = _shape_of(cls)
+    return shape.fits if shape else lambda _: False
+
+
 def refuse_mistaken(message: object, body: bytes, error: type[TypeError] = TypeError) -> None:
     """Raise if decoding the message's `body` would turn a value into an unrelated one."""
     cls = type(message)

@@ -23,6 +23,7 @@ from attrs import define, evolve, field, frozen
 from ...actors import _native
 from ...actors.access.private_events import has_current_audience
 from ...actors.actor import Declaration
+from ...actors.codec.field_names import IRREGULAR, outline_of
 from ...actors.codec.integers import decoder, encode_as_request
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.parser_limits import too_deep
@@ -46,7 +47,7 @@ from ...actors.protocol.slot_layout import Status
 from ...actors.replies.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
-from ...actors.transaction.sent_values import may_be_mistaken
+from ...actors.transaction.sent_values import may_be_mistaken, request_encoder
 from ..protocol import client_frames as frames
 from .carried_fields import (
     encode_with_carried_fields,
@@ -217,7 +218,7 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         encoded.version,
         encoded.key_type,
         _native_codec(cls),
-        encode_with_carried_fields if holds_classes else encode_as_request,
+        request_encoder(cls) if holds_classes else encode_as_request,
         _reply_readers(cls),
         evolve(encoded, key=b"", body=b""),
         _key_encoder(cls, key),
@@ -383,18 +384,26 @@ def _native_codec(cls: type) -> _native.MessageCodec | None:
         return None
 
 
+def _outline(cls: type) -> object:
+    try:
+        return outline_of(cls)
+    except NameError:  # A field's type is not defined yet.
+        return IRREGULAR
+
+
 def _keeping_decoder(cls: type) -> Callable[[bytes], Any]:
     """Its records keep the fields that their classes lack. C decodes no body that has one."""
     decode: Any = decoder(_prepared(cls))
     if message_id(cls) == SYSTEM or (is_boxed(cls) and "__record_types__" not in vars(cls)):
         return decode
-    codec = _native_codec(cls)
+    codec, outline = _native_codec(cls), _outline(cls)
 
     def decoded(body: bytes) -> Any:
         message = codec and codec.decode(body)
         if message is None:
             message = decode(body)
-            keep_unknown_fields(message, body)
+            if not _native.has_only_known_names(body, outline):
+                keep_unknown_fields(message, body)
         return message
 
     return decoded
