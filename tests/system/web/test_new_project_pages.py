@@ -157,8 +157,9 @@ def test_the_react_page_survives_every_failure(react_project, tmp_path, launch):
             page = running.open()
             page.go(url)
             change_users(page)
-            with pytest.raises(HTTPError, match="403"):
+            with pytest.raises(HTTPError, match="403") as refusal:
                 urlopen(f"{url}/@fs{react_project}/lunch.py")
+            refusal.value.close()
 
             # The token expires during the outage, and the vote waits for its end.
             secret, ends_s = react_project / ".token-secret", time.monotonic() + OUTAGE_S
