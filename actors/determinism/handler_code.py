@@ -57,7 +57,12 @@ _NAMES = (
     ("socket", "gethostname", ENVIRONMENT),
     ("subprocess", "run Popen call check_call check_output getoutput", OUTSIDE),
     ("threading", "Thread Timer", THREADS),
-    ("time", "time time_ns monotonic monotonic_ns perf_counter perf_counter_ns", CLOCK),
+    ("time", "time time_ns monotonic monotonic_ns", CLOCK),
+    (
+        "time",
+        "perf_counter perf_counter_ns",
+        CLOCK._replace(remedy=f"{CLOCK.remedy} or time.monotonic"),
+    ),
     ("time", "process_time localtime ctime", CLOCK),
     ("urllib.request", "urlopen", OUTSIDE),
     ("uuid", "uuid1 uuid4 getnode", RANDOMNESS),

@@ -82,7 +82,6 @@ REMEDIES = {
     "SecureRandom": "use it where it is needed, or store `random.Random(random.getrandbits(64))`",
     "cycle": "store a deque, and `rotate` it",
     "module": "import it where it is used",
-    "Logger": "keep it at the top of a module",
     "Table": "declare it, as in `Table[str, int]`",
     "frozendict": "use a dict",
     "mappingproxy": "store the dict, and wrap it when it is read",

@@ -10,7 +10,7 @@ That is stored data, so a row never changes. It serves the app's subclasses of i
 import enum
 import operator
 from collections.abc import Callable
-from datetime import date, datetime, time, timedelta, timezone
+from datetime import date, datetime, time, timedelta, timezone, tzinfo
 from decimal import Decimal
 from functools import cache
 from types import GenericAlias, NoneType
@@ -18,6 +18,7 @@ from typing import Any, NamedTuple, TypeVar, Union
 from uuid import UUID
 from zoneinfo import ZoneInfo
 lazy import ipaddress
+lazy import logging
 lazy import re
 lazy from fractions import Fraction
 lazy from pathlib import PurePosixPath
@@ -37,8 +38,14 @@ class Leaf(NamedTuple):
     """Whether `parts` takes every value."""
 
 
+def _is_parsed_zone(cls: type) -> bool:
+    """Whether it is that of the fixed offsets which pydantic parses."""
+    return cls.__name__ == "TzInfo" and cls.__module__.startswith("pydantic_core")
+
+
 def _time_parts(at: time | datetime) -> tuple[Any, ...]:
-    return at.hour, at.minute, at.second, at.microsecond, zone_parts(at.tzinfo), at.fold
+    zone = at.tzinfo if _is_parsed_zone(type(at.tzinfo)) else zone_parts(at.tzinfo)
+    return at.hour, at.minute, at.second, at.microsecond, zone, at.fold
 
 
 def _datetime_parts(at: datetime) -> tuple[Any, ...]:
@@ -48,7 +55,8 @@ def _datetime_parts(at: datetime) -> tuple[Any, ...]:
 def _clock(base: Any, parts: Callable[[Any], Any]) -> Leaf:
     def build(cls: type, parts: tuple[Any, ...]) -> Any:
         *numbers, zone, fold = parts
-        return base.__new__(cls, *numbers, zone_from(zone), fold=fold)
+        zone = zone if isinstance(zone, tzinfo) else zone_from(zone)
+        return base.__new__(cls, *numbers, zone, fold=fold)
 
     return Leaf(parts, build, is_total=False)
 
@@ -134,6 +142,12 @@ def _pattern_parts(pattern: Any) -> tuple[Any, int]:
     return _text(text) if isinstance(text, str) else text, pattern.flags
 
 
+def _logger_name(logger: logging.Logger) -> str:
+    if logging.getLogger(logger.name) is not logger:
+        raise TypeError("a logger is stored by its name: get it with logging.getLogger")
+    return logger.name
+
+
 def _called(cls: Any, parts: Any) -> Any:
     return cls(parts)
 
@@ -143,6 +157,7 @@ def leaves() -> dict[type, Leaf]:
     """By class. Few apps need it, so its modules are imported late."""
     zone = Leaf(zone_parts, lambda _, parts: zone_from(parts), is_total=False)
     getter = Leaf(_getter_parts, lambda cls, parts: cls(*parts), is_total=False)
+    logger = Leaf(_logger_name, lambda _, name: logging.getLogger(name), is_total=False)
     hints: Any = type(_Generic[int]), GenericAlias, Union
     addresses = ipaddress.IPv4Address, ipaddress.IPv6Address
     networks = ipaddress.IPv4Network, ipaddress.IPv6Network
@@ -164,6 +179,8 @@ def leaves() -> dict[type, Leaf]:
         ZoneInfo: zone,
         range: _of_several(range, "start", "stop", "step"),
         re.Pattern: Leaf(_pattern_parts, lambda _, parts: re.compile(*parts), is_total=False),
+        logging.Logger: logger,
+        logging.RootLogger: logger,
         operator.attrgetter: getter,
         operator.itemgetter: getter,
         TypeVar: Leaf(operator.attrgetter("__name__", "__infer_variance__"), _variable),
@@ -185,6 +202,8 @@ def _text(text: str) -> str:
 
 def _pydantic_leaf(cls: type) -> Leaf | None:
     """They are not among `leaves`, since an app may import pydantic at any time, or never."""
+    if _is_parsed_zone(cls):
+        return Leaf(lambda zone: int(zone.utcoffset(None).total_seconds()), _called)
     if (cls.__module__, cls.__name__) == ("pydantic.types", "SecretStr"):
         return Leaf(lambda secret: _text(secret.get_secret_value()), _called, is_total=False)
     return Leaf(str, _called) if cls.__module__ == "pydantic.networks" and is_url(cls) else None
