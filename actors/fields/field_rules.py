@@ -59,6 +59,7 @@ ANY_REMEDY = (
 NUMPY_REMEDY = "declare an int, a float or a bool, which takes a scalar of NumPy's as that number"
 UNSUPPORTED = {
     "typing.Final": "write ClassVar for a constant, or name the field's type",
+    "more than one dataclass": "in a union, use classes without type parameters",
     "InitVar": "a stored object is rebuilt from its fields, so take that value in a class method",
     "Enums must": "give the members such values, and look up the rest in a dict or a property",
 }
