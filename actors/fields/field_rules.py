@@ -44,6 +44,7 @@ REMEDIES: dict[str, str] = {
     "SecretStr": "make it a field of a BaseModel",
     "SecretBytes": "use a SecretStr, as a field of a BaseModel",
     "ByteArrayType": "use bytes",
+    "Fraction": "in a message, use a Decimal, or the pair from `as_integer_ratio`",
     "array": "use a list",
     "ndarray": "use a list, and convert it with `numpy.array` and `tolist`",
     "MemoryViewType": "use bytes",
@@ -335,16 +336,24 @@ def _check_type(info: msgspec.inspect.Type, where: str, seen: set[type]) -> None
         info = msgspec.inspect.type_info(hint)
     parts = list(_parts(info))
     if not parts:
-        name = type(info).__name__
-        if isinstance(info, msgspec.inspect.CustomType):
-            name = getattr(get_origin(info.cls) or info.cls, "__name__", name)
-        is_of_model = is_model(getattr(info, "cls", None))
-        is_of_numpy = getattr(getattr(info, "cls", None), "__module__", "") == "numpy"
-        usual = NUMPY_REMEDY if is_of_numpy else ANY_REMEDY
-        remedy = REMEDIES.get("BaseModel" if is_of_model else name, usual)
-        raise DefinitionError(f"{where}: {name.removesuffix('Type')} is refused: {remedy}")
+        raise DefinitionError(f"{where}: {_refusal_of(info)}")
     for part in parts:
         _check_type(part, where, seen)
+
+
+def _refusal_of(info: msgspec.inspect.Type) -> str:
+    """For a type that is neither a leaf nor a container."""
+    name, usual = type(info).__name__, ANY_REMEDY
+    if isinstance(info, msgspec.inspect.CustomType):
+        cls: Any = get_origin(info.cls) or info.cls
+        name = getattr(cls, "__name__", name)
+        if getattr(cls, "__module__", "") == "numpy":
+            usual = NUMPY_REMEDY
+        elif list in getattr(cls, "__mro__", ()):
+            usual = "declare a list, or in the state derive from collections.UserList"
+    is_of_model = is_model(getattr(info, "cls", None))
+    remedy = REMEDIES.get("BaseModel" if is_of_model else name, usual)
+    return f"{name.removesuffix('Type')} is refused: {remedy}"
 
 
 def _check_record(info: msgspec.inspect.DataclassType, where: str, seen: set[type]) -> None:

@@ -398,11 +398,19 @@ def test_the_remedy_for_a_constant_can_be_released(release):
     assert fold.at(new.Account, "a").fee() == 7
 
 
+REPLYING = "@query\ndef get(self) -> {}: ..."
+RESULTS = "@dataclass\nclass Ok[T]:\n    value: T\n@dataclass\nclass Err: ..."
+
+
 @pytest.mark.parametrize(
     ("source", "remedy"),
     [
         (case(member="keys: Final = []"), "write ClassVar for a constant"),
         (case(member="@command\ndef put(self, n: int | Decimal | str) -> None: ..."), "wrap the"),
+        (case("class Van(list): ...", "vans: list[Van] = []"), "UserList"),
+        (case("import numpy", "ticks: numpy.int64 = 0"), "declare an int"),
+        (case("from fractions import Fraction", REPLYING.format("Fraction")), "use a Decimal"),
+        (case(RESULTS, REPLYING.format("Ok[str] | Err")), "without type parameters"),
         (case(base="Actor[Literal['main']]"), "A Literal.* use an enum of strings"),
     ],
 )
