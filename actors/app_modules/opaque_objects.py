@@ -7,13 +7,33 @@ it leads to no message, and no check judges it.
 
 from collections.abc import Iterable, Iterator, Mapping
 from inspect import getattr_static
-from types import FunctionType, ModuleType, NoneType
+from types import (
+    ClassMethodDescriptorType,
+    FunctionType,
+    GetSetDescriptorType,
+    MemberDescriptorType,
+    MethodDescriptorType,
+    ModuleType,
+    NoneType,
+    WrapperDescriptorType,
+)
 from typing import Any, cast
 
 OPAQUE = object()
 """Stands for each opaque object."""
-ORDINARY = frozenset[type]({str, int, float, bool, NoneType, FunctionType, dict, list, tuple})
 CONTAINERS = (dict, list, tuple, set, frozenset)
+DESCRIPTORS = (
+    property,
+    ClassMethodDescriptorType,
+    GetSetDescriptorType,
+    MemberDescriptorType,
+    MethodDescriptorType,
+    WrapperDescriptorType,
+)
+ORDINARY = frozenset[type](
+    {str, bytes, int, float, bool, NoneType, FunctionType, *CONTAINERS, *DESCRIPTORS}
+)
+"""Their instances are never opaque, and are most of what classes and modules hold."""
 EXPECTED_OF: dict[type, tuple[str, ...]] = {
     FunctionType: ("__code__", "__globals__"),
     ModuleType: ("__name__", "__dict__"),
@@ -35,6 +55,8 @@ def is_opaque(value: object) -> bool:
 
 def _bears_inspection(subject: Any) -> bool:
     cls = type(cast(object, subject))
+    if cls is type:  # No code of a metaclass can run.
+        return _names_its_module(subject)
     if issubclass(cls, type):
         hash(subject)
     if issubclass(cls, ModuleType):
@@ -45,8 +67,13 @@ def _bears_inspection(subject: Any) -> bool:
     return (
         all(hasattr(subject, name) for name in _expected_of_proxy(subject))
         and not hasattr(subject, "__nobody_has_this__")
-        and isinstance(getattr(subject, "__module__", None), str | None)
+        and _names_its_module(subject)
     )
+
+
+def _names_its_module(subject: object) -> bool:
+    module = getattr(subject, "__module__", None)
+    return module is None or isinstance(module, str)
 
 
 def _expected_of_proxy(subject: object) -> Iterable[str]:
