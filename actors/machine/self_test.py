@@ -158,7 +158,7 @@ def _attributes() -> bool:
     def write(target: Any) -> None:
         target.first += 1
         vars(target)["second"] += 1
-        vars(target).update(third=1)
+        target.__dict__.update(third=1)
         target.fourth = 1
         del target.fourth
 

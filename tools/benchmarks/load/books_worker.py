@@ -21,6 +21,8 @@ from ....actors.machine.machine import Machine
 from ....actors.protocol.slot_layout import EntryKind, padded
 from ....actors.testing import SESSION, Folded
 from ....runtime.protocol import client_frames
+from ...replicas.admin_client import AdminClient
+from ..millions import wait_out_snapshot
 from .grown_worker import Probed
 
 SOURCE = (Path(__file__).parent / "books_app.py").read_text()
@@ -135,7 +137,13 @@ def pauses(orders: int, actors: int, *, is_declared: bool) -> dict[str, int]:
     """
     run = Probed(SOURCE, replicas=1)
     market = run.app.DeclaredMarket if is_declared else run.app.Market
-    snapshot = partial(run.run_tool, "snapshot")
+    (address,) = run.layout.addresses
+
+    def snapshot() -> None:
+        with AdminClient(address) as client:
+            wait_out_snapshot(client)
+            run.snapshot()
+            wait_out_snapshot(client)
 
     def release() -> None:
         run.switch("--now", 1)

@@ -201,18 +201,14 @@ class Probed:
 
     def switch(self, flag: str, build: int) -> None:
         """Run `leftfold upgrade` with this flag, and wait until that build answers."""
-        self.run_tool("upgrade", flag)
-        self.until(lambda: self.build == build)
-
-    def run_tool(self, *arguments: str) -> None:
-        """Run a command of `leftfold` on the cluster."""
-        command = [sys.executable, "-P", "-m", "leftfold.tools", *arguments, "--dir", "cluster"]
-        with Path("tool.log").open("w+") as output:
-            with subprocess.Popen(command, stdout=output, stderr=output) as process:
+        command = [sys.executable, "-P", "-m", "leftfold.tools", "upgrade", "--dir", "cluster"]
+        with Path("upgrade.log").open("w+") as output:
+            with subprocess.Popen([*command, flag], stdout=output, stderr=output) as process:
                 self.until(lambda: process.poll() is not None)
             if process.returncode:
                 output.seek(0)
-                sys.exit(f"`leftfold {' '.join(arguments)}` has failed:\n{output.read()}")
+                sys.exit(f"`leftfold upgrade {flag}` has failed:\n{output.read()}")
+        self.until(lambda: self.build == build)
 
     def release(self, changes: list[tuple[str, str]]) -> None:
         """A rolling restart, in which the leader comes last and hands over first."""
