@@ -18,7 +18,7 @@ import uvloop
 from apps.counting import Add, Total
 from harnesses.gateway_thread import Fold, RunningGateway
 from patience import assert_times_out
-from processes.cluster import Cluster
+from processes.cluster import STEADY, Cluster
 from processes.replica import APPS, DEADLINE_S, read_metric, replica, wait_until
 from services.certificates import Authority
 
@@ -333,6 +333,37 @@ def test_status_uses_the_certificate_name_and_warns_of_expiry(
     assert "disk and clock are unknown" in without_ca and "LEFTFOLD_TLS_AUTHORITY" in without_ca
     assert "of the app is active" in with_ca and "no leader" not in with_ca
     assert warning and warning in with_ca
+
+
+@pytest.mark.campaign
+def test_commands_on_a_followers_directory_use_its_authority_and_token(
+    tmp_path, authority, monkeypatch, capsys
+):
+    def report(*command):
+        with monkeypatch.context() as patch:
+            patch.setattr(os, "environ", os.environ.copy())  # A command sets the variables.
+            assert call([*command, "--json"]) == 0
+        return json.loads(capsys.readouterr().out)
+
+    token_file = tmp_path / "tokens"
+    token_file.write_text("sesame\n")
+    running = Cluster(tmp_path, token_file=str(token_file), **STEADY)
+    try:
+        for id in running.initial_members:
+            running.start(id, **options(authority.issue(f"member-{id}", running.serves[id][0])))
+        running.wait_ready()
+        access = {"authority": authority.certificate, "token": "sesame", "deadline_s": DEADLINE_S}
+        with BlockingClient.connect(running.addresses, **access) as client:
+            client.ask("a", Add(amount=3))
+        follower = running.leader() % 3 + 1
+        directory = str(running.path(follower))
+
+        assert report("sql", "select key from Counter", "--dir", directory) == [{"key": "a"}]
+        others = report("kept", "--dir", directory)["other_members"]
+        assert [each["indexes"] for each in others] == [[], []]
+        assert "no difference or jump seen" in str(report("doctor", directory))
+    finally:
+        running.end()
 
 
 @pytest.mark.sampled

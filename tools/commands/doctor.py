@@ -35,6 +35,7 @@ from ...runtime.replica.cgroups import (
 from ...runtime.replica.config import MIB, TransportLimits
 from ...runtime.replica.topology import RINGS
 from ..replicas.admin_client import AdminClient, address_of
+from ..replicas.own_credentials import use_credentials_of
 from ..terminal.console import stdout_console
 
 REPLY_TIMEOUT_S = 2.0
@@ -167,7 +168,10 @@ def _clock() -> Finding:
 
 def _time_of_day(directory: Path) -> Iterator[Finding]:
     """What the replicas in this directory report about the members' clocks."""
-    for record in sorted((*directory.glob("replica.json"), *directory.glob("*/replica.json"))):
+    records = sorted((*directory.glob("replica.json"), *directory.glob("*/replica.json")))
+    if len(records) == 1:  # Several may be of different clusters, with a token each.
+        use_credentials_of(records[0].parent)
+    for record in records:
         address = address_of(record.parent)
         if address is None:
             continue

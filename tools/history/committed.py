@@ -15,6 +15,7 @@ from ...runtime.replica.start_options import StartOptions
 from ..replicas.admin_client import address_of, is_running
 from ..replicas.find_leader import find_leader
 from ..replicas.health import health_of
+from ..replicas.own_credentials import use_credentials_of
 from .log_reader import History
 from .log_tail import LogReplaced, read_on
 
@@ -41,6 +42,7 @@ def progress_of(directory: Path) -> Progress | None:
         return Progress()
     if not health.is_serving or address is None:
         return Progress(doubt=f"it is not serving ({health.description})")
+    use_credentials_of(directory)
     try:
         return Progress(find_leader([address])[1]["commit"])
     except OperatorError as error:

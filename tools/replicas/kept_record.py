@@ -17,6 +17,7 @@ from ...runtime.replica.config import MIB, NS_PER_S
 from .admin_client import address_of
 from .find_leader import ask, statuses
 from .oldest_copies import date_text
+from .own_credentials import use_credentials_of
 from .status_file import read_process
 
 OBSTACLES: dict[int, str] = {
@@ -70,6 +71,7 @@ def kept_by_peers(replica: Path) -> dict[int, list[int] | None]:
     The result is empty unless this replica runs."""
     with suppress(OperatorError):
         if address := address_of(replica):
+            use_credentials_of(replica)
             members = ask(address, CONTROL_MEMBERS)
             reached = statuses(address, members)
             peers = [each["id"] for each in members["members"] if each["id"] != members["id"]]
