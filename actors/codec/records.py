@@ -39,6 +39,11 @@ def is_model(cls: object) -> bool:
     return base is not None and isinstance(cls, type) and issubclass(cls, base)
 
 
+def generic_origin(cls: type) -> type | None:
+    """The model `Page` for its subclass `Page[Item]`; None for any other class."""
+    return vars(cls).get("__pydantic_generic_metadata__", {}).get("origin")
+
+
 def holds_models(message: type) -> bool:
     """Whether a message class declares a model, at any depth (fields/field_rules.py)."""
     return "__holds_models__" in vars(message)

@@ -23,7 +23,7 @@ from ..checks.notices.app_warnings import running_handler
 from ..codec.datetimes import check_zone_is_kept, is_restored_as_it_is
 from ..codec.integers import decoder, encode
 from ..codec.message_codec import KINDS, MOMENT
-from ..codec.records import field_names, is_record
+from ..codec.records import field_names, generic_origin, is_record
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..table import Table
@@ -246,8 +246,8 @@ def mistake_of(before: object, after: object) -> str | None:
         members = f"{old.__name__}.{before.name} would become {new.__name__}.{after.name}"
         return f"{members}: use a member of {new.__name__}"
     are_records = is_record(old) and is_record(new) and _native.ActorBase not in old.__mro__
-    is_unrelated = are_records and old.__name__ != new.__name__ and new not in old.__mro__
-    if is_unrelated and set(field_names(old)) == set(field_names(new)):
+    is_related = old.__name__ == new.__name__ or (generic_origin(new) or new) in old.__mro__
+    if are_records and not is_related and set(field_names(old)) == set(field_names(new)):
         return f"a {old.__name__} would become a {new.__name__}: make a {new.__name__} of it"
     return None
 
