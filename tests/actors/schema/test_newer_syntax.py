@@ -300,8 +300,8 @@ def test_an_app_is_the_same_build_on_every_python(load):
     source = HIDING.replace("    opened:", "    last: Closed | None = None\n    opened:")
     shop = load("@event\nclass Closed:\n    pass\n" + source)
 
-    assert shop.Closed not in shop.app.messages.values()
-    assert str(build_of(shop.app, "shop")) == "ddabd89422a4c305"
+    assert shop.Closed not in shop.app.actor_type(shop.Shop).named_events
+    assert str(build_of(shop.app, "shop")) == "d39e4cbade76c8f3"
 
 
 EMITTER = """
