@@ -1,5 +1,6 @@
 """The rules for one field: which types it may have, and how its annotation and default are read.
 
+field_places.py     the line that declares a field, for a refusal
 field_rules.py      the field types that messages and actors may have
 annotations.py      rewrites annotations into types that msgspec decodes
 collection_hints.py the same for a deque, a defaultdict and a Counter

@@ -14,7 +14,6 @@ import msgspec.inspect
 
 from .. import _native
 from ..app_modules.class_scope import own_annotations
-from ..checks.notices.field_places import place_of_field
 from ..checks.notices.refusals import going_on, is_for_an_author, refuse, refuse_new_code
 from ..codec.containers import MappingType, NamedTupleType, TypedDictType, described
 from ..codec.field_types import FIELD_TYPES, SCALARS, has_only_scalars
@@ -32,6 +31,7 @@ from .annotations import (
     takes_models,
 )
 from .default_values import DefaultValue, can_change
+from .field_places import place_of_field
 from .open_hints import Undeclared, note_on
 from .untyped_values import lowered
 

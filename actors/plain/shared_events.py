@@ -20,6 +20,7 @@ from attrs import frozen
 from ..access.private_events import event_guard
 from ..actor import Declaration
 from ..errors import DefinitionError
+from ..fields.annotations import prepare_annotations
 from ..fields.text_keys import text_key_of
 from ..graphs.names import Names
 from ..message import is_event, message_id, message_names
@@ -29,11 +30,21 @@ from ..schema.routes import Objection, SharedEvents
 
 def defined_events(names: Names, taken: Iterable[type]) -> list[type]:
     """The events of these modules, besides the messages in `taken`. One that shares a name or an id
-    with another message is left out, since it must be of another app."""
+    with another message is left out, since it must be of another app, and so is an incomplete one."""
     taken = set(taken)
     events = [cls for _, cls in sorted(names.classes.items()) if is_event(cls) and cls not in taken]
     marks = Counter(mark for cls in (*taken, *events) for mark in _marks_of(cls))
-    return [cls for cls in events if all(marks[mark] == 1 for mark in _marks_of(cls))]
+    distinct = (cls for cls in events if all(marks[mark] == 1 for mark in _marks_of(cls)))
+    return [*filter(_is_complete, distinct)]
+
+
+def _is_complete(event: type) -> bool:
+    """Whether all of its types are defined, and not only for type checkers."""
+    try:
+        prepare_annotations(event)
+    except NameError:
+        return False
+    return True
 
 
 def _marks_of(message: type) -> set[str | int | None]:

@@ -6,7 +6,7 @@ The actor's class could not know of that code when it was defined (plain/annotat
 import ast
 
 from ...access.function_source import nodes_in
-from ..notices.field_places import place_of_field
+from ...fields.field_places import place_of_field
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode
 from ..reading.defined_app import DefinedApp

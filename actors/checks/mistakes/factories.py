@@ -10,8 +10,8 @@ import attrs
 
 from ...app_modules.lazy_imports import names_in
 from ...determinism.handler_code import refused
+from ...fields.field_places import place_of_field
 from ...plain.mentions import values_named_by
-from ..notices.field_places import place_of_field
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode
 from ..reading.defined_app import DefinedApp

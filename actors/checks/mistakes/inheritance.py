@@ -14,10 +14,10 @@ from ... import _native
 from ...access.function_source import variables_of
 from ...actor import Mark
 from ...app_modules.lazy_imports import names_in
+from ...fields.field_places import declaring_class, place_of_field
 from ...indexes.indexes import Options
 from ...plain.methods import function_of
 from ...schema.routes import Route
-from ..notices.field_places import declaring_class, place_of_field
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode
 from ..reading.defined_app import DefinedApp

@@ -5,9 +5,9 @@ from typing import get_type_hints
 import attrs
 
 from ...fields.default_values import defaults_of
+from ...fields.field_places import place_of_field
 from ...fields.open_hints import is_any
 from ...transaction.conversion import check_unchanged, converter, has_own_behavior
-from ..notices.field_places import place_of_field
 from ..notices.refusals import refuse_new_code
 from ..reading.defined_app import DefinedApp
 

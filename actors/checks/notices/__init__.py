@@ -1,6 +1,5 @@
 """How a refusal or a warning reaches an app's author. A notice is not replicated state.
 
-field_places.py    where a field is declared
 refusals.py        reports all that is wrong with the classes at once
 app_warnings.py    issues a warning, with its code and the app's line
 limit_warnings.py  the remedy for each limit, and the warning that half of one is used

@@ -85,6 +85,16 @@ class Account(Actor[str]):
 """
 
 
+@pytest.mark.parametrize(
+    "unused",
+    ["@event\nclass Unused:\n    by: 'OnlyForCheckers'", "@event(was='Placed')\nclass Unused: ..."],
+)
+def test_an_unused_event_that_cannot_be_the_apps_refuses_nothing(release, unused):
+    source = DOMAIN.replace("for each in basket.events", "for each in [Placed(1)]")
+    module = release(f"{source}\n{unused}")
+    assert module.Unused not in module.app.messages.values()
+
+
 def test_an_event_that_no_actor_names_is_emitted(release):
     module = release(DOMAIN)
     fold = Folded(module.app)

@@ -296,7 +296,7 @@ def test_an_annotation_may_name_a_class_that_is_defined_later(load, first):
 
 
 def test_an_app_is_the_same_build_on_every_python(load):
-    """An event that only an annotation names is not emitted, although from 3.14 on that is code."""
+    """An annotation names no event, although from 3.14 on it is code."""
     source = HIDING.replace("    opened:", "    last: Closed | None = None\n    opened:")
     shop = load("@event\nclass Closed:\n    pass\n" + source)
 

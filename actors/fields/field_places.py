@@ -2,8 +2,8 @@
 
 import inspect
 
-from ...app_modules.class_scope import own_annotations
-from .app_warnings import Place, place_of
+from ..app_modules.class_scope import own_annotations
+from ..checks.notices.app_warnings import Place, place_of
 
 
 def declaring_class(cls: type, field: str) -> type:
