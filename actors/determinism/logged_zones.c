@@ -8,7 +8,7 @@
 
 #include <datetime.h>
 
-static PyObject *rules_of, *check_name, *replace_name, *tzinfo_keyword;
+static PyObject *rules_of, *check_name, *plain_replace, *tzinfo_keyword;
 static PyCMethod original_utcoffset, original_dst, original_tzname;
 static PyCFunction original_fromutc;
 static newfunc original_new;
@@ -39,10 +39,13 @@ static PyObject *zone_name(PyObject *zone, PyTypeObject *class, PyObject *const 
     return ask(original_tzname, zone, class, arguments, count, names);
 }
 
+/* A subclass's own `replace` may do more, and `astimezone` would not call it. */
 static PyObject *new_in_zone(PyObject *moment, PyObject *zone)
 {
+    if (PyDateTime_Check(moment) && PyDateTime_DATE_GET_TZINFO(moment) == zone)
+        return Py_NewRef(moment);
     PyObject *arguments[] = {moment, zone};
-    return PyObject_VectorcallMethod(replace_name, arguments, 1, tzinfo_keyword);
+    return PyObject_Vectorcall(plain_replace, arguments, 1, tzinfo_keyword);
 }
 
 /* A zone converts only its own datetimes. */
@@ -127,7 +130,9 @@ int add_logged_zones(PyObject *module)
         {NULL, NULL, 0, NULL},
     };
     PyDateTime_IMPORT;
-    replace_name = PyUnicode_InternFromString("replace");
+    if (!PyDateTimeAPI)
+        return 0;
+    plain_replace = PyObject_GetAttrString((PyObject *)PyDateTimeAPI->DateTimeType, "replace");
     tzinfo_keyword = Py_BuildValue("(N)", PyUnicode_InternFromString("tzinfo"));
-    return PyDateTimeAPI && replace_name && tzinfo_keyword && PyModule_AddFunctions(module, functions) == 0;
+    return plain_replace && tzinfo_keyword && PyModule_AddFunctions(module, functions) == 0;
 }

@@ -107,6 +107,18 @@ def test_the_repeated_hour_keeps_its_fold():
     assert (later.hour, later.fold, later.tzinfo, later.tzname()) == (2, 1, berlin, "CET")
 
 
+class Fixed(datetime):
+    def replace(self, **parts):
+        raise TypeError("it cannot be changed")
+
+
+@pytest.mark.parametrize("rules", [ZONES_KEPT - 1, ZONES_KEPT])
+def test_a_conversion_calls_no_replace_of_a_subclass(rules):
+    Folded(app, rules=rules).at(Meeting, "a").hour_in(NAME)
+    local = Fixed(2030, 6, 1, 12, tzinfo=UTC).astimezone(AT_IMPORT)
+    assert (type(local), local.tzinfo, local) == (Fixed, AT_IMPORT, NOON)
+
+
 def test_a_stored_time_is_found_at_its_new_instant():
     activate(fold := Folded(app), {NAME: 5})
     meeting = fold.at(Meeting, "a")
