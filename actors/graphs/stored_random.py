@@ -24,6 +24,9 @@ class StoredRandom(Random):
     def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
         return Random
 
+    def __repr__(self) -> str:
+        return "<Random object>"  # The address differs between replicas.
+
     def _take_state_of(self, original: Random) -> None:
         _, (*words, position), self.gauss_next = original.getstate()
         self.words = ALL_WORDS.pack(*words)

@@ -96,6 +96,12 @@ def test_a_stored_generator_draws_what_the_original_would() -> None:
         run(fold, lambda dealer: dealer.content.seed())
 
 
+def test_a_stored_generator_shows_no_address() -> None:
+    fold = Folded(app)
+    run(fold, store(lambda: Random(5)))
+    assert run(fold, lambda dealer: dealer.content) == "<Random object>"
+
+
 @pytest.mark.parametrize("make", [count, lambda: Random(1), lambda: partial(print, [])])
 def test_each_stays_one_object_of_one_actor(make: Any) -> None:
     def share(dealer: Dealer) -> None:
