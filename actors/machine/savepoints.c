@@ -31,6 +31,8 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
     if (!track_new_containers(&self->log))
         return 0;
     savepoint->changes = self->log.count;
+    if (self->log.new_orders && !is_query && !log_new_orders(&self->log))
+        return 0;
     savepoint->floor = self->log.floor;
     savepoint->sends = self->sends.count;
     savepoint->buffered = self->buffered.count;
@@ -41,7 +43,7 @@ int begin_call(struct transaction *self, struct savepoint *savepoint, struct act
     savepoint->is_read_only = self->is_read_only;
     savepoint->is_guard = 0;
     copy_decimal_settings(self, savepoint->decimal_settings, decimal_settings(self));
-    self->log.floor = self->log.count;
+    self->log.floor = savepoint->changes;
     self->call_depth++;
     enter_actor(self, actors, key);
     if (is_query)

@@ -410,7 +410,7 @@ int check_value(struct check *check, const struct shape *declared, PyObject *val
 int check_root(struct check *check, const struct shape *shape, PyObject *value)
 {
     struct graph_check graph = {0};
-    int may_be_graph = shape->flags & HAS_UNDECLARED || owner_number(value) || (active_log && active_log->keeps_graphs);
+    int may_be_graph = owner_number(value) || (active_log ? active_log->keeps_graphs : (shape->flags & HAS_UNDECLARED) != 0);
     check->graph = may_be_graph && shape->flags & NEEDS_OWNER ? &graph : NULL;
     int is_valid = shape->kind == PLACE ? check_value(check, shape, value, 0) : check_object(check, shape, value, 0);
     check->graph = NULL;

@@ -112,9 +112,27 @@ static int provide(struct undo_log *log, PyObject *object)
     return 1;
 }
 
-/* An OrderedDict changes its order where no watcher sees it. So each savepoint logs a copy of a new one. */
+/* An OrderedDict changes its order where no watcher sees it. So each inner command begins with a copy of each new one. */
+
+/* Negative: an exception is set. */
+static int has_items(PyObject *ordered, PyObject *items)
+{
+    PyObject *new_items = PyMapping_Items(ordered);
+    int is_same = new_items ? Py_SIZE(new_items) == Py_SIZE(items) : -1;
+    for (Py_ssize_t at = 0; is_same > 0 && at < Py_SIZE(items); at++) {
+        PyObject *now = PyList_GET_ITEM(new_items, at), *before = PyList_GET_ITEM(items, at);
+        is_same = PyTuple_GET_ITEM(now, 0) == PyTuple_GET_ITEM(before, 0) && PyTuple_GET_ITEM(now, 1) == PyTuple_GET_ITEM(before, 1);
+    }
+    Py_XDECREF(new_items);
+    return is_same;
+}
+
+/* One that has not changed is left alone, since the caller may be in a loop over it. */
 static int restore_order(struct change *change)
 {
+    int is_unchanged = has_items(change->owner, change->old);
+    if (is_unchanged)
+        return is_unchanged > 0;
     PyObject *new_none = PyObject_CallMethod(change->owner, "clear", NULL);
     if (new_none)
         Py_SETREF(new_none, PyObject_CallMethod(change->owner, "update", "(O)", change->old));
@@ -122,17 +140,19 @@ static int restore_order(struct change *change)
     return new_none != NULL;
 }
 
-static int log_order(struct undo_log *log, PyObject *ordered, size_t depth)
+int log_new_orders(struct undo_log *log)
 {
     static const struct change_kind copied = {.undo = restore_order};
-    PyObject *new_items = PyMapping_Items(ordered);
-    struct change *change = new_items ? log_change(log, &copied, ordered) : NULL;
-    if (!change) {
-        Py_XDECREF(new_items);
-        return 0;
+    for (Py_ssize_t at = 0; log->new_orders && at < Py_SIZE(log->new_orders); at++) {
+        PyObject *ordered = PyList_GET_ITEM(log->new_orders, at), *new_items = PyMapping_Items(ordered);
+        struct change *change = new_items ? log_change(log, &copied, ordered) : NULL;
+        if (!change) {
+            Py_XDECREF(new_items);
+            return 0;
+        }
+        change->old = new_items;
     }
-    change->old = new_items;
-    return track_all(log, ordered, depth);
+    return 1;
 }
 
 static int track_ordered(struct undo_log *log, PyObject *ordered, size_t depth)
@@ -142,7 +162,7 @@ static int track_ordered(struct undo_log *log, PyObject *ordered, size_t depth)
     for (Py_ssize_t at = 0; log->new_orders && at < Py_SIZE(log->new_orders); at++)
         if (PyList_GET_ITEM(log->new_orders, at) == ordered)
             return 1;
-    return log->new_orders && PyList_Append(log->new_orders, ordered) == 0 && log_order(log, ordered, depth);
+    return log->new_orders && PyList_Append(log->new_orders, ordered) == 0 && track_all(log, ordered, depth);
 }
 
 static int track_object(struct undo_log *log, const struct shape *shape, PyObject *object, size_t depth)
@@ -170,8 +190,6 @@ static int track_original(struct undo_log *log, PyObject *original, size_t depth
 
 static int track_undeclared(struct undo_log *log, PyObject *value, size_t depth)
 {
-    if (PyODict_CheckExact(value))
-        return track_ordered(log, value, depth);
     if (PyFrozenSet_CheckExact(value))
         return track_all(log, value, depth);
     const struct shape *shape = open_shape_of(log->open_dict->parts[0].shape, value);
@@ -218,6 +236,8 @@ static int track(struct undo_log *log, PyObject *value, size_t depth)
             hold(log, value, tracked_at, references);
         return 1;
     }
+    if (log->open_dict && PyODict_CheckExact(value)) /* its class has the shape of the stand-in */
+        return track_ordered(log, value, depth);
     shape = class_shape(log, Py_TYPE(value));
     if (shape)
         return track_object(log, shape, value, depth);
@@ -272,7 +292,7 @@ int track_new_containers(struct undo_log *log)
     int done = !log->held_count || revisit_held(log);
     Py_ssize_t orders = log->new_orders ? Py_SIZE(log->new_orders) : 0;
     for (Py_ssize_t at = 0; done && at < orders; at++)
-        done = log_order(log, PyList_GET_ITEM(log->new_orders, at), 1);
+        done = track_all(log, PyList_GET_ITEM(log->new_orders, at), 1);
     while (done && log->covered < log->count) {
         const struct change *change = &log->changes[log->covered];
         PyObject *value = change->value, *key = log->open_dict && change->is_pending ? change->key : NULL;

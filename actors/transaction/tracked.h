@@ -89,6 +89,8 @@ int add_instance_dicts(PyObject *module);
 extern PyTypeObject *deque_type;
 /* Track the containers that have entered the state in this transaction, so that a rollback to here covers them. */
 int track_new_containers(struct undo_log *log);
+/* Log copies of the new OrderedDicts that it has found. They belong behind the savepoint. */
+int log_new_orders(struct undo_log *log);
 /* The same for one value, at once. */
 int track_provisionally(struct undo_log *log, PyObject *value);
 /* The same for a dict that is to become the __dict__ of an object. */
