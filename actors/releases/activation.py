@@ -46,6 +46,7 @@ from .judging.build_pair import BuildPair
 from .judging.message_rewrites import MessageRewrites
 from .judging.refusals import fitting
 from .judging.zone_changes import zone_faults
+from .predicting.attribute_types import retyping_warnings
 from .predicting.refusal_reasons import RefusalReasons
 from .predicting.skipped_hooks import skipped_hook_warnings
 from .report import ReleaseReport, counted
@@ -328,6 +329,8 @@ class Activation:
             self.rewrites = MessageRewrites(builds)
             self.rewrites.plan(self.old_state)
             self.machine.release.warnings += skipped_hook_warnings(builds, self.old_state)
+            if is_going_back:  # Nothing screens an operator's rollback.
+                self.machine.release.warnings += retyping_warnings(builds, self.old_state)
 
     def _finish_preparation(self, app: App) -> Prepared:
         """End this replica's preparation. Its result is empty unless it was for this build."""

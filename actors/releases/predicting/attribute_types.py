@@ -90,6 +90,13 @@ def retyped_attributes(builds: BuildPair, state: State) -> Iterator[str]:
                 break
 
 
+def retyping_warnings(builds: BuildPair, state: State) -> list[str]:
+    """The same as warnings, since no guess may keep an operator from going back."""
+    with suppress(Exception):  # A guess must not end the process.
+        return [f"{each[0].upper()}{each[1:]}." for each in retyped_attributes(builds, state)]
+    return []
+
+
 def _changes(old: ActorType, new: ActorType) -> dict[type, dict[str, Change]]:
     """By new class and attribute."""
     former, names = old.heaps.shapes.names, new.heaps.shapes.names
@@ -124,7 +131,7 @@ def _mistake_in(
                 "which may also leave it as it is"
             )
             if is_rollback:
-                remedy = "change such values with commands or `leftfold set`, and try again"
+                remedy = "change such values with commands or `leftfold set`"
             return (
                 f"{owner}.{name} is of type {value.__class__.__name__}, and its class now gives it "
                 f"{' or '.join(sorted(now.classes))}: {remedy}"

@@ -12,7 +12,7 @@ import pytest
 from samples.object_worlds import restart
 
 from leftfold import Folded
-from leftfold.testing import UpgradeRefused
+from leftfold.testing import ReleaseWarning, UpgradeRefused
 
 pytestmark = pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
 
@@ -130,6 +130,16 @@ def test_an_attribute_of_another_type_needs_an_upcaster(build, before, after):
 def test_other_changes_of_an_assignment_need_none(build, before, after):
     fold = filled(build(before, OPEN, fill="self.item = Item()"))
     assert not released(fold, build(after, OPEN)).item.n
+
+
+def test_a_rollback_warns_of_an_attribute_of_another_type(build):
+    fold = filled(build(plain("self.n = 0"), OPEN))
+    fold.upgrade((new := build(plain("self.n = []"), OPEN, fill="self.item = Item()")).app)
+    fold.at(new.Shop, "a").fill()
+    with pytest.warns(
+        ReleaseWarning, match="Item.n is of type list, and its class now gives it int"
+    ):
+        fold.roll_back()
 
 
 def test_an_attribute_that_becomes_a_property(build):
