@@ -22,6 +22,7 @@ extensions.py      values that msgpack must show without a declared type, such a
 set_order.py       sets in sorted order
 member_order.py    that order, for members that cannot be compared
 unfolding.py       shared and undeclared objects as a tree, for the tools
+cells.py           the same for the values of one column, which may lead to each other
 shown_values.py    reads such a tree where an operator has typed it
 unions.py          unions of classes, tagged by name
 json_values.py     the same values as JSON

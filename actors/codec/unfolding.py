@@ -17,7 +17,7 @@ root's `$objects`, so a long chain is flat. No code of the app runs. shown_value
 
 import json
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from functools import lru_cache
 from itertools import repeat
@@ -62,31 +62,32 @@ class Spot(NamedTuple):
     depth: int
 
     def path(self) -> str:
-        """As an operator writes it. That of the root is empty."""
+        """As an operator writes it. The step of the root is its whole path."""
         steps, spot = list[str](), self
         while spot.outer is not None:
             step, spot = spot.step, spot.outer
-            steps.append(f".{step}" if type(step) is str else f"[{_key_text(*cast(Any, step))}]")
-        return "".join(reversed(steps)).removeprefix(".")
+            steps.append(f".{step}" if type(step) is str else f"[{key_text(*cast(Any, step))}]")
+        return f"{spot.step}{''.join(reversed(steps))}".removeprefix(".")
 
 
-def _key_text(key: object) -> str:
+def key_text(key: object) -> str:
+    """A key or an index, as a path has it."""
     return json.dumps(
         key if type(key) in JSON_SCALARS else text_of_leaf(key) or "...", ensure_ascii=False
     )
 
 
-def unfolded(value: Any, info: Info = None) -> Any:
+def unfolded(value: Any, info: Info = None, unfolding: Unfolding | None = None) -> Any:
     """The value itself, if it is a tree of declared types or of JSON's."""
     is_open = info is not None and isinstance(expanded(info), inspect.AnyType)
-    if type(value) in JSON_SCALARS or not (is_open or _may_be_in_graph(value)):
+    if type(value) in JSON_SCALARS or not (is_open or may_be_in_graph(value)):
         return value
-    unfolding = Unfolding()
+    unfolding = unfolding or Unfolding()
     result = unfolding.of(value, info)
     return result if unfolding.has_marks and (is_open or unfolding.has_met_graph) else value
 
 
-def _may_be_in_graph(value: object) -> bool:
+def may_be_in_graph(value: object) -> bool:
     """What has no identity has no owner, although it may hold something that has."""
     if not _native.count_owned() or _native.has_owner(value):
         return _native.has_owner(value)
@@ -104,7 +105,7 @@ def encode_unfolded(value: Any) -> bytes:
 def holds_objects(value: Any) -> bool:
     """Whether it has an object in two places, or one of a class that its place does not name."""
     unfolding = Unfolding()
-    if _may_be_in_graph(value):
+    if may_be_in_graph(value):
         unfolding.of(value, None)
     return unfolding.has_objects and unfolding.has_met_graph
 
@@ -113,6 +114,9 @@ def holds_objects(value: Any) -> bool:
 class Unfolding:
     """One breadth-first walk."""
 
+    root_path: str = ""
+    elsewhere: Callable[[Any, Spot], str | None] | None = None
+    """Given an object and where it would be shown, it may return the path of another place instead."""
     has_marks: bool = False
     has_objects: bool = False
     has_met_graph: bool = False
@@ -123,7 +127,7 @@ class Unfolding:
 
     def of(self, root: Any, info: Info) -> Any:
         """The tree that shows a value."""
-        top = Spot([None], 0, "", None, 0)
+        top = Spot([None], 0, self.root_path, None, 0)
         self._objects = Spot(None, None, OBJECTS, top, 0)
         self._waiting.append((root, info, top))
         while self._waiting:
@@ -145,6 +149,13 @@ class Unfolding:
                 return {REF: home[0].path()}
             if spot.depth > DEPTH_MAX:
                 return self._move(value, info)
+            if (
+                self.elsewhere
+                and _native.has_owner(value)
+                and (path := self.elsewhere(value, spot))
+            ):
+                self.has_marks = self.has_objects = True
+                return {REF: path}
             self._homes[id(value)] = spot, value
         if _native.is_undeclared_container(value):
             info = OPEN

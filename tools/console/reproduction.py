@@ -15,6 +15,7 @@ from uuid import UUID
 from attrs import define, evolve, field
 
 from ...actors.access.private_events import decode_audience
+from ...actors.codec.unfolding import holds_objects
 from ...actors.effect import Cancelled, GaveUp
 from ...actors.errors import ContextMisuse
 from ...actors.machine.machine import Machine
@@ -117,7 +118,8 @@ class Reproduction:
         if sum(map(len, self._before.values())) > STATE_BYTES_MAX:
             self._refuse("The actors are too large for a test.")
             return
-        for actor in self.actors:
+        self._refuse_objects()
+        for actor in () if self._refusal else self.actors:
             if (instance := self._instance(actor)) is not None:
                 self._given.append(f"scenario.given({self._key(actor)}, {source.of(instance)})")
         if self.entry.kind == EntryKind.COMMANDS:
@@ -135,6 +137,7 @@ class Reproduction:
         source, timers = self._source, timers_of(self.machine, self.actors)
         self._uuids = secret_uuids_of(self.machine.context, (self.entry.index, self.ordinal))
         self._new_timers = [timer for timer in timers if timer.id >= self._first_timer_id]
+        self._refuse_objects()
         for actor in () if self._refusal else self.actors:
             instance = self._instance(actor)
             if fingerprint(instance) == self._before[actor]:
@@ -236,6 +239,11 @@ class Reproduction:
 
     def _refuse(self, reason: str) -> None:
         self._refusal = f"{reason} Debug the step in place instead: {self._replay()}"
+
+    def _refuse_objects(self) -> None:
+        """No expression would make them as they are, and `==` would not compare them."""
+        if not self._refusal and any(map(holds_objects, map(self._instance, self.actors))):
+            self._refuse("A test cannot be written for shared or undeclared objects.")
 
     def _outcome(self, step: Step, action: str) -> list[str]:
         source = self._source

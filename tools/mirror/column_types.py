@@ -21,13 +21,13 @@ import msgspec
 from attrs import frozen
 from msgspec import inspect as info
 
+from ...actors.codec.cells import PlaceOf, unfolded_cells, within
 from ...actors.codec.datetimes import at_fixed_offset
 from ...actors.codec.field_types import scalar_class
 from ...actors.codec.json_values import DEPTH_MAX, STATE, encode_json, to_plain
 from ...actors.codec.records import field_names, is_open, is_record
-from ...actors.codec.unfolding import unfolded
 from ...actors.codec.unions import tag_of
-from ..sql.declared_types import common_type, simplified
+from ..sql.declared_types import attribute, common_type, simplified
 
 NULL = r"\N"
 INTEGER_DIGITS_MAX = 1_000
@@ -59,9 +59,14 @@ class ColumnType:
     """Raises Misfit."""
     in_bulk: Callable[[Sequence[Any]], Iterable[str] | None] = lambda values: None
     """A shortcut for values of exactly the first class; None if some of them need `text_of`."""
+    as_trees: Callable[[Sequence[Any], PlaceOf], Sequence[Any]] = lambda values, place_of: values
+    """What `text_of` gets of values that may lead to each other."""
 
-    def texts(self, values: Sequence[Any]) -> tuple[Iterable[str], list[int]]:
+    def texts(
+        self, values: Sequence[Any], place_of: PlaceOf = lambda position: ""
+    ) -> tuple[Iterable[str], list[int]]:
         """The text of each value, and the positions of the misfits."""
+        values = self.as_trees(values, place_of)
         is_uniform = set(map(type, values)) == {self.classes[0]}
         if is_uniform and (quick := self.in_bulk(values)) is not None:
             return quick, []
@@ -152,8 +157,8 @@ def _interval(value: timedelta) -> str:
     return f"{sign}{length.days} days {sign}{length.seconds}.{length.microseconds:06} seconds"
 
 
-def _json(kind: info.Type, value: object) -> str:
-    plain = _plain(kind, value)
+def _json(tree: object) -> str:
+    plain = to_plain(tree, STATE)
     text = msgspec.json.encode(plain).decode()
     if '"..."' in text and _depth(plain) >= DEPTH_MAX:  # `to_plain` has cut it off.
         raise Misfit
@@ -197,12 +202,30 @@ def _is_of_subclass(value: object, kind: info.DataclassType) -> bool:
     return type(value) is not cls and isinstance(value, cls)
 
 
-def _plain(kind: info.Type, value: object) -> object:
+def _trees(
+    kind: info.Type, values: Sequence[Any], place_of: PlaceOf, outer: tuple[type, ...] = ()
+) -> list[Any]:
     """A record gets only the fields of `kind`, since its dicts have tables of their own."""
     kind = simplified(kind)
-    if value is None or not isinstance(kind, info.DataclassType) or _is_of_subclass(value, kind):
-        return to_plain(unfolded(value, kind), STATE)
-    return {each.name: _plain(each.type, getattr(value, each.name, None)) for each in kind.fields}
+    if not isinstance(kind, info.DataclassType) or kind.cls in outer:
+        return unfolded_cells(values, kind, place_of)
+    records = [None if _is_of_subclass(value, kind) else value for value in values]
+    others = [
+        value if record is None else None for value, record in zip(values, records, strict=True)
+    ]
+    trees = unfolded_cells(others, kind, place_of)
+    columns = {
+        each.name: _trees(
+            each.type,
+            attribute(records, each.name),
+            within(place_of, each.name),
+            (*outer, kind.cls),
+        )
+        for each in kind.fields
+    }
+    for position in (position for position, record in enumerate(records) if record is not None):
+        trees[position] = {name: column[position] for name, column in columns.items()}
+    return trees
 
 
 def _depth(plain: object) -> int:
@@ -242,5 +265,6 @@ def column_type(kind: info.Type) -> ColumnType:
             return SCALARS[Decimal]
     if scalar := SCALARS.get(scalar_class(kind)):
         return scalar
-    text_of = _json_by_msgspec if _is_as_in_messages(kind) else partial(_json, kind)
-    return ColumnType("jsonb", (object,), text_of)
+    if _is_as_in_messages(kind):
+        return ColumnType("jsonb", (object,), _json_by_msgspec)
+    return ColumnType("jsonb", (object,), _json, as_trees=partial(_trees, kind))

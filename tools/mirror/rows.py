@@ -13,6 +13,8 @@ from typing import Any, NamedTuple
 
 from attrs import define, field
 
+from ...actors.codec.cells import PlaceOf, within
+from ...actors.codec.unfolding import key_text
 from ...actors.schema.routes import decode_key
 from ...actors.table import Table
 from ..sql.declared_types import attribute
@@ -25,6 +27,10 @@ LARGE_ITEMS = 256
 KEY_BYTES_MAX = 2_000
 """An entry of a B-tree holds about 2,700."""
 KEY_PREFIX_LENGTH = 100
+
+
+def _at_actor(_position: int) -> str:
+    return ""
 
 
 class Owner(NamedTuple):
@@ -162,20 +168,33 @@ class Rows:
         texts = [owner.text for owner in owners for _ in range(len(owner.items))]
         item_keys = list(chain.from_iterable(owner.items.keys() for owner in owners))
         values = list(chain.from_iterable(owner.items.values() for owner in owners))
-        item_texts = list(self._texts(self.layout.keys[-1], keys, item_keys))
+        item_texts = list(self._texts(self.layout.keys[-1], keys, item_keys, _at_actor))
         ids = _ids(list(map("\t".join, zip(texts, item_texts, strict=True))))
-        return ids, list(self._lines(keys, [ids, texts, item_texts], values))
+        path = ".".join(self.layout.source.path)
+        first = [ids, texts, item_texts]
+        lines = self._lines(keys, first, values, lambda row: f"{path}[{key_text(item_keys[row])}]")
+        return ids, list(lines)
 
-    def _lines(self, keys: list[bytes], first: list[list[str]], rows: list[Any]) -> Iterator[str]:
+    def _lines(
+        self,
+        keys: list[bytes],
+        first: list[list[str]],
+        rows: list[Any],
+        place_of: PlaceOf = _at_actor,
+    ) -> Iterator[str]:
         """`keys` has the actor of each row, and `first` the texts of its key columns."""
         columns = [
-            self._texts(column, keys, attribute(rows, column.field) if column.field else rows)
+            self._texts(column, keys, attribute(rows, column.field), within(place_of, column.field))
+            if column.field
+            else self._texts(column, keys, rows, place_of)
             for column in self.layout.values
         ]
         return map("\t".join, zip(*first, *columns, strict=True))
 
-    def _texts(self, column: Column, keys: list[bytes], values: Sequence[Any]) -> Iterable[str]:
-        texts, misfits = column.type.texts(values)
+    def _texts(
+        self, column: Column, keys: list[bytes], values: Sequence[Any], place_of: PlaceOf
+    ) -> Iterable[str]:
+        texts, misfits = column.type.texts(values, place_of)
         for position in misfits:
             label = f"{self.layout.labels[0]}.{column.field or column.name}"
             self._misfits.setdefault(keys[position], set()).add(label)

@@ -24,12 +24,15 @@ def load_table(table: ActorTable, actors: Mapping[bytes, Any], converter: Conver
     rows: Sequence[Any] = list(actors.values())
     keys: Iterable[bytes] = actors
     item_keys: list[Any] = []
+    holders: list[type] = []  # A row that leads back to one would repeat all other rows.
     if table.path:
         for name in table.path:
+            holders += set(map(type, rows))
             rows = attribute(rows, name)
         dicts = converter.checked(rows, (dict, Table), label)
         keys = chain.from_iterable(map(repeat, actors, (len(mapping or ()) for mapping in dicts)))
         item_keys, rows = items_of(dicts)
+        converter = converter.of_field(".".join(table.path)).of_items(dicts, item_keys)
     columns: dict[str, Array] = {}
     name = names.prefixed("key", "the actor's key", is_ours=True)
     if name == "key" and not table.path and needs.if_keys_differ is not None:
@@ -43,11 +46,14 @@ def load_table(table: ActorTable, actors: Mapping[bytes, Any], converter: Conver
         if needs.column(name):
             columns[name] = converter.column(name, table.item_key, item_keys, f"{label}.{name}")
     if table.path and not fields and needs.column("value"):
-        columns["value"] = converter.column("value", kind, rows, f"{label}.value")
+        columns["value"] = converter.column("value", kind, rows, f"{label}.value", (*holders,))
     for name, declared in zip(column_names, fields, strict=True):
         if needs.column(name):
             values = attribute(rows, declared.name)
-            columns[name] = converter.column(name, declared.type, values, f"{label}.{name}")
+            of_field = converter.of_field(declared.name)
+            columns[name] = of_field.column(
+                name, declared.type, values, f"{label}.{name}", (*holders,)
+            )
         else:
             columns[name] = pa.nulls(len(rows))
     return pa.table(columns)

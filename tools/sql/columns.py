@@ -6,6 +6,7 @@ NULL. Whatever may make the result wrong is reported as a flaw.
 """
 
 import math
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
@@ -19,11 +20,12 @@ from uuid import UUID
 from attrs import define, evolve, field
 from msgspec import inspect as info
 
+from ...actors.codec.cells import PlaceOf, unfolded_cells, within
 from ...actors.codec.containers import NamedTupleType
 from ...actors.codec.field_types import scalar_class
 from ...actors.codec.json_values import STATE, encode_json
 from ...actors.codec.set_order import in_order
-from ...actors.codec.unfolding import unfolded
+from ...actors.codec.unfolding import key_text
 from ...actors.fields.constraints import all_members
 from ...actors.table import Table
 from .declared_types import JSON, attribute, common_type, simplified
@@ -111,15 +113,39 @@ class Converter:
     """Why the result may be wrong. `notes` are about results that are right."""
     needs_numbers: bool = True
     """Whether the statement may compute with these values without casting them."""
+    place_of: PlaceOf = lambda position: ""
+    """Where each of these values is in its actor."""
 
-    def column(self, name: str, kind: info.Type, values: Sequence[Any], label: str) -> Array:
+    def column(
+        self,
+        name: str,
+        kind: info.Type,
+        values: Sequence[Any],
+        label: str,
+        outer: tuple[type, ...] = (),
+    ) -> Array:
         """A column of a table."""
         is_computed, needs_numbers = (
             self.needs.computes_with(name),
             self.needs.needs_as_number(name),
         )
         converter = evolve(self, is_computed=is_computed, needs_numbers=needs_numbers)
-        return converter.array(kind, values, label)
+        return converter.array(kind, values, label, outer)
+
+    def of_field(self, name: str) -> Converter:
+        """For one field of these values."""
+        return evolve(self, place_of=within(self.place_of, name))
+
+    def of_items(self, containers: Sequence[Any], keys: Sequence[Any] | None = None) -> Converter:
+        """For the items of all these values, under these keys or else by position."""
+        starts = _starts(containers)
+
+        def place_of(position: int) -> str:
+            holder = bisect_right(starts, position) - 1
+            key = position - starts[holder] if keys is None else keys[position]
+            return f"{self.place_of(holder)}[{key_text(key)}]"
+
+        return evolve(self, place_of=place_of)
 
     def names(self) -> Names:
         """A new namespace."""
@@ -151,7 +177,7 @@ class Converter:
             case info.ListType() | info.VarTupleType():
                 lists = self.checked(values, (list, tuple, deque), label)
                 flat = list(chain.from_iterable(filter(None, lists)))
-                items = self.array(kind.item_type, flat, label, outer)
+                items = self.of_items(lists).array(kind.item_type, flat, label, outer)
                 return pa.ListArray.from_arrays(_offsets(lists), items, mask=_nulls(lists))
             case info.DictType():
                 dicts = self.checked(values, (dict, Table), label)
@@ -164,7 +190,8 @@ class Converter:
                 keeps_places = self.keeps_places and not self.is_computed
                 of_keys = evolve(self, is_computed=False, keeps_places=keeps_places)
                 keys = of_keys.array(key_type, flat_keys, label, outer)
-                items = self.array(kind.value_type, flat_values, label, outer)
+                of_values = self.of_items(dicts, flat_keys)
+                items = of_values.array(kind.value_type, flat_values, label, outer)
                 if not keys.null_count and not _has_nan(keys):
                     return pa.MapArray.from_arrays(_offsets(dicts), keys, items, mask=_nulls(dicts))
             case info.DataclassType() if kind.fields and kind.cls not in outer:
@@ -172,7 +199,7 @@ class Converter:
                 outer = (*outer, kind.cls)
                 names = self.names().fields([declared.name for declared in kind.fields], label)
                 arrays = [
-                    self.array(
+                    self.of_field(declared.name).array(
                         declared.type,
                         attribute(records, declared.name),
                         f"{label}.{declared.name}",
@@ -185,12 +212,8 @@ class Converter:
                 pass
         self.check_unsorted(label.rpartition(".")[2], label)
         declared = None if kind is JSON else kind  # JSON stands for declared types too.
-        return json_strings(
-            [
-                None if value is None else encode_json(unfolded(value, declared), STATE)
-                for value in values
-            ]
-        )
+        cells = unfolded_cells(values, declared, self.place_of)
+        return json_strings([None if cell is None else encode_json(cell, STATE) for cell in cells])
 
     def check_unsorted(self, name: str, label: str) -> None:
         """It is a flaw if the statement puts this JSON column in order, where 9 comes after 10."""
@@ -269,9 +292,12 @@ def items_of(dicts: Sequence[Any]) -> tuple[list[Any], list[Any]]:
     return keys, list(chain.from_iterable(mapping.values() for mapping in present))
 
 
+def _starts(containers: Sequence[Any]) -> list[int]:
+    return list(accumulate((len(container or ()) for container in containers), initial=0))
+
+
 def _offsets(containers: Sequence[Any]) -> Array:
-    ends = accumulate((len(container or ()) for container in containers), initial=0)
-    return pa.array(list(ends), pa.int32())
+    return pa.array(_starts(containers), pa.int32())
 
 
 def _nulls(values: Sequence[Any]) -> Array:
