@@ -163,7 +163,8 @@ def _find(members: list[inspect.Type], kind: type[T] | tuple[type[T], ...]) -> T
 def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = False) -> Any:
     """What msgspec accepts for this data. Data that does not fit is left for it to refuse."""
     members = alternatives(info)
-    if isinstance(members[0], inspect.AnyType) and not how.is_typed:
+    may_be_untyped = not how.is_typed or RUNNING_ENTRY.rules.models_sent
+    if isinstance(members[0], inspect.AnyType) and may_be_untyped:
         return _with_floats(data)
     if type(data) is list:
         return _from_array(cast(list[Any], data), members, how, is_key)

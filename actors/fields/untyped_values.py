@@ -20,6 +20,7 @@ from attrs import frozen
 from msgspec import inspect
 
 from ..codec.extensions import COLLECTIONS, KINDS, Typed, is_url
+from ..codec.former_names import former_names_of
 from ..codec.integers import encode
 from ..codec.json_input import alternatives, item_types, record_type, type_info
 from ..codec.message_codec import CLASSES_MAX
@@ -68,12 +69,20 @@ def lowered(message: object) -> object:
 
 @lru_cache(CLASSES_MAX)
 def _untyped_fields(cls: Any) -> dict[str, inspect.Type]:
-    """The fields of a record or a TypedDict that hold `Any`, at any depth."""
+    """The fields of a record or a TypedDict that hold `Any` at any depth, under each name by which a
+    decoder would take them."""
     (record,) = cast(list[inspect.DataclassType], alternatives(type_info(cls)))
-    return {field.name: field.type for field in record.fields if _holds_any(field.type)}
+    former = former_names_of(get_origin(cls) or cls)
+    return {
+        name: field.type
+        for field in record.fields
+        if declares_any(field.type)
+        for name in (field.name, *former.get(field.name, ()))
+    }
 
 
-def _holds_any(info: inspect.Type) -> bool:
+def declares_any(info: inspect.Type) -> bool:
+    """Whether a type has a place for undeclared values, at any depth."""
     return any(isinstance(member.info, inspect.AnyType) for member in all_members(info))
 
 
@@ -93,6 +102,8 @@ class _Lowering:
             return self._record(value, members)
         if _is_mapping(cls):
             return self._mapping(value, members)
+        if issubclass(cls, msgspec.Struct | msgspec.Raw) and any(map(declares_any, members)):
+            return _refuse(value)  # It would pass for a dict or a record, with all that it holds.
         types = item_types(members)
         if types is None or not issubclass(cls, list | tuple | set | frozenset | deque):
             return value
@@ -103,7 +114,7 @@ class _Lowering:
         cls = value.__class__
         records = [member for member in members if isinstance(member, inspect.DataclassType)]
         if not records:
-            return _refuse(value) if any(map(_holds_any, members)) else value
+            return _refuse(value) if any(map(declares_any, members)) else value
         by_class = {get_origin(record.cls) or record.cls: record for record in records}
         base = next((base for base in cls.__mro__ if base in by_class), None)
         fields = {name: getattr(value, name) for name in field_names(base or cls)}
@@ -157,7 +168,7 @@ class _Lowering:
 
 
 def _is_mapping(cls: type) -> bool:
-    return not is_record(cls) and issubclass(cls, dict | Table)
+    return not is_record(cls) and issubclass(cls, dict | frozendict | Table)
 
 
 def _dict_of(keys: Any, items: Any) -> dict[Any, Any]:

@@ -4,9 +4,10 @@ from typing import get_type_hints
 
 import attrs
 
+from ...codec.json_input import type_info
 from ...fields.default_values import defaults_of
 from ...fields.field_places import place_of_field
-from ...fields.open_hints import is_any
+from ...fields.untyped_values import declares_any
 from ...transaction.conversion import check_unchanged, converter, has_own_behavior
 from ..notices.refusals import refuse_new_code
 from ..reading.defined_app import DefinedApp
@@ -27,8 +28,8 @@ def _check_defaults(cls: type) -> None:
         if is_made_later or is_plain or has_own_behavior(default):
             continue
         hint = get_type_hints(cls, include_extras=True)[field.name]
-        if is_any(hint):
-            continue  # It is stored as what it is.
+        if declares_any(type_info(hint)):
+            continue  # It is stored as what it is, and the converter knows only declared values.
         try:
             stored = converter(hint, is_state=False)(default)
         except TypeError:

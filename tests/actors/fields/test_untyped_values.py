@@ -1,7 +1,8 @@
 """`Any`, bare containers and aliases for JSON in messages: a value arrives equal, or is refused."""
 
+import json
 from collections import Counter
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
@@ -9,6 +10,8 @@ from math import nan
 from typing import Annotated, Any, NamedTuple, TypedDict, Union
 from uuid import UUID
 
+import msgspec
+import operating
 import pytest
 from pydantic import BaseModel, JsonValue, SecretStr
 
@@ -206,3 +209,54 @@ def test_a_cycle_is_refused():
     cycle.append(cycle)
     with pytest.raises(TypeError, match="at most 100 deep"):
         Folded(app).at(Board, "a").echo(cycle)
+
+
+class Rack(Actor[str]):
+    rates: list = field(default_factory=list)
+
+    @command
+    def put(self, data: Any) -> str:
+        return repr(data)
+
+
+def test_a_number_that_an_operator_types_under_any_stays_a_number():
+    fold = Folded(App(actors=[Rack]))
+    reply = operating.call_text(fold, "Rack", "s", "put", 'data={"a": [2.5]}')
+    assert json.loads(reply) == "{'a': [2.5]}"
+    operating.correct(fold, "Rack", "s", 'rates=[{"a": 2.5}]')
+    assert fold.actor(Rack, "s").rates == [{"a": 2.5}]
+
+
+@dataclass
+class Renamed:
+    data: Annotated[Any, Was("extra")] = None
+
+
+class Wrapped(msgspec.Struct):
+    data: Any
+
+
+STAND_INS = {
+    "a former name": lambda: {"extra": Card("4242")},
+    "a Struct": lambda: Wrapped(Card("4242")),
+    "a frozendict": lambda: frozendict(data=Card("4242")),
+    "encoded bytes": lambda: msgspec.Raw(encode({"data": Card("4242")})),
+}
+
+
+class Kiosk(Actor[str]):
+    @command
+    def as_record(self, name: str) -> Renamed:
+        return STAND_INS[name]()
+
+    @command
+    def as_dict(self, name: str) -> dict[str, Any]:
+        return STAND_INS[name]()
+
+
+@pytest.mark.parametrize("method", ["as_record", "as_dict"])
+@pytest.mark.parametrize("name", STAND_INS)
+def test_what_stands_in_for_the_declared_type_carries_no_record_under_any(name, method):
+    kiosk = Folded(App(actors=[Kiosk])).at(Kiosk, "k")
+    with pytest.raises(CommandFailed, match="cannot be sent under Any"):
+        getattr(kiosk, method)(name)
