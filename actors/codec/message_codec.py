@@ -11,6 +11,7 @@ from decimal import Decimal
 from enum import Enum, EnumType, Flag, IntEnum
 from functools import cache, lru_cache
 from inspect import getattr_static
+from itertools import filterfalse
 from operator import is_
 from types import FunctionType, MemberDescriptorType, NoneType, UnionType
 from typing import Annotated, Any, Final, Literal, Union, cast, get_args, get_origin, get_type_hints
@@ -112,7 +113,11 @@ def _without_constraints(hint: Any) -> Any:
     origin, parts = get_origin(hint), get_args(hint)
     if origin not in (Annotated, Union, UnionType, list, tuple, dict):
         return hint
-    bare = tuple(_without_constraints(part) for part in parts if not _is_constraint(part))
+    if origin is Annotated:
+        kept = parts[0], *filterfalse(_is_constraint, parts[1:])
+    else:
+        kept = parts
+    bare = tuple(map(_without_constraints, kept))
     if len(bare) == len(parts) and all(map(is_, bare, parts)):
         return hint
     if origin is Annotated and len(bare) == 1:

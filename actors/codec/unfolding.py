@@ -351,7 +351,9 @@ def _attributes(value: Any) -> Iterator[tuple[str, object]]:
             )
             if is_slot and not name.startswith(("__pydantic_fields_set", "__dict__")):
                 try:
-                    yield name, slot.__get__(value, cls)
+                    held = slot.__get__(value, cls)
                 except AttributeError:
                     continue
+                if held is not None or not name.startswith("__pydantic_"):
+                    yield name, held
     yield from _native.attributes_of(value).items()

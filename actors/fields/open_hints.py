@@ -120,8 +120,8 @@ def is_open(hint: Any, hints_of: HintsOf) -> bool:
     if is_model(cls) or is_record(cls):
         is_generic = cls is not hint and not attrs.has(cls)
         return not hasattr(cls, "__actor__") and (is_generic or is_open_record(cls, hints_of))
-    if is_named_tuple(cls) or is_typed_dict(cls):
-        return cls is not hint
+    if _is_structure(cls):
+        return cls is not hint or is_open_record(cls, hints_of)
     if issubclass(cls, enum.Enum):
         return is_refused_by_msgspec(cls)
     return _is_custom(hint) and _may_be_stored(cls)
@@ -208,7 +208,13 @@ def is_open_record(cls: type, hints_of: HintsOf) -> bool:
     return any(_has_own_reason(each, hints_of) for each in _records_from(cls, hints_of))
 
 
+def _is_structure(cls: type) -> bool:
+    return is_named_tuple(cls) or is_typed_dict(cls)
+
+
 def _has_own_reason(cls: type, hints_of: HintsOf) -> bool:
+    if _is_structure(cls):
+        return False
     if is_model(cls) or _keeps_more_than_fields(cls):
         return True
     if not runs_checks(cls):
@@ -257,13 +263,17 @@ def _is_open_without_records(hint: Any) -> bool:
 
 
 def _records_from(cls: type, hints_of: HintsOf) -> Iterator[type]:
-    """The class, and the records and models that its fields lead to."""
+    """The class, and the other classes with fields that its fields lead to."""
     found = [cls]
     for each in found:  # It grows.
         yield each
         for hint in () if is_model(each) else hints_of(each):
-            inner = (part for part in _classes_in(hint) if is_record(part) or is_model(part))
+            inner = filter(_has_fields, _classes_in(hint))
             found += [part for part in dict.fromkeys(inner) if part not in found]
+
+
+def _has_fields(cls: type) -> bool:
+    return is_record(cls) or is_model(cls) or _is_structure(cls)
 
 
 def _classes_in(hint: Any) -> Iterator[type]:

@@ -1,6 +1,6 @@
 """Decides how a subclass of a declared record is stored, in a place that names only its base."""
 
-from ..checks.notices.refusals import Refusals
+from ..checks.notices.refusals import on_trial
 from ..errors import DefinitionError
 from ..protocol.rules import GRAPHS_KEPT, code_of_a_log
 from .annotations import hints_of
@@ -14,14 +14,11 @@ def is_declared_subclass(cls: type) -> bool:
     It refuses nothing, since the app may never store an instance. The answer is the same for new code
     and for that of a log.
     """
-    found, Refusals.found = Refusals.found, None
     try:
-        with code_of_a_log(GRAPHS_KEPT):
+        with code_of_a_log(GRAPHS_KEPT), on_trial():
             if other_attributes(cls) or is_open_record(cls, hints_of):
                 return False
             check_types(cls, is_last_try=True, is_state=True)
     except DefinitionError, NameError:
         return False
-    finally:
-        Refusals.found = found
     return True

@@ -18,6 +18,7 @@ import msgspec
 from .. import _native
 from ..app_modules.class_scope import signature_of
 from ..checks.notices.app_warnings import warn
+from ..checks.notices.refusals import on_trial
 from ..codec.integers import (
     decode_untyped,
     decoder,
@@ -66,7 +67,8 @@ class FieldCodec(NamedTuple):
 def _codec(module: str, name: str, hint: object) -> FieldCodec:
     body = {"__module__": module, "__annotations__": {"value": hint}, "__boxed__": True}
     body["__of_rejection__"] = True
-    with code_of_a_log():  # The verdict must not depend on where this replica got the code.
+    # The verdict must not depend on where this replica got the code, or on when it is asked for.
+    with code_of_a_log(), on_trial():
         box = make_message(type(name, (), body), None, (name,))
         check_types(box, is_last_try=True)
     return FieldCodec(box, decoder(box), _codec_in_c(box))

@@ -115,6 +115,18 @@ def despite_invalid_classes() -> Generator[None]:
 
 
 @contextmanager
+def on_trial() -> Generator[None]:
+    """For a class that leftfold makes to see whether a type works. A refusal is raised at once, and
+    is none of the app's."""
+    outer = Refusals.found, Refusals.has_invalid_class
+    Refusals.found, Refusals.has_invalid_class = None, False
+    try:
+        yield
+    finally:
+        Refusals.found, Refusals.has_invalid_class = outer
+
+
+@contextmanager
 def all_at_once(*, with_lines: bool = False) -> Generator[None]:
     """Also a decorator. `with_lines`: say where each is even if there is only one, since no traceback will."""
     if Refusals.found is not None:

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 from uuid import UUID, uuid4
 
 import pytest
+from annotated_types import Predicate
 from pydantic import (
     AfterValidator,
     BaseModel,
@@ -305,6 +306,24 @@ def test_a_rejection_keeps_a_model_and_untyped_values_to_itself():
     assert [*boxes_of(Taken)] == ["count"]
 
 
+class Busy(Rejected):
+    count: int
+    user: PublicUser
+    details: dict
+
+
+@pytest.mark.filterwarnings("ignore:W201")
+def test_such_a_rejection_does_not_refuse_an_app_for_pages():
+    class Door(Actor[str], allow="anyone"):
+        @command(web=True)
+        def knock(self) -> None:
+            raise Busy("later", count=1, user=None, details={})
+
+    with pytest.raises(Busy) as raised:
+        Folded(App(actors=[Door])).at(Door, "d").knock()
+    assert raised.value.count == 1 and not hasattr(raised.value, "details")
+
+
 class Excluding(BaseModel):
     token: str = Field("", exclude=True)
 
@@ -399,3 +418,20 @@ def test_an_event_for_pages_cannot_hold_a_secret():
 def test_a_model_cannot_be_the_class_of_a_command():
     with pytest.raises(DefinitionError, match="with a field of type Address"):
         message(Address)
+
+
+class Constrained(BaseModel):
+    users: list[list[PublicUser]]
+
+
+def test_a_model_is_not_taken_for_one_of_the_constraints_of_its_library():
+    class Club(Actor[str]):
+        @command
+        def relay(self, user: PublicUser) -> int:
+            return Club.at("other").count(user, Constrained(users=[[user]]))
+
+        @command
+        def count(self, user: Annotated[PublicUser, Predicate(bool)], more: Constrained) -> int:
+            return len([user, *more.users])
+
+    assert Folded(App(actors=[Club])).at(Club, "c").relay(PublicUser(name="ann")) == 2

@@ -13,7 +13,7 @@ from decimal import Decimal
 from enum import Enum, Flag
 from fractions import Fraction
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
@@ -94,6 +94,58 @@ def run(fold: Folded, step: Any, key: str = "k") -> None:
 
 def store(make: Any) -> Any:
     return lambda box: setattr(box, "content", make())
+
+
+class Corner(BaseModel):
+    x: int = 0
+
+
+class Side(NamedTuple):
+    start: Corner
+
+
+class Sides(TypedDict):
+    first: Side
+
+
+@dataclass
+class Polygon:
+    sides: Sides
+
+
+def test_a_named_tuple_or_a_typed_dict_with_a_model_is_both_stored_and_sent() -> None:
+    class Sheet(Actor[str]):
+        side: Side | None = None
+        sides: list[Sides] = []
+        polygon: Polygon | None = None
+
+        @command
+        def draw(self, new: Polygon) -> Polygon | None:
+            old, self.polygon = self.polygon, new
+            self.sides, self.side = [new.sides], new.sides["first"]
+            return old
+
+    fold, polygon = Folded(App(actors=[Sheet])), Polygon({"first": Side(Corner(x=2))})
+    fold.at(Sheet, "s").draw(polygon)
+    restart(fold)
+    sheet = fold.actor(Sheet, "s")
+    assert sheet.side.start is sheet.sides[0]["first"].start is sheet.polygon.sides["first"].start
+    assert fold.at(Sheet, "s").draw(polygon) == polygon
+
+
+def test_a_default_may_hold_undeclared_values_in_a_tuple() -> None:
+    class Line(Actor[str]):
+        ends: tuple[Corner, Any] = (Corner(), Decimal(1))
+
+        @command
+        def move(self) -> None:
+            self.ends[0].x += 1
+
+    fold = Folded(App(actors=[Line]))
+    for key in "aab":
+        fold.at(Line, key).move()
+    restart(fold)
+    assert [fold.actor(Line, key).ends for key in "ab"] == [(Corner(x=x), 1) for x in (2, 1)]
 
 
 class Color(Enum):
