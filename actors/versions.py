@@ -136,7 +136,9 @@ def _converter(upcaster: Lift, name: str, hint: object) -> Callable[[object], ob
     """Gives a field its type. An earlier upcaster may have left a plain value or a real one."""
     body = {"__module__": upcaster.__module__, "__annotations__": {name: hint}}
     holder = frozen(type(f"{upcaster.__qualname__}: types", (), body))
-    check_types(holder, is_last_try=True)
+    check_types(holder, is_last_try=True, is_state=True)
+    if "__holds_undeclared__" in vars(holder):
+        return lambda value: value  # It was stored as what it is.
     decode = decoder(holder)
     return lambda value: getattr(decode(encode({name: value})), name)
 

@@ -244,13 +244,36 @@ class Names:
         module, _, path = name.partition(":")
         is_library = module.partition(".")[0] in (*sys.stdlib_module_names, *LIBRARIES)
         is_dropped = module not in self.modules and not is_library
-        namesakes = [other for other in self.classes if other.partition(":")[2] == path]
+        namesakes = self._called({path}) or self._with_alias(path)
+        namesakes = namesakes or self._before_rename(name, former)
         found = (
             MISSING if is_dropped and namesakes and name not in self.classes else self.find(name)
         )
         if found is not MISSING or len(namesakes) != 1:
             return found
         return MISSING if former and namesakes[0] in former.classes else self.classes[namesakes[0]]
+
+    def _called(self, paths: set[str]) -> list[str]:
+        """The classes with one of these names, in any module. None of leftfold's has ever moved."""
+        movable = (name for name in self.classes if not name.startswith("leftfold."))
+        return [name for name in movable if name.partition(":")[2] in paths]
+
+    def _with_alias(self, alias: str) -> list[str]:
+        """The classes that a module knows by this name, as after `Order = Ticket`."""
+        values = [vars(module).get(alias) for module in self.modules.values()]
+        return [name for name, cls in self.classes.items() if any(cls is each for each in values)]
+
+    def _before_rename(self, name: str, former: Names | None) -> list[str]:
+        """A rollback undoes a rename, whose alias only the build that is leaving has."""
+        if former is None or name not in former.classes:
+            return []
+        aliases = {
+            alias
+            for module in former.modules.values()
+            for alias, value in vars(module).items()
+            if value is former.classes[name]
+        }
+        return self._called(aliases)
 
 
 def written_name(code: Any) -> str:

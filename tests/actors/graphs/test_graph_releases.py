@@ -56,9 +56,10 @@ def build(monkeypatch: pytest.MonkeyPatch) -> Any:
         order: str = "Order",
         top: str = "",
         removed: Any = (),
+        name: str = "market",
     ) -> Any:
-        module = ModuleType("market")
-        monkeypatch.setitem(sys.modules, "market", module)
+        module = ModuleType(name)
+        monkeypatch.setitem(sys.modules, name, module)
         source = HEAD + ORDER.format(init=init, extra=extra).replace("Order", order) + top
         source += REST.format(
             options=options, members=indent(members, "    "), order=order, removed=removed
@@ -110,6 +111,7 @@ def test_a_release_that_would_harm_stored_objects_is_refused(build, change, refu
         ({"init": WITH_FEE, "extra": "fee = 0"}, {"note": "n", "fee": 0}),
         ({"init": "", "removed": ["Order.note"]}, {"note": None}),
         ({"order": "Ticket", "top": "Order = Ticket\n"}, {"note": "n"}),
+        ({"order": "Ticket", "top": "Order = Ticket\n", "name": "moved"}, {"note": "n"}),
         ({"init": WITH_FEE, "options": ", version=1", "members": UPCASTER}, {"fee": 10}),
     ],
 )
@@ -228,3 +230,30 @@ def test_a_subclass_of_a_value_keeps_its_base(build, base):
     new = with_base("int", "LIMIT = 1\n")
     fold.upgrade(new.app)
     assert fold.actor(new.Market, "m").book.queue[0].note == 255
+
+
+def test_a_class_moves_although_leftfold_has_one_of_its_name(build):
+    fold, new = filled(build(order="Index")), build(order="Index", name="moved")
+    fold.upgrade(new.app)
+    assert type(fold.actor(new.Market, "m").book.queue[0]) is new.Index
+
+
+def test_a_rollback_undoes_the_rename_of_a_class(build):
+    old = build()
+    fold, new = filled(old), build(order="Ticket", top="Order = Ticket\n")
+    fold.upgrade(new.app)
+    fold.at(new.Market, "m").add(9)
+    fold.roll_back()
+    restart(fold)
+    assert {*map(type, fold.actor(old.Market, "m").book.queue)} == {old.Order}
+    assert fold.at(old.Market, "m").grow() == 6
+
+
+def test_an_upcaster_may_name_the_type_of_an_undeclared_field(build):
+    upcaster = (
+        "@upcast(from_version=0, types={'book': Book})\n@staticmethod\n"
+        "def _double(old):\n    old['book'].by_id[0].size *= 2\n    return old"
+    )
+    fold, new = filled(build()), build(options=", version=1", members=upcaster)
+    fold.upgrade(new.app)
+    assert fold.at(new.Market, "m").grow() == 11
