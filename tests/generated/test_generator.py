@@ -20,6 +20,7 @@ from generated_apps.readers import READERS
 from generated_apps.routes import ROUTES
 from generated_apps.shrinking import as_test, shrink
 from generated_apps.sources import SOURCES
+from generated_apps.undeclared import DIARIES, ENTRY_CHANGES, BareDict, BareList
 from generated_apps.values import source
 from paths import SUPPORT
 
@@ -50,9 +51,13 @@ def cases():
 def test_every_supported_type_is_drawn():
     actors = [actor for case in cases() for actor in case.actors]
     types = [type_ for actor in actors for field in actor.fields for type_ in field.type.walk()]
-    assert {type_.kind for type_ in types} == {row.name for row in FIELD_TYPES} == KINDS.keys()
-    assert {type_.flavor for type_ in types if type_.kind == "class"} == FLAVORS.keys()
-    assert Itself in map(type, types)
+    sent = {row.name for row in FIELD_TYPES} - {"SecretStr"}  # Only a diary may hold one.
+    assert {type_.kind for type_ in types} == sent == KINDS.keys()
+    assert {type_.flavor for type_ in types if type_.kind == "class"} == {*FLAVORS, "model"}
+    assert {Itself, BareDict, BareList} <= {*map(type, types)}
+    diaries = [actor.diary for actor in actors if actor.diary]
+    assert {diary.declared_as for diary in diaries} == DIARIES.keys()
+    assert {diary.change for diary in diaries} == {*ENTRY_CHANGES}
     keys = {row.name for row in FIELD_TYPES if row.can_be_actor_key}
     assert {actor.key.kind for actor in actors} == keys == set(ACTOR_KEYS)
     assert {actor.declared_key.kind for actor in actors} - keys == {"tuple", "NamedTuple", "enum"}

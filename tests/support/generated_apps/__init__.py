@@ -6,6 +6,7 @@ The case and the model, which import nothing from leftfold:
 cases.py            a case as plain data: actors, fields, calls, changes of an upgrade
 scalars.py          the scalar types and their edge values
 field_types.py      the other types, and how a value is compared with what is shown
+undeclared.py       `Any`, pydantic's models, and diaries of linked plain objects
 text_keys.py        actor keys that are tuples or enums
 values.py           the model's values, and their source
 formats.py          the ways in which values are written

@@ -18,24 +18,31 @@ from .routes import (
     reply_type,
 )
 from .searches import LOOKUP, SEARCH, compound_indexes, has_key_index, result_type, searches
+from .undeclared import CHECK_DIARY
 from .values import source
 
 HEADER = f"""\
 import asyncio
 import datetime
 import enum
+import itertools
+import random
 import typing
+import uuid
+import zoneinfo
 from collections import Counter, defaultdict, deque
 from copy import deepcopy
 from dataclasses import dataclass
 from decimal import Decimal
 from math import inf, nan
 from time import sleep
-from typing import Annotated, Literal
+from typing import Annotated, Any, Literal
 from uuid import UUID
 
 import annotated_types
 import attrs
+import pydantic
+from pydantic import HttpUrl
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
 from leftfold import Index as CompoundIndex, RetryAfter, effect_attempt
 from leftfold import Cancelled, Forbidden, PermanentError, Unbounded, effect_cancelled, migration
@@ -126,6 +133,7 @@ MERGES = {
     "dict": "update",
     "Table": "update",
 }
+WRAPPERS = {"deque": "deque(%s)", "Counter": "Counter(%s)", "defaultdict": "defaultdict(None, %s)"}
 INDEXES = {"plain": "", "ordered": ", ordered=True", "unique": ", unique=True"}
 
 
@@ -136,6 +144,9 @@ def app_source(case, version=0, *, rejects_all=False, package=None):
     actors = case.versions[version]
     outermost = [actor.declared_key for actor in actors]
     outermost += [field.type for actor in actors for field in actor.fields]
+    diaries = [actor.diary for actor in actors if actor.diary]
+    module.definitions += [CHECK_DIARY] * bool(diaries)
+    outermost += diaries
     types = (type_ for outer in outermost for type_ in outer.walk())
     module.definitions += dict.fromkeys(filter(None, (type_.definition() for type_ in types)))
     if any(call.route == "roll_call" for call in case.calls):
@@ -155,6 +166,8 @@ def app_source(case, version=0, *, rejects_all=False, package=None):
         for name, items in (lists | {"imports": module.imports}).items()
         if items
     ]
+    if removed := [name for diary in diaries for name in diary.removed]:
+        options.append(f"removed={removed}")
     if case.waits_for_timers:
         options.append("wait_for_timers_s=60")
     header = HEADER % version
@@ -249,6 +262,9 @@ class _Actor:
         if actor.has_audience:
             self._member("@audience", "who_may_see", [], "list[str]", f"return [{CONFIDANT!r}]")
         version = self._upcaster()
+        if actor.diary and actor.diary.has("add by an upcaster"):
+            self.members.append(actor.diary.upcaster(version))
+            version += 1
         if actor.is_plain:
             was = self.former.name * (self.former.name != actor.name)
             options = _options(version=version, was=was, allow="anyone").strip("()")
@@ -352,6 +368,9 @@ class _Actor:
         else:
             stored = f"Table({value})" if field.type.kind == "Table" else value
             store = f"self.{field.name} = {stored}"
+        if diary := self.actor.diary:
+            number = self.actor.fields.index(field)
+            store += f"\nself.diary.append({diary.cls}({number}, {value}, self.diary, context.now))"
         to = f", to=[{CONFIDANT!r}]" * (field.is_private and not self.actor.has_audience)
         to = to or ", to=UsualAudience" * bool(field.allow)
         return f"{store}\ncontext.emit({field.event}({value}){to})\nfinish(self, {value}, {ending}, {refusal_type(field).name})"
@@ -486,7 +505,10 @@ class _Actor:
             if field.changes and actor.is_plain:
                 self._migration(field, actor.fields[number])
                 continue
-            lines.append(f"stored[{field.name!r}] = [stored[{old.name!r}]]")
+            value = f"stored[{old.name!r}]"
+            if any(part.is_open for part in old.type.walk()):  # It gets the objects themselves.
+                value = f"deepcopy({'dict' * (old.type.kind == 'Table')}({value}))"
+            lines.append(f"stored[{field.name!r}] = [{value}]")
             if number % 2 == 0:
                 types.append(f"{old.name!r}: {old.type.annotation()}")
         for field, old in zip(actor.fields, former.fields, strict=True):
@@ -518,13 +540,15 @@ class _Actor:
 
 
 def _default(field):
-    default = source(field.default, deque_ids={*_deque_ids(field.type, field.default)})
+    default = source(field.default, dict(_wrappers(field.type, field.default)))
     return f"Table({default})" if field.type.kind == "Table" else default
 
 
-def _deque_ids(type_, value):
-    """Of the lists inside a value that stand for deques. Only a whole field's list is converted."""
+def _wrappers(type_, value, is_open=False):
+    """For the lists and dicts inside a value that stand for other classes. Nothing converts them,
+    unless they are declared, and either dicts or a whole field."""
+    is_open |= type_.is_open
     for child_type, child in type_.children(value):
-        if child_type.kind == "deque":
-            yield id(child)
-        yield from _deque_ids(child_type, child)
+        if child_type.kind == "deque" or (is_open and child_type.kind in WRAPPERS):
+            yield id(child), WRAPPERS[child_type.kind]
+        yield from _wrappers(child_type, child, is_open)

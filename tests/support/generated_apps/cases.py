@@ -7,6 +7,7 @@ from attrs import evolve, frozen
 
 from .field_types import BOOL, INT, Class, Items, Scalar, Type
 from .text_keys import key_of_text
+from .undeclared import Diary
 
 
 @frozen
@@ -83,6 +84,7 @@ class ActorType:
     """A tuple or an enum that it declares as its key. Then `key` is `str`, as in every tool."""
     needs_creating: bool = False
     """Whether its fields lack defaults, and get them from the command `CREATE`."""
+    diary: Diary | None = None
 
     @property
     def declared_key(self):
@@ -99,7 +101,19 @@ class ActorType:
 
     @property
     def all_fields(self):
-        return (*self.fields, *BOOKKEEPING, *(field for field, _ in self.added))
+        return (*self.fields, *BOOKKEEPING, *self._diaries, *(field for field, _ in self.added))
+
+    @property
+    def _diaries(self):
+        if self.diary is None:
+            return []
+        written = tuple(field.type for field in self.fields)
+        return [Field("diary", evolve(self.diary, written=written), [])]
+
+    @property
+    def diary_number(self):
+        """Its place in `all_fields`."""
+        return len(self.fields) + len(BOOKKEEPING)
 
     @cached_property
     def state(self):
@@ -124,7 +138,8 @@ class ActorType:
                 field = FIELD_CHANGES[change](field)
             fields.append(field)
         name = self.name + "2" * self.is_renamed
-        return evolve(self, name=name, fields=tuple(fields), added=tuple(added))
+        diary = self.diary and evolve(self.diary, is_upgraded=True)
+        return evolve(self, name=name, fields=tuple(fields), added=tuple(added), diary=diary)
 
 
 @frozen

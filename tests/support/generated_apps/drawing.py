@@ -36,9 +36,12 @@ from .scalars import SCALARS
 from .searches import has_items
 from .sources import SOURCES
 from .text_keys import PARTS, text_of_key
+from .undeclared import DIARIES, ENTRY_CHANGES, BareDict, BareList, BaseModel, Diary, Untyped
 
 FIELD, NESTED, KEY, MEMBER = "a field", "a nested value", "a dict's key", "a set's member"
+MODELLED, UNTYPED, JSON = "a field of a model", "a value under Any", "a value of JSON"
 """The places in which a type may stand."""
+JSON_SCALARS = ("None", "bool", "int", "float", "str")
 ACTOR_KEYS = ("str", "int", "bytes", "UUID")
 COLLECTIONS = ("deque", "defaultdict", "Counter")
 """In a union, their only alternative is None."""
@@ -52,9 +55,15 @@ class TypeDrawer:
 
     def draw(self, place, depth):
         kinds = [kind for kind, (places, _) in KINDS.items() if place in places]
+        kinds += ["URL"] * 3 * (place == MODELLED)  # It has no other place.
         is_leaf = depth == 0 or self.rng.random() < 0.35
         kind = self.rng.choice([kind for kind in kinds if (kind in LEAVES) == is_leaf])
         return KINDS[kind][1](self, NESTED if place == FIELD else place, depth - 1)
+
+    def key(self, place):
+        """Of a dict or a set whose type is not declared."""
+        others = [] if place == JSON else ["int", "date", "UUID", "bytes"]
+        return Scalar(self.rng.choice(["str", "str", *others]))
 
     def constants(self):
         pool = self.rng.choice([(0, 1, -7, 2**40), ("a", "A", "", "two words", 'q"\\', "7")])
@@ -70,6 +79,8 @@ class TypeDrawer:
         return Tuple(tuple(self.draw(place, depth) for _ in range(self.rng.randint(1, 3))))
 
     def record(self, place, depth, fields_min=1):
+        if place == MODELLED or (place == NESTED and self.rng.random() < 0.25):
+            return self.structure(BaseModel, MODELLED, depth)
         flavor, scope = "frozen" if place == MEMBER else self.rng.choice(list(FLAVORS)), []
         types = [self.draw(place, depth) for _ in range(self.rng.randint(fields_min, 3))]
         fields = tuple((self.names.of_member(scope), type_) for type_ in types)
@@ -90,6 +101,15 @@ class TypeDrawer:
         fields = tuple((self.names.of_member(scope), type_) for type_ in types)
         return cls(self.names.of_class(), fields)
 
+    def untyped(self, place, depth):
+        spelling = self.rng.choice(["Any", "Any", "object", "Json", "list", "dict"])
+        values = self.draw(JSON if spelling == "Json" else UNTYPED, depth + 1)
+        if spelling == "list":
+            return BareList("list", Untyped("Any", values))
+        if spelling == "dict":
+            return BareDict("dict", Untyped("Any", self.key(UNTYPED)), Untyped("Any", values))
+        return Untyped(spelling, values)
+
     def text_key(self):
         kinds = self.rng.choices([*PARTS, "enum"], k=self.rng.randint(1, 3))
         parts = tuple(self.enum(KEY, 0) if kind == "enum" else Scalar(kind) for kind in kinds)
@@ -103,7 +123,7 @@ class TypeDrawer:
 
     def union(self, place, depth):
         wanted = self.rng.choice([1, 1, 2, 3])
-        if place != KEY and self.rng.random() < 0.3:
+        if place in (NESTED, MEMBER, MODELLED) and self.rng.random() < 0.3:
             parts = [self.record(place, depth, fields_min=0) for _ in range(2)]
         else:
             parts = []
@@ -123,13 +143,21 @@ class TypeDrawer:
         return Union((*parts, *[NONE] * (len(parts) == 1 or self.rng.random() < 0.3)))
 
 
-def _items(kind, place=None):
-    return lambda drawer, outer, depth: Items(kind, drawer.draw(place or outer, depth))
+def _items(kind):
+    return lambda drawer, place, depth: Items(kind, drawer.draw(place, depth))
+
+
+def _set(kind):
+    def draw(drawer, place, depth):
+        return Items(kind, drawer.key(place) if place == UNTYPED else drawer.draw(MEMBER, depth))
+
+    return draw
 
 
 def _mapping(kind):
     def draw(drawer, place, depth):
-        key = drawer.draw(KEY, min(depth + 1, 1))
+        is_declared = place not in (UNTYPED, JSON)
+        key = drawer.draw(KEY, min(depth + 1, 1)) if is_declared else drawer.key(place)
         return Mapping(kind, key, INT if kind == "Counter" else drawer.draw(place, depth))
 
     return draw
@@ -144,29 +172,37 @@ def _table(drawer, place, depth):
     return Mapping("Table", key, drawer.draw(place, depth))
 
 
-VALUES, EVERYWHERE = (FIELD, NESTED), (FIELD, NESTED, KEY, MEMBER)
+def _places_of(scalar):
+    if scalar == "URL":
+        return (MODELLED,)
+    places = EVERYWHERE if SCALARS[scalar].is_ordered else (*SENT, KEY)
+    return *places, *[UNTYPED] * (scalar != "ZoneInfo"), *[JSON] * (scalar in JSON_SCALARS)
+
+
+VALUES = FIELD, NESTED
+SENT = *VALUES, MODELLED
+EVERYWHERE = *SENT, KEY, MEMBER
 LEAVES = {
-    **{
-        kind: (EVERYWHERE if row.is_ordered else (*VALUES, KEY), lambda *_, kind=kind: Scalar(kind))
-        for kind, row in SCALARS.items()
-    },
+    **{kind: (_places_of(kind), lambda *_, kind=kind: Scalar(kind)) for kind in SCALARS},
     "enum": (EVERYWHERE, TypeDrawer.enum),
     "literal": (EVERYWHERE, lambda drawer, place, depth: Choice(drawer.constants())),
 }
 KINDS = {
     **LEAVES,
-    "list": (VALUES, _items("list")),
-    "sequence": (EVERYWHERE, _items("sequence")),
-    "set": (VALUES, _items("set", MEMBER)),
-    "frozenset": (VALUES, _items("frozenset", MEMBER)),
-    "tuple": (EVERYWHERE, TypeDrawer.tuple),
+    "list": ((*SENT, UNTYPED, JSON), _items("list")),
+    "sequence": ((*EVERYWHERE, UNTYPED), _items("sequence")),
+    "set": ((*SENT, UNTYPED), _set("set")),
+    "frozenset": ((*SENT, UNTYPED), _set("frozenset")),
+    "tuple": ((*EVERYWHERE, UNTYPED), TypeDrawer.tuple),
     "deque": (VALUES, _items("deque")),
-    **{kind: (VALUES, _mapping(kind)) for kind in ("dict", "defaultdict", "Counter")},
-    "NamedTuple": (EVERYWHERE, _structure(NamedTuple)),
+    "dict": ((*SENT, UNTYPED, JSON), _mapping("dict")),
+    **{kind: (VALUES, _mapping(kind)) for kind in ("defaultdict", "Counter")},
+    "NamedTuple": ((*VALUES, KEY, MEMBER), _structure(NamedTuple)),
     "TypedDict": (VALUES, _structure(TypedDict)),
     "Table": ((FIELD,), _table),
-    "class": ((*VALUES, MEMBER), TypeDrawer.record),
-    "union": (EVERYWHERE, TypeDrawer.union),
+    "class": ((*SENT, MEMBER), TypeDrawer.record),
+    "union": ((*EVERYWHERE, UNTYPED, JSON), TypeDrawer.union),
+    "any": (SENT, TypeDrawer.untyped),
 }
 """By kind of type: the places in which the manual allows it, and how to draw one."""
 
@@ -223,6 +259,9 @@ def _draw_actor(rng, names, fields_max):
     if is_plain and rng.random() < 0.3:
         actor = evolve(actor, key=STR, text_key=TypeDrawer(rng, names).text_key())
     has_mixin, needs_creating = (is_plain and rng.random() < 0.3 for _ in range(2))
+    if rng.random() < 0.5:
+        diary = Diary(f"{name}Entry", rng.choice([*DIARIES]), rng.choice(ENTRY_CHANGES))
+        actor = evolve(actor, diary=diary)
     return evolve(actor, has_mixin=has_mixin, needs_creating=needs_creating)
 
 
@@ -255,7 +294,7 @@ def can_be_indexed(type_):
     value = without_none(type_).item if has_items(type_) else without_none(type_)
     if value.kind in ("tuple", "NamedTuple"):
         return all(part.kind in (*PARTS, "enum", "literal") for part in value.parts)
-    return value.kind in LEAVES.keys() - {"None"}
+    return value.kind in LEAVES.keys() - {"None", "ZoneInfo"}
 
 
 def _draw_call(rng, mode, actors, keys, rejected_by=""):

@@ -10,7 +10,7 @@ from attrs import frozen
 from .findings import Wrong, pair_in_any_order
 from .formats import parse_json
 from .scalars import SCALARS
-from .values import Member, Record, source
+from .values import Member, Record, is_json, source
 
 ITEMS_MAX = 3
 NANS = ("nan", "Decimal('NaN')")
@@ -21,6 +21,8 @@ class Type:
 
     parts = ()
     """The types directly inside this one."""
+    is_open = False
+    """Whether an actor stores its values as what they are, whatever they declare inside."""
 
     def walk(self):
         """This type and all inside it, innermost first."""
@@ -48,14 +50,26 @@ class Type:
     def to_javascript(self, value):
         return json.dumps(self.to_json(value))
 
+    def unmarked(self, value, shown):
+        """An undeclared value as it would be shown if its type were declared."""
+        return shown
+
+    def without_marks(self, value, shown, format):
+        has_marks = isinstance(shown, dict) and any(name.startswith("$") for name in shown)
+        return self.unmarked(value, shown) if has_marks or not format.is_for_people else shown
+
     def check(self, value, shown, format):
         """Raise Wrong, which names the innermost kind that differs, unless `shown` is the value."""
+        if self.is_open and format.is_state:
+            format = format.under_any()
         readings = [shown]
         if format.is_text and isinstance(shown, str):
             readings += _readings_of(shown)
         error = Wrong(f"wrong {self.kind}", f"{shown!r}, expected {source(value)}")
         for reading in readings:
             try:
+                if format.names_classes:
+                    reading = self.without_marks(value, reading, format)
                 if self.is_shown(value, reading, format):
                     return
             except Wrong as inner:
@@ -74,6 +88,13 @@ def _readings_of(text):
         with suppress(ValueError, SyntaxError):
             readings.append(ast.literal_eval(text))
     return readings
+
+
+def _marked(shown, cls, part=None):
+    """That part of an object which names this class, or all its attributes."""
+    if not isinstance(shown, dict) or shown.get("$class") != cls:
+        raise ValueError(f"it is not marked as a {cls}")
+    return shown.get(part) if part else {name: shown[name] for name in shown if name != "$class"}
 
 
 def _check_all(children, shown, format):
@@ -122,6 +143,10 @@ class Scalar(Type):
 
     def is_shown(self, value, shown, format):
         return SCALARS[self.kind].is_shown(value, shown, format)
+
+    def unmarked(self, value, shown):
+        cls = SCALARS[self.kind].annotation.rpartition(".")[2]
+        return shown if is_json(value) else _marked(shown, cls, "$value")
 
     def to_json(self, value):
         return SCALARS[self.kind].to_json(value)
@@ -193,6 +218,9 @@ class Enumeration(Type):
     def to_json(self, value):
         return dict(self.members)[value.name]
 
+    def unmarked(self, value, shown):
+        return dict(self.members).get(_marked(shown, self.name, "$value"))
+
 
 @frozen
 class Items(Type):
@@ -217,9 +245,12 @@ class Items(Type):
     def is_set(self):
         return self.cls in (set, frozenset)
 
+    @property
+    def class_name(self):
+        return "deque" if self.kind == "deque" else self.cls.__name__
+
     def annotation(self):
-        name = "deque" if self.kind == "deque" else self.cls.__name__
-        return f"{name}[{self.item.annotation()}{', ...' * (self.cls is tuple)}]"
+        return f"{self.class_name}[{self.item.annotation()}{', ...' * (self.cls is tuple)}]"
 
     def draw(self, rng):
         return self.cls(self.item.draw(rng) for _ in range(rng.randint(0, ITEMS_MAX)))
@@ -239,10 +270,13 @@ class Items(Type):
             for replacement in ([], *([less] for less in self.item.smaller(item))):
                 yield self.cls([*items[:at], *replacement, *items[at + 1 :]])
 
+    def unmarked(self, value, shown):
+        return shown if self.kind == "list" else _marked(shown, self.class_name, "$items")
+
     def is_shown(self, value, shown, format):
         if not self.is_set:
             return _check_all(self.children(value), shown, format)
-        if format.is_javascript:
+        if format.is_javascript and not format.is_undeclared:
             shown = dict(shown).get("$Set")
         if not isinstance(shown, list):
             return False
@@ -277,6 +311,9 @@ class Tuple(Type):
 
     def children(self, value):
         return list(zip(self.parts, value, strict=True))
+
+    def unmarked(self, value, shown):
+        return _marked(shown, "tuple", "$items")
 
     def is_shown(self, value, shown, format):
         return _check_all(self.children(value), shown, format)
@@ -325,8 +362,15 @@ class Mapping(Type):
             yield {other: value[other] for other in value if other is not key}
             yield from (value | {key: less} for less in self.item.smaller(item))
 
+    def unmarked(self, value, shown):
+        """A key of the app's that begins with `$` has a second one."""
+        cls = "dict" if self.kind == "Table" else self.kind
+        if cls == "dict" and all(type(key) is str for key in value):
+            return {key.removeprefix("$"): item for key, item in dict(shown).items()}
+        return _marked(shown, cls, "$items")
+
     def is_shown(self, value, shown, format):
-        if format.is_javascript:
+        if format.is_javascript and not format.is_undeclared:
             shown = dict(shown).get("$Map")
         is_object = isinstance(shown, dict)
         pairs = list(shown.items()) if is_object else shown
@@ -371,7 +415,8 @@ class Class(Type):
 
     name: str
     fields: tuple  # Of (name, type).
-    flavor: str = "dataclass"
+    flavor: str = "declared"
+    """One of `FLAVORS`, unless it is a message or an actor."""
     kind = "class"
     family = "class"
 
@@ -379,8 +424,17 @@ class Class(Type):
     def parts(self):
         return tuple(type_ for _, type_ in self.fields)
 
+    @property
+    def is_open(self):
+        """A record is open as a whole if it holds a model. An actor and a message never are."""
+        is_stored = self.kind != "class" or self.flavor != "declared"
+        return is_stored and any(getattr(each, "flavor", "") == "model" for each in self.walk())
+
     def annotation(self):
         return self.name
+
+    def unmarked(self, value, shown):
+        return _marked(shown, self.name)
 
     def definition(self):
         lines = [
@@ -461,7 +515,7 @@ class NamedTuple(Class):
         return "\n".join([f"class {self.name}(typing.{self.kind}):", *lines])
 
     def is_shown(self, value, shown, format):
-        if format.is_sql and isinstance(shown, dict):
+        if (format.is_sql or format.names_classes) and isinstance(shown, dict):
             return super().is_shown(value, shown, format)
         return _check_all(self.children(value), shown, format)
 
@@ -484,6 +538,9 @@ class TypedDict(Class):
     def holds(self, value):
         return type(value) is dict
 
+    def unmarked(self, value, shown):
+        return shown
+
     def children(self, value):
         return [(type_, value[name]) for name, type_ in self.fields]
 
@@ -493,6 +550,10 @@ class Union(Type):
     parts: tuple
     kind = "union"
     family = "union"
+
+    @property
+    def is_open(self):
+        return any(part.is_open for part in self.parts)
 
     def annotation(self):
         return " | ".join(part.annotation() for part in self.parts)
@@ -530,7 +591,8 @@ class Union(Type):
 
     def is_shown(self, value, shown, format):
         self.member(value).check(value, shown, format)
-        return not self._is_tagged(value) or (isinstance(shown, dict) and "$type" in shown)
+        is_named = isinstance(shown, dict) and not {"$type", "$class"}.isdisjoint(shown)
+        return is_named or not self._is_tagged(value)
 
     def to_json(self, value):
         plain = self.member(value).to_json(value)

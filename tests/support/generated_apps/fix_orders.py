@@ -5,7 +5,7 @@ The session is in the other cluster, and its handler posts the command. So the l
 compare with the model has no logons or heartbeats.
 """
 
-from datetime import date, datetime
+from datetime import UTC, date, datetime
 from decimal import Decimal
 
 from .routes import command_type
@@ -17,7 +17,7 @@ BYTES_MAX = 10_000
 
 
 def fix_can_carry(call, field):
-    """By the manual: FIX has no empty values, exponents or microseconds, and its text is Latin-1."""
+    """By the manual: FIX has no empty values, exponents, offsets or microseconds. Its text is Latin-1."""
     if call.route != "put" or field.type.kind not in TYPES:
         return False
     match value := call.value:
@@ -30,7 +30,7 @@ def fix_can_carry(call, field):
         case Decimal():
             return value.is_finite() and "E" not in str(value) and len(str(value)) <= 40
         case datetime():
-            return value.microsecond % 1_000 == 0
+            return value.tzinfo is UTC and value.microsecond % 1_000 == 0
     return True
 
 

@@ -43,6 +43,7 @@ class InProcess(World):
     def start(self):
         self.enter_context(warnings.catch_warnings())
         warnings.filterwarnings("ignore", "W202")  # The model knows what is dropped.
+        warnings.filterwarnings("ignore", "W201")  # And what a rejection cannot carry.
         warnings.filterwarnings("ignore", "W209")  # One route has no method for its result.
         self.load_next_version()
         self.scenario, self.far = Tolerant(self.modules[0].app), None

@@ -59,6 +59,13 @@ class Emitted:
     call: Call
 
 
+def _upgraded(actor, values):
+    added = (new.default if copied is None else [values[copied]] for new, copied in actor.added)
+    if actor.diary:
+        values = *values[:-1], actor.diary.converted(values[-1])
+    return *values, *added
+
+
 @define
 class Model:
     """A state maps (actor number, key) to the values of the actor's fields, oldest actor first.
@@ -116,13 +123,7 @@ class Model:
     def upgrade(self):
         self.version += 1
         self.state = {
-            (number, key): (
-                *values,
-                *(
-                    added.default if copied is None else [values[copied]]
-                    for added, copied in self.actors[number].added
-                ),
-            )
+            (number, key): _upgraded(self.actors[number], values)
             for (number, key), values in self.state.items()
         }
         parked, self.parked = self.parked, []
@@ -315,6 +316,10 @@ class Model:
                 return "REJECTED", None
             is_sound = call.ending != "break the invariant"
             self._update(call, {call.field: value, len(actor.fields): is_sound})
+            if actor.diary:
+                entries = self._values(call)[actor.diary_number]
+                entry = actor.diary.entry(call.field, call.value, len(self.history))
+                self._update(call, {actor.diary_number: [*entries, entry]})
         self.events.append(Emitted(len(self.history), self.version, call))
         return "OK", None
 

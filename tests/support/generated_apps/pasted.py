@@ -5,6 +5,7 @@ import json
 import os
 import subprocess
 import sys
+import zoneinfo
 from decimal import Decimal
 from math import inf, nan
 from uuid import UUID
@@ -26,18 +27,25 @@ from .field_types import (
     TypedDict,
     Union,
 )
+from .undeclared import BareDict, BareList, BaseModel, Diary, Untyped
 from .values import Member, Record
+from .values import Url as HttpUrl
 
 __all__ = [
     "UUID",
     "ActorType",
+    "BareDict",
+    "BareList",
+    "BaseModel",
     "Call",
     "Case",
     "Choice",
     "Class",
     "Decimal",
+    "Diary",
     "Enumeration",
     "Field",
+    "HttpUrl",
     "Items",
     "Itself",
     "Mapping",
@@ -49,10 +57,12 @@ __all__ = [
     "Tuple",
     "TypedDict",
     "Union",
+    "Untyped",
     "datetime",
     "findings_of",
     "inf",
     "nan",
+    "zoneinfo",
 ]
 
 

@@ -28,7 +28,10 @@ ENVIRONMENT = {"PYTHONHASHSEED": "1", "TZ": "UTC", "LC_ALL": "C.UTF-8"}
 """That of a replica whose log `Scenario` has written."""
 DEADLINE_S = 45
 WARM_PACKAGES = ("commands", "console", "history", "simulation", "sql")
-WARM_MODULES = ("leftfold.tools.cli", "leftfold.testing", "pyarrow.parquet", "pyarrow.dataset")
+WARM_MODULES = (
+    *("leftfold.tools.cli", "leftfold.testing", "pyarrow.parquet", "pyarrow.dataset"),
+    *("pydantic.main", "pydantic.networks"),
+)
 
 
 def warm_up():

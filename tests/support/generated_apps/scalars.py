@@ -8,11 +8,14 @@ import json
 import math
 import re
 from collections.abc import Callable
-from datetime import UTC, date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from uuid import UUID
+from zoneinfo import ZoneInfo
 
 from attrs import frozen
+
+from .values import Url
 
 
 @frozen
@@ -111,6 +114,26 @@ def _duration_is_shown(value, shown, format):
     return _parsed_by(_duration)(value, shown, format)
 
 
+def instant(value):
+    """By which lookups and the mirror compare datetimes."""
+    return value if value.tzinfo else value.replace(tzinfo=UTC)
+
+
+def _datetime_is_shown(value, shown, format):
+    """Only a column of instants may lose the offset."""
+    shown = datetime.fromisoformat(shown) if type(shown) is str else shown
+    if not isinstance(shown, datetime):
+        return False
+    if format.is_sql:
+        return instant(shown) == instant(value)
+    return shown == value and shown.utcoffset() == value.utcoffset()
+
+
+def _random_datetime(rng):
+    zone = rng.choice([UTC, UTC, None, timezone(timedelta(minutes=rng.randrange(-720, 840, 15)))])
+    return datetime.fromtimestamp(rng.uniform(0, 2**34), UTC).replace(tzinfo=zone)
+
+
 def _is_same(value, shown, format):
     return shown is value
 
@@ -182,9 +205,12 @@ SCALARS = {
             datetime(1969, 12, 31, 23, 59, 59, 500_000, UTC),
             datetime.min.replace(tzinfo=UTC),
             datetime.max.replace(tzinfo=UTC),
+            datetime(2027, 1, 31, 23, 30, tzinfo=timezone(timedelta(hours=-8))),
+            datetime(2027, 2, 1, 0, 15, tzinfo=timezone(timedelta(hours=5, minutes=45))),
+            datetime.fromisoformat("2027-02-01T00:00"),
         ),
-        lambda rng: datetime.fromtimestamp(rng.uniform(0, 2**34), UTC),
-        _parsed_by(datetime.fromisoformat),
+        _random_datetime,
+        _datetime_is_shown,
         to_json=datetime.isoformat,
     ),
     "time": ScalarKind(
@@ -207,6 +233,26 @@ SCALARS = {
         lambda rng: timedelta(seconds=rng.uniform(-1e6, 1e6)),
         _duration_is_shown,
         to_json=_duration_text,
+    ),
+    "ZoneInfo": ScalarKind(
+        "zoneinfo.ZoneInfo",
+        ZoneInfo,
+        "text",
+        tuple(map(ZoneInfo, ("Europe/Oslo", "UTC", "America/Argentina/Buenos_Aires"))),
+        lambda rng: ZoneInfo(f"Etc/GMT+{rng.randint(1, 12)}"),
+        lambda value, shown, format: shown == value.key,
+        to_json=str,
+        is_ordered=False,
+    ),
+    "URL": ScalarKind(
+        "HttpUrl",
+        Url,
+        "text",
+        (Url("https://shop.example/"), Url("http://shop.example:8080/a%20b?c=d#e")),
+        lambda rng: Url(f"https://shop.example/{rng.randrange(99)}"),
+        lambda value, shown, format: shown == value.text,
+        to_json=lambda value: value.text,
+        is_ordered=False,
     ),
     "UUID": ScalarKind(
         "UUID",

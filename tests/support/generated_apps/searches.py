@@ -2,11 +2,13 @@
 results by the manual. They are derived from the case, so they follow it while it shrinks."""
 
 import operator
+from datetime import datetime
 from random import Random
 
 from attrs import frozen
 
 from .field_types import INT, Items, Tuple, without_none
+from .scalars import instant
 from .text_keys import rank_of_key
 from .values import Member, Record, source
 
@@ -74,6 +76,8 @@ def rank(actor, at, value):
 def _ranked(type_, value):
     if type(value) in (tuple, Record):
         return [_ranked(*child) for child in type_.children(value)]
+    if type(value) is datetime:
+        return instant(value)
     return type_.to_json(value) if type(value) is Member else value
 
 

@@ -65,7 +65,10 @@ def _smaller_app(case):
         for at in range(len(actor.fields)) if len(actor.fields) > 1 else ():
             yield _without_field(case, number, at)
     for number, actor in enumerate(case.actors):
-        for change in ({"is_renamed": False}, {"is_plain": True}, {"name": f"Thing{number}"}):
+        for change in (
+            *({"is_renamed": False}, {"is_plain": True}),
+            *({"diary": None}, {"name": f"Thing{number}"}),
+        ):
             yield evolve(case, actors=_replaced(case.actors, number, evolve(actor, **change)))
         yield _with_string_keys(case, number)
         for at in range(len(actor.fields)):

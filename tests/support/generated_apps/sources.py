@@ -24,11 +24,12 @@ from .cases import CONFIDANT
 from .field_types import without_none
 from .findings import Wrong, expect
 from .fix_orders import FIX, call_number, fix_can_carry, fix_field
-from .formats import STATE, parse_json
+from .formats import REPLIES, parse_json
 from .programs import Program, leftfold
-from .readers.corrections import argument, as_state, typed_key
+from .readers.corrections import argument, as_argument, typed_key
 from .replicas import READY
 from .routes import ROUTES, command_type
+from .values import is_json
 from .values import source as source_of
 from .web_clients import USER, actor_expression, key_text
 from .worlds import Answer, answer_of, attempt
@@ -90,7 +91,14 @@ def _for_a_caller(world, call):
 
 def _fits_a_command_line(call, field):
     is_short = len(source_of(call.value)) < 20_000
-    return is_short and "\0" not in f"{call.key}{call.value}"
+    return is_short and "\0" not in f"{call.key}{call.value}" and _is_plain(field.type, call.value)
+
+
+def _is_plain(type_, value, is_kept=is_json):
+    """Under `Any`, nothing says what a value that JSON lacks is to become."""
+    if type_.kind == "any":
+        return is_kept(value)
+    return all(_is_plain(*child, is_kept) for child in type_.children(value))
 
 
 @source("leftfold call", "client", USER, ("in-process", "replicas"), _fits_a_command_line)
@@ -99,14 +107,14 @@ def _call(world, call):
     address = world.model.actors[call.actor].name, typed_key(world, call.key)
     words = [*([] if ROUTES[call.route].is_function else address), web_name(type_)]
     pairs = zip(dict(type_.fields), type_.children(message), strict=True)
-    words += [f"{name}={argument(world, *child)}" for name, child in pairs]
+    words += [f"{name}={argument(world, *child, as_argument)}" for name, child in pairs]
     if world.case.mode == "in-process":
         world.scenario.ask_system(PrepareCall(words))  # A refusal here is not the handler's.
         answer = attempt(operating.call_text, world.scenario, *words, caller=USER)
-        return Answer("OK", parse_json(answer.reply), STATE) if answer.status == "OK" else answer
+        return Answer("OK", parse_json(answer.reply), REPLIES) if answer.status == "OK" else answer
     options = "--connect", world.address, "--caller", USER
     done = leftfold("call", *options, "--", *words, codes=(0, 1))
-    return Answer("OK", parse_json(done.stdout), STATE) if done.stdout else None
+    return Answer("OK", parse_json(done.stdout), REPLIES) if done.stdout else None
 
 
 def web_name(type_):
@@ -151,7 +159,15 @@ def _fits_javascript(call, field):
     is_mixed = any({"int", "float"} <= {part.family for part in union.parts} for union in unions)
     is_ambiguous = is_mixed and re.search(r"\.0\b", source_of(call.value))
     loses_sign = "-0.0: " in source_of(call.value)
-    return not is_ambiguous and not loses_sign
+    return (
+        not is_ambiguous
+        and not loses_sign
+        and _is_plain(field.type, call.value, _keeps_its_numbers)
+    )
+
+
+def _keeps_its_numbers(value):
+    return is_json(value) and not re.search(r"\.0\b|\de\+|\d{16}", source_of(value))
 
 
 @source("JavaScript", "client", USER, can_carry=_fits_javascript)
@@ -198,7 +214,7 @@ def _import(world, call):
 
 def _cell(world, type_, value):
     """As `leftfold state` prints it, but a string has no quotes, and None is an empty cell."""
-    plain = as_state(world, type_, value)
+    plain = as_argument(world, type_, value)
     if plain is None:
         return None
     is_bare = isinstance(plain, str) and without_none(type_).kind != "union"

@@ -47,7 +47,10 @@ class Answer:
     def check_rejection(self, type_, value):
         name, fields = self.rejection
         expect("class of the rejection", name, type_.name)
-        Answer("OK", fields.get("value"), self.format).check(type_.fields[0][1], value)
+        if any(part.is_open for part in type_.walk()):
+            expect("fields of a rejection that are never sent", fields.keys() & {"value"}, set())
+        else:
+            Answer("OK", fields.get("value"), self.format).check(type_.fields[0][1], value)
 
     def check(self, type_, value):
         expect("status", self.status if self.status == "OK" else (self.status, self.reply), "OK")

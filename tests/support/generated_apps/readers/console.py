@@ -13,7 +13,7 @@ from ..web_clients import fetch, key_text
 from .registry import compare_runs, reader
 
 READY = re.compile(r"http://127\.0\.0\.1:(\d+)(/\w+/)")
-CONSOLE = evolve(STATE, is_text=True)
+CONSOLE = evolve(STATE, is_text=True, is_for_people=True)
 
 
 class Console:
@@ -83,7 +83,9 @@ def _check_steps(world, console, last):
             console.ask("explain", step=row["step"])
             if row.get("via") != "returned_post":
                 test = console.ask("pytest", step=row["step"])["source"]
-                if "does not reproduce" in test:
+                # It sets up no diary, whose entries would have other readings and draws.
+                has_diary = any(actor.diary for actor in world.model.actors)
+                if "does not reproduce" in test and not has_diary:
                     raise Wrong("the exported test does not reproduce its step", test)
 
 

@@ -4,9 +4,11 @@ import json
 import tempfile
 from dataclasses import make_dataclass
 from pathlib import Path
+from unittest import mock
 
 import operating
 
+from leftfold.actors.codec import state_json
 from leftfold.actors.codec.json_input import type_info
 from leftfold.actors.codec.state_json import to_state
 from leftfold.actors.fields.annotations import prepare_annotations
@@ -18,24 +20,34 @@ from ..web_clients import key_text
 from .registry import reader
 
 
-def _declared(world, type_):
-    """The type as leftfold sees it in a field."""
+def _declared(world, type_, *, is_state):
+    """The type as leftfold sees it in a field of an actor, or of a message."""
     holder = make_dataclass("Holder", [("value", world.evaluate(type_.annotation()))])
     holder.__module__ = world.evaluate("__name__")  # The type may name the app's classes in quotes.
-    prepare_annotations(holder)
+    if not is_state:
+        holder.__message_id__ = 1
+    prepare_annotations(holder, may_be_open=is_state)
     return type_info(holder).fields[0].type
 
 
 def as_state(world, type_, value):
     """The plain value that `leftfold state` prints."""
-    return to_state(world.evaluate(source(value)), _declared(world, type_))
+    return to_state(world.evaluate(source(value)), _declared(world, type_, is_state=True))
 
 
-def argument(world, type_, value):
+def as_argument(world, type_, value):
+    """The same, but a request names no class."""
+    if not any(part.is_open for part in type_.walk()):
+        return as_state(world, type_, value)
+    with mock.patch.object(state_json, "unfolded", lambda value, info: value):
+        return to_state(world.evaluate(source(value)), _declared(world, type_, is_state=False))
+
+
+def argument(world, type_, value, to_json=as_state):
     """As `leftfold state` prints it, with any spacing. A `str` may lack its quotes."""
     if type_.kind == "str" and not value.startswith('"') and world.rng.random() < 0.5:
         return value
-    plain = as_state(world, type_, value)
+    plain = to_json(world, type_, value)
     return json.dumps(plain, indent=world.rng.choice([None, 2]))
 
 
@@ -61,6 +73,15 @@ def _places(world, place, type_, value):
     yield from _places(world, place + label, *child)
 
 
+def _can_be_set(type_, value):
+    """No correction names a class of the app, or any class inside of a declared value."""
+    if type_.kind == "any":
+        return True
+    open_parts = [part.kind for part in type_.walk() if part.is_open]
+    is_marked = open_parts and ({*open_parts} != {"any"} or "'$" in source(value))
+    return type_.fits_json(value) and not is_marked
+
+
 def _check_row(world, actor, key, field, value):
     """`set --from` finds the actor, and reads the cell as the value that the field holds."""
     plain = as_state(world, field.type, value)
@@ -79,14 +100,15 @@ def _set(world):
     for (number, key), values in world.model.state.items():
         actor = world.model.actors[number]
         for field, value in zip(actor.fields, values, strict=False):
-            if not (field.type.fits_json(value) and field.type.fits_json(field.default)):
+            if not (_can_be_set(field.type, value) and _can_be_set(field.type, field.default)):
                 continue
             whole = lambda new, field=field: f"{field.name}={argument(world, field.type, new)}"
             steps = [] if field.index == "unique" else [(whole(field.default), field.default)]
             steps += [(whole(value), value)]
             steps += [(text, value) for text in _places(world, field.name, field.type, value)]
-            with world.checking():
-                _check_row(world, actor, key, field, value)
+            if not field.type.is_open:  # Otherwise no type says how to read a cell.
+                with world.checking():
+                    _check_row(world, actor, key, field, value)
             for assignment, expected in steps:
                 with world.checking():
                     rows = operating.correct(

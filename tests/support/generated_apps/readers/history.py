@@ -148,6 +148,11 @@ def _broken_invariant(world):
         expect("step", step, broken[0])
 
 
+def _as_compared(field, value):
+    """Two diaries with the same source may differ in what they have read and drawn."""
+    return repr(value) if field.type.kind == "diary" else source(value)
+
+
 def _check_differences(model, version, states, report):
     """`report` compares two states, as `a` and `b`."""
     actors, expected = model.versions[version], []
@@ -158,7 +163,7 @@ def _check_differences(model, version, states, report):
             expected.append((actor, name[1], "", actor.state, records))
             continue
         for field, *values in zip(actor.all_fields, *sides, strict=True):
-            if source(values[0]) != source(values[1]):
+            if _as_compared(field, values[0]) != _as_compared(field, values[1]):
                 expected.append((actor, name[1], field.name, field.type, values))
     expect(
         "number of actors", report["different_actors"], len({(e[0].name, e[1]) for e in expected})

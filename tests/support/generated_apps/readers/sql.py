@@ -26,12 +26,16 @@ class Table:
     """Each is a list of (type, value), one for each column."""
 
 
+def _has_columns(type_):
+    return type_.kind in RECORDS and not type_.is_open
+
+
 def _without_dicts(type_):
     """The type of a column, whose dicts have tables of their own; None if nothing else is left."""
     inner = without_none(type_)
     if inner.kind in DICTS:
         return None
-    if inner.kind not in RECORDS:
+    if not _has_columns(inner):
         return type_
     fields = ((name, _without_dicts(part)) for name, part in inner.fields)
     rest = evolve(inner, fields=tuple((name, part) for name, part in fields if part))
@@ -43,14 +47,14 @@ def _dicts(cls, path=()):
         inner = without_none(type_)
         if inner.kind in DICTS:
             yield (*path, name), inner
-        elif inner.kind in RECORDS:
+        elif _has_columns(inner):
             yield from _dicts(inner, (*path, name))
 
 
 def _cells(type_, value):
     """A record has a column for each field."""
     inner = without_none(type_)
-    if not (inner.kind in RECORDS and inner.fields):
+    if not (_has_columns(inner) and inner.fields):
         return [(type_, value)]
     return [(NONE, None)] * len(inner.fields) if value is None else inner.children(value)
 
