@@ -71,6 +71,12 @@ def test_a_seed_finds_nothing(seed):
 
 
 @pytest.mark.campaign
+@pytest.mark.parametrize("seed", [2, *in_sample(*range(3, rounds(100)))])
+def test_linked_objects_stay_as_in_plain_python(seed):
+    passed(seed, "worlds")
+
+
+@pytest.mark.campaign
 @pytest.mark.parametrize("seed", range(rounds(20)))
 def test_clients_outlast_their_sessions(seed):
     passed(seed, "quiet")

@@ -32,9 +32,9 @@ def back_up(replica):
     return Backup(directory, max(manifest.first, replica.applied))
 
 
-def restore(cluster, backup):
+def restore(cluster, backup, purpose="replacement"):
     """Replace all replicas by one that is restored from the backup, and return it. It is not started."""
-    cluster.note(f"the cluster is restored to entry {backup.index}")
+    cluster.note(f"the cluster is restored to entry {backup.index}, as a {purpose}")
     segment_bytes = cluster[1].config.limits.segment_bytes
     journal = SimpleNamespace(
         open=partial(Journal.open, segment_bytes=segment_bytes),
@@ -47,7 +47,7 @@ def restore(cluster, backup):
         mock.patch.object(restore_point, "os", SimpleNamespace(urandom=cluster.rng.randbytes)),
     ):
         identity = command.restore_history(
-            open_history(backup.directory), backup.index, directory, "replacement"
+            open_history(backup.directory), backup.index, directory, purpose
         )
     cluster.reached["restore"] += 1
     return cluster.replace_all(identity, directory, backup.index + 1)

@@ -29,6 +29,7 @@ from .trials.generated import GeneratedApp
 from .trials.payouts import Payouts
 from .trials.releases import Releases
 from .trials.tallies import QuietTallies, Tallies
+from .trials.worlds import Worlds
 from .weather import Weather
 
 APPS = {
@@ -36,9 +37,10 @@ APPS = {
     "payouts": Payouts,
     "generated": GeneratedApp,
     "releases": Releases,
+    "worlds": Worlds,
     "quiet": QuietTallies,
 }
-TURNS = ("tallies", "payouts", "tallies", "generated", "payouts", "tallies", "releases")
+TURNS = ("tallies", "payouts", "tallies", "generated", "payouts", "tallies", "releases", "worlds")
 """The apps of consecutive seeds."""
 SIZES = (1, 2, 3, 3, 3, 3, 3, 4, 5, 5)
 COMMITS_PER_ELECTION = 5
@@ -76,6 +78,7 @@ RARE_PATHS = (
     *("lasting learner", "leader hidden from clients", "wait judged"),
     *("expired session", "renewed session"),
     *("refused build", "restore", "correction", "transfer repeated after a restore"),
+    *("restored copy", "quarantine"),
     *("job cancelled", "job resumed", "job retried", "job discarded"),
     *("item retried", "item discarded", "paid order entered again"),
     *("backlog", "backlog overtaken", "wait for timers", "wait for timers run out"),

@@ -197,7 +197,7 @@ class Deployment:
         self.cluster.run(self.cluster.hardware.allow_s(1))
         self.weather.keep_changing()
 
-    def restore(self, backup, build):
+    def restore(self, backup, build, purpose="replacement"):
         """Start a new cluster of the same size from a backup, as the manual describes."""
         cluster = self.cluster
         size = len(self.weather.chaos.voters)
@@ -205,7 +205,7 @@ class Deployment:
         self.weather.stop()
         self.close()
         cluster.build = build
-        backups.restore(cluster, backup).start()
+        backups.restore(cluster, backup, purpose).start()
         for _ in range(size - 1):
             self._join()
         self.weather.chaos.reset_members()
