@@ -113,6 +113,8 @@ class Journal:
     """A description of the torn end that recovery dropped, if any."""
     note: Note | None = field(default=None, init=False)
     """The record of damage that the peers have not repaired yet (salvage.py)."""
+    bypassed: Note | None = field(default=None, init=False)
+    """The record of damage that needed no repair, since a snapshot has all that was lost."""
     doubt: LogEnd | None = field(default=None, init=False)
     """Where a dropped batch may have ended, until the peers have decided it."""
     _recovered_copy: Copy = field(default=Copy(), init=False)
@@ -592,7 +594,8 @@ class Journal:
             self.write(log_index.hard_state_slot())
             self.sync()
         if covered is not None and note.last_term and covered.index >= note.last:
-            self.repaired()  # The snapshot has all that was lost.
+            self.bypassed = note
+            self.repaired()
 
     def damaged(self, last: int, last_term: int) -> None:
         """Note that the log once reached this entry, which Raft has learned from the leader."""

@@ -54,6 +54,12 @@ def start_journal(
             "this one neither votes nor acknowledges."
         )
         report({"warning": warning})
+    if (bypassed := journal.bypassed) is not None:
+        warning = (
+            f"The journal was damaged at {bypassed.file}, offset {bypassed.offset}. The state is "
+            "intact, but this replica's history now begins at its last snapshot. Check its disk."
+        )
+        report({"warning": warning})
     if journal.torn is not None:
         report({"warning": f"The end of the journal was torn: {journal.torn}."})
     kept_states = _kept_states(wiring)

@@ -146,9 +146,10 @@ def test_a_snapshot_that_covers_the_lost_entries_leaves_nothing_to_repair(tmp_pa
     segment, offset, _ = written(tmp_path)[20]
     flip(tmp_path, segment, offset + 100)
     covered = snapshot_of(BATCHES * PER_BATCH, term=6)
-    for _ in range(2):
+    for reported_offset in (offset, None):
         journal = repairable(tmp_path, covered=covered)
         recovered = journal.recovered
+        assert (journal.bypassed and journal.bypassed.offset) == reported_offset
         assert (recovered.first, recovered.last) == (BATCHES * PER_BATCH + 1, BATCHES * PER_BATCH)
         assert (recovered.damage, recovered.term, recovered.voted_for) == (None, 6, 3)
         journal.close()
