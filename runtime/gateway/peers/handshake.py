@@ -56,6 +56,8 @@ FOUNDERS = "founders "
 
 REMOVED = "Replica {} was removed from the cluster"
 """The start of the rejection that tells a removed replica to exit."""
+ONLY_A_PROBE = "This replica is in the cluster of the one that asks."
+"""The answer to a greeting without a build, with which a restored replica probes (origin.py)."""
 OLD_LIST = "list of members is old"
 """A rejection that contains these words is not reported to the operator."""
 RESP_LINE = "resp "
@@ -353,6 +355,8 @@ def object_to(
     differs = difference(own, hello)
     if differs:
         return differs
+    if not hello.build:
+        return ONLY_A_PROBE
     if own.has_sources and hello.has_sources:
         return None  # Both apply the entries with the build that the log names.
     our_build, their_build = Build.read(own.build), Build.read(hello.build)

@@ -82,6 +82,7 @@ from .handshake import (
     ALIVE_FRAME,
     BULK_LINK,
     OLD_LIST,
+    ONLY_A_PROBE,
     RAFT_LINK,
     REMOVED,
     Hello,
@@ -595,7 +596,8 @@ class Peers:
 
     def _refuse(self, link: Link, hello: Hello, reason: str) -> None:
         self.refused += 1
-        if not self._authorization.is_quiet(hello) and OLD_LIST not in reason:
+        is_harmless = reason == ONLY_A_PROBE or OLD_LIST in reason
+        if not is_harmless and not self._authorization.is_quiet(hello):
             self._reports.report_problem(self._key(link, hello), reason, self._now_ns)
         self._send_frame(link, refusal(reason))
         key = hello.source, hello.link

@@ -30,6 +30,7 @@ from leftfold.runtime.gateway.peers.authorization import is_named
 from leftfold.runtime.gateway.peers.handshake import (
     ALIVE_FRAME,
     BULK_LINK,
+    ONLY_A_PROBE,
     REFUSED,
     refusal,
 )
@@ -113,6 +114,14 @@ def test_replicas_with_the_same_code_are_linked_despite_different_build_names() 
         for id in (1, 2):
             running.start(id, build=f"code\ntext {id}")
         running.until(running.linked, "linked")
+
+
+def test_the_probe_of_a_restored_member_alarms_nobody(running: LinkedNodes) -> None:
+    with call(running.nodes[1], "127.0.0.3") as caller:
+        caller.sendall(greeting(running, build=""))
+
+        assert ONLY_A_PROBE.encode() in answer(running, caller)
+    assert running.nodes[1].logged == []
 
 
 def test_a_refused_replica_reports_the_reason_and_retries_slowly() -> None:
