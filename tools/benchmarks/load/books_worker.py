@@ -138,26 +138,17 @@ def pauses(orders: int, actors: int, *, is_declared: bool) -> dict[str, int]:
     run = Probed(SOURCE, replicas=1)
     market = run.app.DeclaredMarket if is_declared else run.app.Market
     (address,) = run.layout.addresses
-
-    def snapshot() -> None:
-        with AdminClient(address) as client:
-            wait_out_snapshot(client)
-            run.snapshot()
-            wait_out_snapshot(client)
-
-    def release() -> None:
-        run.switch("--now", 1)
-        snapshot()  # It would meet whatever garbage the release has left.
-
     with run.running():
         run.start_probing()
         run.release([])
         run.switch("--back", 0)
         for count in _fills(orders // actors):
             run.send(market.fill(count), range(actors))
-        snapshot()  # It collects the garbage of the loading.
-        run.measure("snapshot", snapshot)
-        run.measure("release", release)
+        with AdminClient(address) as client:
+            wait_out_snapshot(client)
+        # Its pause is at its start. Writing it takes long, since that gives way to all other work.
+        run.measure("snapshot", run.snapshot)
+        run.measure("release", lambda: run.switch("--now", 1))
     return {step: run.waits_ms[step] for step in ("snapshot", "release")}
 
 
