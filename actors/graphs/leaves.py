@@ -145,7 +145,7 @@ def _pattern_parts(pattern: Any) -> tuple[Any, int]:
 def _logger_name(logger: logging.Logger) -> str:
     if logging.getLogger(logger.name) is not logger:
         raise TypeError("a logger is stored by its name: get it with logging.getLogger")
-    return logger.name
+    return _text(logger.name)
 
 
 def _called(cls: Any, parts: Any) -> Any:

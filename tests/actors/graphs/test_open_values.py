@@ -2,6 +2,7 @@
 
 # ruff: noqa: RUF012 (each actor gets a copy of a mutable default)
 import gc
+import logging
 import random
 import re
 import threading
@@ -253,6 +254,7 @@ def change_constant(box: Box) -> None:
         (store(lambda: [re.compile("a").match("a")]), "Match"),
         (store(lambda: Items()), "Items"),
         (store(lambda: "\ud800"), "surrogate"),
+        (store(lambda: logging.getLogger("\ud800")), "surrogate"),
         (store(lambda: frozenset([Named("a")])), "frozenset cannot hold a Named"),
         (store(lambda: [].append), "append"),
         (store(local_instance), "Local"),
