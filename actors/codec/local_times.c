@@ -12,8 +12,8 @@ int is_outside_utc(PyObject *value) { return PyDateTime_Check(value) && PyDateTi
 /* A cycle ends here too. */
 enum { DEPTH_MAX = 64 };
 
-/* Whatever can be called is code, such as an instance's class, and leads to all of its module. */
-static int may_hold_data(PyObject *value) { return PyObject_IS_GC(value) && !Py_TYPE(value)->tp_call && !PyModule_Check(value); }
+/* Code, such as an instance's class, leads to all of its module. An object with a `__call__` is still data. */
+static int is_code(PyObject *value) { return PyType_Check(value) || PyFunction_Check(value) || PyModule_Check(value); }
 
 static int may_be_local(PyObject *value, void *depth)
 {
@@ -21,7 +21,7 @@ static int may_be_local(PyObject *value, void *depth)
         return 0;
     if (is_outside_utc(value))
         return 1;
-    if (!may_hold_data(value))
+    if (!PyObject_IS_GC(value) || is_code(value))
         return 0;
     if ((uintptr_t)depth == DEPTH_MAX)
         return 1;

@@ -21,7 +21,9 @@ def renewed(
     actor: ActorType, instances: Mapping[bytes, Any], old: ZoneFiles, new: ZoneFiles
 ) -> Table[bytes, Any] | None:
     """The instances under the new files; None if none has to change. Raises BuildRefused."""
-    keys = [key for key in instances if _native.may_hold_local_time(instances[key])]
+    # The search would visit a shared object once for each path to it.
+    is_graph = "__holds_undeclared__" in vars(actor.cls)
+    keys = [key for key in instances if is_graph or _native.may_hold_local_time(instances[key])]
     if not keys:
         return None
     result = Table[bytes, Any](instances.items())

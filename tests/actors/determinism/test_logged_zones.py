@@ -1,8 +1,10 @@
 """Every ZoneInfo has the rules that the active build has recorded, and never those of the system."""
 
 import zoneinfo
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from struct import pack
+from typing import Any
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import pytest
@@ -48,7 +50,36 @@ class Meeting(Actor[str]):
             return type(error).__name__
 
 
-app = App(actors=[Meeting])
+@dataclass
+class Lookup:
+    rooms: dict[datetime, str]
+
+    def __call__(self, instant):
+        return self.rooms.get(instant)
+
+
+class Desk(Actor[str]):
+    lookup: Lookup | None = None
+
+    @command
+    def plan(self) -> None:
+        self.lookup = Lookup({datetime(2030, 6, 1, 12, tzinfo=AT_IMPORT): "blue"})
+
+    @query
+    def room_at(self, instant: datetime) -> str | None:
+        return self.lookup(instant)
+
+
+class Ladder(Actor[str]):
+    top: Any = None
+
+    @command
+    def build(self) -> None:
+        for _ in range(50):
+            self.top = [self.top, self.top]
+
+
+app = App(actors=[Meeting, Desk, Ladder])
 
 
 @pytest.fixture(autouse=True)
@@ -130,6 +161,21 @@ def test_a_stored_time_is_found_at_its_new_instant():
     meeting.plan()
     assert len(fold.actor(Meeting, "a").rooms) == 1
     fold.check_replay()
+
+
+def test_so_is_one_inside_a_callable_object():
+    activate(fold := Folded(app), {NAME: 5})
+    fold.at(Desk, "a").plan()
+    activate(fold, {NAME: 6})
+    assert fold.at(Desk, "a").room_at(NOON.replace(hour=6)) == "blue"
+
+
+def test_new_rules_do_not_follow_each_path_through_a_graph():
+    activate(fold := Folded(app), {NAME: 5})
+    fold.at(Ladder, "a").build()
+    activate(fold, {NAME: 6})
+    left, right = fold.actor(Ladder, "a").top
+    assert left is right and not fold.machine.refused_build
 
 
 def test_a_build_that_lacks_a_stored_zone_is_refused():
