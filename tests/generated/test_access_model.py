@@ -28,13 +28,19 @@ VERDICTS = (
     *("actor quota reached", "admitted on the way"),
     *("read after a silence", "read on a full disk", "query undecided"),
     *("addressed event", "listed event", "current event", "public event"),
+    *("value sent", "value kept back"),
     *("no receivers", "no caller", "invalid password", "browser without a key"),
 )
 
 
-def run_seeds(seeds):
+RARE_SEEDS = 37, 41
+"""They reach the verdicts that the seeds of a short campaign miss."""
+
+
+def run_seeds(seeds, *others):
     """In another process, since the apps of the seeds are never freed."""
-    command = sys.executable, "-m", "access_model", "--seeds", as_option(seeds)
+    listed = ",".join([as_option(seeds), *map(str, others)])
+    command = sys.executable, "-m", "access_model", "--seeds", listed
     environment = os.environ | {"PYTHONPATH": str(APPS.parent)}
     done = subprocess.run(command, env=environment, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
@@ -42,7 +48,7 @@ def run_seeds(seeds):
 
 
 def test_seeded_histories_agree_with_the_model_of_access():
-    run_seeds(range(rounds(240)))
+    run_seeds(range(rounds(240)), *RARE_SEEDS)
 
 
 @pytest.mark.long
@@ -55,6 +61,8 @@ REFUSALS = {
     r"reply of {}\w*\.read would give pages": "actor in a reply",
     "event {}Said would give pages": "actor in an event",
     r"{}Full\.room would give pages": "actor in a rejection",
+    r"{}Login\.password is a secret": "secret in a reply",
+    r"{}Ticket\.codes is a secret": "secret in an event",
     r'returns "owner".*keyword_of_{}': "keyword",
     "shout_in_{} is a function": "function",
     r"follow {}Said without a key": "needs_key",

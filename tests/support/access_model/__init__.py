@@ -14,6 +14,8 @@ founders.py      callers who use up their quota of actors
 silences.py      access that ends by the clock, also on a full disk
 forgeries.py     frames that the script would never send
 slips.py         `None` as receivers or as a caller, an invalid password, and a missing key
+hidden_values.py records, actors and secrets under `Any`, and subclasses of a model
+vault.py         the actor that tries to send those
 histories.py     one seed
 stage.py         the replica, the web server and the operator
 logins.py        the caller function, and the credentials that no output may hold
@@ -41,8 +43,9 @@ A handler can refuse too: it raises `Forbidden`, or makes a guarded nested call,
 default. A build is refused if it exposes what no guard offers, so a history's builds have none of
 `Rules.refusals`.
 
-The classes have their own or inherited members, and one has neither commands nor queries. Functions have
-no class at all. These are left out:
+The classes have their own or inherited members, and one has neither commands nor queries. Some declare
+their events in `emits=`, and others emit what another actor has built. Functions have no class at all.
+These are left out:
 
 followers, failovers    One replica makes a history cheap. tests/simulated/test_read_time.py has the
                         reads that depend on who leads, and on a wrong clock.

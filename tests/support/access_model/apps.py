@@ -10,6 +10,7 @@ from functools import cache
 from attrs import evolve
 from simulated_cluster import build_of
 
+from . import vault
 from .model import FUNCTIONS, GIVEAWAYS, OPEN_RULES, PASSWORD_LENGTH_MIN, RELAYS, Rules
 
 CLASSES = ("Club", "Team")
@@ -60,9 +61,11 @@ LISTS = {
 STYLES = 24
 
 HEAD = """
-from typing import Annotated
+from dataclasses import dataclass
+from typing import Annotated, Any
 
 from annotated_types import MinLen
+from pydantic import BaseModel, SecretStr
 from simulated_cluster.costs import spend
 
 from leftfold import Actor, App, Context, Forbidden, Index, Rejected, UsualAudience
@@ -133,6 +136,9 @@ class Desk(Actor[int]):
     @command(internal=True)
     def note(self, text: str) -> None:
         self.last = text
+
+    def builder(self, name):
+        return self.builder.__globals__[name]  # If it named an event, it would count as emitting it.
 
     @query
     def names(self) -> list[str]:
@@ -223,19 +229,16 @@ class {cls}Said:
     {event_field}
 
 
-class {name}(Actor[str], emits=[{cls}Said], {options}):
+class {name}(Actor[str], {options}):
     members: list[str] = []
     last: str = ""
 
     def _note(self, text, to=None):
         Ledger.at(0).add(text, self.context.caller)
         self.last = text
-        if to is None:
-            self.context.emit({cls}Said(text){usual})
-        else:
-            self.context.emit({cls}Said(text), to=to)
+{emit_said}
         return text
-
+{emitter}
     @command({say})
     def say(
         self, text: str, to: list[str] | None = None, cost_ns: int = 0, sets_timer: bool = False
@@ -277,7 +280,7 @@ class {name}(Actor[str], emits=[{cls}Said], {options}):
 
     @command(allow="anyone")
     def whisper(self, to: list[str] | None) -> None:
-        self.context.emit({cls}Said("a whisper"), to=to)
+        self.context.emit({said}("a whisper"), to=to)
 
     @command(allow="anyone")
     def manage(
@@ -291,6 +294,18 @@ class {name}(Actor[str], emits=[{cls}Said], {options}):
     def dissolve(self, text: str) -> None:
         self._note(text)
         self.context.delete()
+"""
+
+EMIT = """\
+        if to is None:
+            self.context.emit({event}{usual})
+        else:
+            self.context.emit({event}, to=to)"""
+
+RELAY = "        self._emit({said}(text), to)"
+EMITTER = """
+    def _emit(self, said: {cls}Said, to):
+{emit}
 """
 
 CHECK = """\
@@ -313,6 +328,30 @@ GIVEAWAY_SOURCES = {
 class {cls}Full(Rejected):
     room: Desk
 """,
+    "secret in a reply": """
+
+class {cls}Login(BaseModel):
+    password: SecretStr | None
+
+
+@query(web=True, allow="users")
+def login_of_{cls}() -> list[{cls}Login]: ...
+""",
+    "secret in an event": """
+
+class {cls}Ticket(BaseModel):
+    codes: list[SecretStr]
+
+
+@event(web=True, allow="users")
+class {cls}Issued:
+    ticket: {cls}Ticket
+
+
+@command(allow="users")
+def issue_in_{cls}(context: Context) -> None:
+    context.emit({cls}Issued({cls}Ticket(codes=[])))
+""",
     "keyword": """
 
 @query(allow=lambda: ["owner"])
@@ -334,7 +373,7 @@ class {cls}({cls}Base): ...
 
 TAIL = """
 
-ACTORS = (Ledger, Clock, Seat, Desk, Inbox, Project, Club, Team)
+ACTORS = (Ledger, Clock, Seat, Desk, Inbox, Project, Vault, Club, Team)
 app = alias = App(actors=ACTORS)
 """
 
@@ -443,7 +482,7 @@ def build(releases, number, *, has_listing=True):
     classes = (_class_source(cls, releases[number][cls]) for cls in CLASSES)
     head = HEAD.format(build=number, password_length_min=PASSWORD_LENGTH_MIN)
     listing = LISTING if number == 0 and has_listing else ""
-    return build_of(head + "".join(classes) + TAIL + listing)
+    return build_of(head + vault.SOURCE + "".join(classes) + TAIL + listing)
 
 
 def _class_source(cls, rules):
@@ -462,9 +501,8 @@ def _class_source(cls, rules):
         options["nested_read"] = "self.read()"
     options["read_type"] = "Desk" if "actor in a reply" in rules.giveaways else "str"
     options["event_field"] = "by: Desk | None = None" * ("actor in an event" in rules.giveaways)
-    options["usual"] = ", to=UsualAudience" if rules.names_usual_audience else ""
     options["check"] = CHECK if rules.relays == "members" else ""
-    options["options"] = _allow(rules.allow, rules.style)
+    options |= _emitting(cls, rules)
     if rules.audience == "current":
         options["options"] += ', audience="current"'
     is_inherited = rules.style >= STYLES // 2
@@ -475,6 +513,24 @@ def _class_source(cls, rules):
         if name in rules.giveaways:
             source += giveaway.format(cls=cls)
     return source + SUBCLASS.format(cls=cls) if is_inherited else source
+
+
+def _emitting(cls, rules):
+    """The class declares and builds its event, or `Desk` builds it, which takes a guard of its own."""
+    usual = ", to=UsualAudience" if rules.names_usual_audience else ""
+    allow = _allow(rules.allow, rules.style)
+    if rules.event is None or rules.style // 4 % 3 == 1:
+        emit = EMIT.format(event=f"{cls}Said(text)", usual=usual)
+        options = f"emits=[{cls}Said], {allow}"
+        return {"options": options, "said": f"{cls}Said", "emit_said": emit, "emitter": ""}
+    said = f"Desk.at(0).builder('{cls}Said')"
+    emitter = EMITTER.format(cls=cls, emit=EMIT.format(event="said", usual=usual))
+    return {
+        "options": allow,
+        "said": said,
+        "emit_said": RELAY.format(said=said),
+        "emitter": emitter,
+    }
 
 
 def _allow(rule, style):

@@ -20,9 +20,27 @@ STRANGER = "a stranger"
 QUERIES = ("read", "mine", "peek")
 RELAYS = {"relay": "say", "peek": "read", "quote": "read"}
 """These methods are open to anyone, and each makes a nested call of another. `quote` is a command."""
-GIVEAWAYS = ("actor in a reply", "actor in an event", "actor in a rejection", "keyword", "function")
-"""What no guard can offer: an actor's fields, a keyword that is taken for a user's name, and an event
-that a function emits without `to=`."""
+GIVEAWAYS = (
+    *("actor in a reply", "actor in an event", "actor in a rejection"),
+    *("secret in a reply", "secret in an event", "keyword", "function"),
+)
+"""What no guard can offer: an actor's fields, a `SecretStr`, a keyword that is taken for a user's name,
+and an event that a function emits without `to=`."""
+UNTYPED_VALUES = (
+    "plain data",
+    "a record",
+    "a record deep inside",
+    "an actor",
+    "a model",
+    "a secret",
+)
+MODELS = (
+    "the declared model",
+    "a subclass",
+    "a subclass with extra fields",
+    "a dict with more keys",
+)
+"""What a handler may try to send where `Any` is declared, and where a pydantic model is."""
 PASSWORD_LENGTH_MIN = 12
 
 # How soon a change takes effect. A change of members does so at once.
@@ -429,6 +447,11 @@ class ActorQuota:
 def is_named(receivers_or_caller):
     """None is often a lookup that found nobody, so it is an error, and never a wider default."""
     return receivers_or_caller is not None
+
+
+def may_be_sent(value):
+    """Pages get only the fields of a declared class. Under `Any` there is none to cut a value down to."""
+    return value == "plain data" or value in MODELS
 
 
 def may_post(*, is_from_browser, has_key):

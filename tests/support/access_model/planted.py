@@ -16,8 +16,9 @@ from attrs import evolve
 from leftfold.actors import context
 from leftfold.actors.access import Admits, private_events
 from leftfold.actors.checks import mistakes
-from leftfold.actors.checks.mistakes import open_access
+from leftfold.actors.checks.mistakes import declarations, open_access
 from leftfold.actors.clock.read_time import ReadTime
+from leftfold.actors.fields import untyped_values
 from leftfold.actors.fields.constraints import Constraint
 from leftfold.actors.machine import machine, transaction_context
 from leftfold.actors.machine.execution import Executor
@@ -28,6 +29,7 @@ from leftfold.actors.machine.requests.web_requests import WebRequests
 from leftfold.actors.machine_state.first_events import FirstEvents
 from leftfold.actors.machine_state.wills import Wills
 from leftfold.actors.protocol.rules import Rules
+from leftfold.actors.replies.reply_filter import ReplyFilter
 from leftfold.actors.system_messages.web_requests import Existence, FindActor
 from leftfold.runtime.client import asyncio_client, callers
 from leftfold.runtime.consensus.read_times import ReadTimes
@@ -44,6 +46,7 @@ from leftfold.runtime.web.http import server_sent_events
 from leftfold.runtime.web.http.http_api import HttpApi
 from leftfold.runtime.web.http.http_call import HttpCall
 from leftfold.runtime.web.http.proxies import TrustedProxies
+from leftfold.runtime.web.messages.exposure import Exposure
 from leftfold.runtime.web.pages.browser_connection import BrowserConnection
 from leftfold.runtime.web.pages.presence import Presence
 from leftfold.runtime.web.process import WebServer
@@ -339,6 +342,7 @@ SKIPPED_CHECKS = {
     "_check_emits": open_access,
     "_check_holds_no_actor": open_access,
     "_check_rejection": open_access,
+    "exposed_secrets": declarations,
     "refuse_keyword_guards": mistakes,
 }
 """Checks at import, with their modules. No history shows their absence, but a refused build does."""
@@ -354,6 +358,22 @@ def guard_gets_an_old_time_on_a_full_disk():
         return read_time
 
     return wrapped(ReadTime, "hidden", hidden)
+
+
+@planted(steps.send_hidden_values)
+def record_passes_under_any():
+    return mock.patch.object(untyped_values, "_refuse", lambda value: value)
+
+
+@planted(steps.send_hidden_values)
+@contextmanager
+def model_is_not_cut_down():
+    """Neither the replica nor the web server drops what the declared class lacks."""
+    with (
+        mock.patch.object(ReplyFilter, "filtered", lambda _, message, body: body),
+        mock.patch.object(Exposure, "current", lambda _, id, version, body: body),
+    ):
+        yield
 
 
 @planted()

@@ -5,6 +5,7 @@ Each function also tries the right value, which must get through.
 
 import json
 from http import HTTPStatus
+from math import inf
 
 from leftfold import ActorFailed
 
@@ -14,6 +15,7 @@ from .stage import NO_ACTOR, ROOMS, USERS
 from .wire import HOST, PORT, HttpConnection
 
 SHORT_PASSWORD = "hunter2"
+REGISTER = f"{NO_ACTOR.cls}/register"
 
 
 def look_up_receivers(stage):
@@ -53,7 +55,7 @@ def _succeeds(stage, verb, *arguments, failure, **options):
 
 def mistype_password(stage):
     for password in SHORT_PASSWORD, "x" * PASSWORD_LENGTH_MIN:
-        status = _post(stage, "register", {"password": password}, {})
+        status = post(stage, REGISTER, {"password": password}, {})
         is_valid = len(password) >= PASSWORD_LENGTH_MIN
         require((status == HTTPStatus.OK) == is_valid, f"a password got {status}", len(password))
     require(SHORT_PASSWORD not in stage.site.output.getvalue(), "the output holds", SHORT_PASSWORD)
@@ -65,27 +67,33 @@ def post_from_a_browser(stage):
         headers = {"Origin": f"http://{HOST}:{PORT}"}
         if has_key:
             headers["Idempotency-Key"] = stage.new_session().hex()
-        status = _post(stage, "register", {"password": "x" * PASSWORD_LENGTH_MIN}, headers)
+        status = post(stage, REGISTER, {"password": "x" * PASSWORD_LENGTH_MIN}, headers)
         is_allowed = may_post(is_from_browser=True, has_key=has_key)
         require((status == HTTPStatus.OK) == is_allowed, f"a browser got {status}", headers)
     stage.judge.seen["browser without a key"] += 1
 
 
-def _post(stage, function, fields, headers):
-    """The status of a command from a user who has just logged in."""
-    stage.settle()
-    logins, statuses = stage.logins, []
+def log_in_anew(stage):
+    """A user whose login does not expire, and the headers of that user's requests."""
+    logins = stage.logins
     visitor = logins.visitor(stage.rng.choice(USERS))
     visitor.login = logins.log_in(visitor.login.caller)
+    visitor.login.expires_s = inf
     credentials = {"Authorization": f"Bearer {logins.token(visitor.login)}"}
+    return visitor, logins.headers(visitor) | credentials
+
+
+def post(stage, path, fields, headers):
+    """The status of a command from a user who has just logged in."""
+    stage.settle()
+    (visitor, own_headers), statuses = log_in_anew(stage), []
     connection = HttpConnection(stage.site, visitor.peer)
 
     def receive(status, part):
         if part is None:
             statuses.append(status)
 
-    all_headers = logins.headers(visitor) | credentials | headers
-    connection.send(f"/ask/{NO_ACTOR.cls}/{function}", all_headers, json.dumps(fields), receive)
+    connection.send(f"/ask/{path}", own_headers | headers, json.dumps(fields), receive)
     stage.cluster.run_until(lambda: statuses)
     connection.close()
     return statuses[0]

@@ -99,6 +99,10 @@ class Stage:
         self.cluster.complete(self._back_end.ask(0, command))
         self.cluster.run(RELEASE_S)
 
+    def open_vault(self, key):
+        """The back end creates it, so that no user's quota is charged."""
+        self.cluster.complete(self._back_end.ask(key, self.cluster.build.Vault.open()))
+
     def settle(self):
         """Run until every client has all that the model says it must get."""
         deadline_s = self.cluster.now_s + SETTLE_S_MAX
@@ -239,4 +243,5 @@ def _ids_of(build):
         ids[route.actor.name, route.method.name.rpartition(".")[2]] = id
     for cls in (*apps.CLASSES, "Inbox"):
         ids[cls, "Said"], _ = build.app.encode(getattr(build, f"{cls}Said")(""))
+    ids["Vault", "Said"], _ = build.app.encode(build.VaultSaid())
     return ids

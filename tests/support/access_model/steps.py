@@ -6,7 +6,7 @@ from math import inf
 from attrs import evolve
 from simulated_cluster import MS, SECOND
 
-from . import departures, forgeries, founders, silences, slips
+from . import departures, forgeries, founders, hidden_values, silences, slips
 from .http_clients import Call, EventSource
 from .judge import WILLS, require
 from .model import (
@@ -690,3 +690,8 @@ def make_slips(stage):
     slips.look_up_caller(stage)
     slips.mistype_password(stage)
     slips.post_from_a_browser(stage)
+
+
+@step(CHANGES, 4)
+def send_hidden_values(stage):
+    hidden_values.send_values(stage)
