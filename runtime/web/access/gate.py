@@ -209,6 +209,8 @@ class Gate:
     def predict(self, client: Client, actor_type: int, message_id: int, event: int = 0) -> Verdict:
         """For a page that asks whether it may send a command, or with id 0 receive an event."""
         if not message_id:
+            if event and (actor_type, event) not in self.policy.needs_key:
+                return Verdict.REFUSED  # Pages get other events of this class, but not that one.
             return self.policy.may_receive(client.principal, actor_type, event)
         refusal = self.screen(client, Call(Purpose.COMMAND, message_id))
         if refusal and refusal.status != OVER_LIMIT:  # A limit passes, and is no matter of access.
