@@ -16,7 +16,7 @@ from collections.abc import Callable, Mapping
 from functools import partial, wraps
 from itertools import chain
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType
-from typing import Any
+from typing import Any, cast
 
 from .. import _native
 from .._native import Shape
@@ -253,7 +253,7 @@ def bound(owner: object, name: str) -> object:
     is_routine = type(member) is FunctionType or inspect.isroutine(member)
     if not is_routine or hasattr(member, "attrname"):
         return None
-    return member.__get__(None if is_class else owner, cls)
+    return cast(Any, member).__get__(None if is_class else owner, cls)
 
 
 def _member_of(cls: type, name: str) -> Any:
