@@ -36,8 +36,8 @@ MESSAGES = {
     Stage.FAILED: (
         "warning",
         (
-            "The new build of the app is not activated: {why}. Correct the data, and then run "
-            "`leftfold upgrade --now`."
+            "The new build of the app is not activated: {why}. Restart the voters with corrected "
+            "code. If the data is at fault instead, correct it and run `leftfold upgrade --now`."
         ),
     ),
     Stage.STOPPED: (

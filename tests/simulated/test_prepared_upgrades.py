@@ -112,6 +112,7 @@ def test_a_build_that_cannot_read_the_state_waits_for_an_operator():
         second = roll_out(cluster)
         cluster.run_until(lambda: all(replica.machine.refused_build for replica in cluster))
         assert cluster.leader().said("is not activated") and is_active(cluster, first)
+        assert cluster.leader().said("with corrected code")
         assert all("ZeroDivisionError" in replica.machine.refused_build for replica in cluster)
 
         cluster.ask(3, first.Tally.add())

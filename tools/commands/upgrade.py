@@ -371,9 +371,9 @@ def _report(members: dict[str, Any]) -> dict[str, Any]:
     )
     if failure := members.get("preparation_failure"):
         step = (
-            f"The new build cannot read the state: {failure.removesuffix('.')}. Correct the data "
-            "and run `leftfold upgrade --now`, or restart the voters with other code. "
-            "`leftfold upgrade --check` with its code shows what to change."
+            f"The new build cannot read the state: {failure.removesuffix('.')}. Restart the voters "
+            "with corrected code. If the data is at fault instead, correct it and run `leftfold "
+            "upgrade --now`. `leftfold upgrade --check` with its code shows what to change."
         )
     elif any(each["stage"] == "stopped" for each in preparing):
         step = (

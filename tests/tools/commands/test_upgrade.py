@@ -116,6 +116,7 @@ def test_different_replies_are_reported_by_command_and_by_actor(
     assert "Of the last 4 commands (entries 2 to 7), the new code answers 4 differently:" in output
     assert "  3.0  Sell(cents=100) to a: was Total(cents=100), would be Total(cents=200)" in output
     assert "It leaves 1 actor in a different state:" in output
+    assert output.count("This compares two replays") == 1
 
 
 @pytest.mark.sampled
@@ -397,7 +398,9 @@ LISTED = {
 def test_a_failed_preparation_points_to_the_check() -> None:
     members = LISTED | {"members": [], "preparation_failure": "a timer is gone"}
 
-    assert "`leftfold upgrade --check`" in command._report(members)["next"]
+    step = command._report(members)["next"]
+
+    assert "corrected code" in step and "`leftfold upgrade --check`" in step
 
 
 def test_a_stopped_preparation_names_the_ways_out() -> None:

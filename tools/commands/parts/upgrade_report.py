@@ -109,6 +109,11 @@ def _print_comparison(console: Console, result: UpgradeCheck, report: dict[str, 
         console.print("It leaves every actor in the state to which the migrations convert it.")
     else:
         console.print("It leaves every actor in the same state.")
+    if result.answers or result.state.actors:
+        console.print(
+            "This compares two replays, by the active build and by the new code. For a command "
+            'from before the active build, "was" may not be what its client got.'
+        )
     only_differs = result.replay.passes and not any(finding.breaks for finding in result.findings)
     only_differs = only_differs and not result.conversion.queries.failures
     if only_differs and result.is_safe and not result.passes:
