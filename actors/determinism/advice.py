@@ -31,6 +31,7 @@ UNSEEDED_GENERATOR = Hazard(
 )
 HOOK_REMEDY = "a hook runs again, so use a field's default_factory, or do it in the handler"
 QUERY_REMEDY = "a query cannot draw for a command, so make it a method without a decorator"
+UUID_REMEDY = "for an id, use uuid.uuid4() or context.uuid()"
 THREADS = Hazard("a thread", "for later work use context.set_timer")
 OUTSIDE = Hazard("I/O", "start an effect, or send the data in the command")
 READING = OUTSIDE._replace(may_be_cached=True)

@@ -48,6 +48,7 @@ from .advice import (
     SHARED_GENERATOR,
     THREADS,
     UNSEEDED_GENERATOR,
+    UUID_REMEDY,
     Hazard,
 )
 from .breakpoints import BREAKPOINTS
@@ -323,9 +324,11 @@ def _check(source: Hazard, call: str) -> None:
 
 
 def _special_remedy(source: Hazard, frames: list[FrameType]) -> str:
-    """For the places in which the context is no help."""
+    """For the places in which the source's own remedy is no help."""
     if any(frame.f_code.co_name in HOOKS for frame in frames):
         return HOOK_REMEDY
+    if source is CLOCK and any(package_of(frame) == "uuid" for frame in frames):
+        return UUID_REMEDY
     context: Any = _native.active_context() if _native.fails_lost_calls() else None
     return QUERY_REMEDY if source is RANDOMNESS and context and context._mode == "query" else ""
 

@@ -199,7 +199,8 @@ class Adaptation:
                 owner = self.cls.__name__
                 raise Unreadable(
                     f"{owner}.{name} is not stored and has no fixed default: give it one in the body of "
-                    f"the class, or set it with @upcast(from_version=..., of={owner}) in the actor"
+                    f"the class, or set it with @upcast(from_version=..., of={owner}) in the actor, "
+                    "whose drops=[...] names any attribute that it replaces"
                 )
 
 

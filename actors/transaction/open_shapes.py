@@ -196,7 +196,8 @@ class OpenShapes(dict[type, Shape | None]):
         if is_bound or not isinstance(factory, CODE):
             raise TypeError(
                 f"a defaultdict whose factory is a {type(factory).__qualname__} cannot be stored: use "
-                "a class, a function or a lambda"
+                "a class, or a function or a lambda that uses no local variable, as in "
+                "defaultdict(lambda: deque(maxlen=2))"
             )
         self.names.name_of(factory)
 

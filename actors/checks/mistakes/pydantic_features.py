@@ -16,10 +16,14 @@ from ...codec.records import is_model, is_pydantic_field
 from ...fields.constraints import all_members
 from ...fields.constructors import class_of, field_hints, is_pydantic, pydantic_config
 
+SERIALIZER_REMEDY = (
+    "Every field is sent as it is, so remove it, and let the handler mask or convert the value"
+)
+COMPUTED_REMEDY = "Make it a field that the handler fills, or a plain @property, which is not sent"
 OUTPUT_DECORATORS = {
-    "field_serializers": "serializer",
-    "model_serializers": "serializer",
-    "computed_fields": "computed field",
+    "field_serializers": ("serializer", SERIALIZER_REMEDY),
+    "model_serializers": ("serializer", SERIALIZER_REMEDY),
+    "computed_fields": ("computed field", COMPUTED_REMEDY),
 }
 MODEL_OPTIONS = ("exclude", "exclude_if")
 OUTPUT_OPTIONS = (*MODEL_OPTIONS, "serialization_alias")
@@ -53,8 +57,8 @@ def ignored_features(info: inspect.Type, role: Role) -> Iterator[Finding]:
             yield from _ignored_serializers(where, field.type)
     for member in all_members(info) if role is Role.OUTPUT else ():
         cls = class_of(member.info)
-        for feature in _output_features(cls) if cls else ():
-            yield f"{cls.__qualname__}: leftfold does not apply {feature}", OUTPUT_REMEDY
+        for feature, remedy in _output_features(cls) if cls else ():
+            yield f"{cls.__qualname__}: leftfold does not apply {feature}", remedy
         if is_model(cls):
             yield from _hidden_by_subclasses(cls, cls)
 
@@ -111,7 +115,7 @@ def _ignored_serializers(where: str, info: inspect.Type) -> Iterator[Finding]:
     for member in all_members(info):
         for name in (name for each in member.constraints for name in each.ignored):
             if "Serializer" in name:
-                yield f"{where}: leftfold does not apply {name}", OUTPUT_REMEDY
+                yield f"{where}: leftfold does not apply {name}", SERIALIZER_REMEDY
 
 
 def _fields_as_defaults(info: inspect.Type) -> Iterator[Finding]:
@@ -121,18 +125,17 @@ def _fields_as_defaults(info: inspect.Type) -> Iterator[Finding]:
             yield f"{where}: leftfold does not apply a Field() that is a default", DEFAULT_REMEDY
 
 
-def _output_features(cls: Any) -> Iterator[str]:
+def _output_features(cls: Any) -> Iterator[Finding]:
     if is_pydantic(cls):
-        for group, kind in OUTPUT_DECORATORS.items():
-            yield from (
-                f"the {kind} {name}" for name in getattr(cls.__pydantic_decorators__, group)
-            )
+        for group, (kind, remedy) in OUTPUT_DECORATORS.items():
+            for name in getattr(cls.__pydantic_decorators__, group):
+                yield f"the {kind} {name}", remedy
         if pydantic_config(cls).get("json_encoders"):
-            yield "json_encoders"
+            yield "json_encoders", SERIALIZER_REMEDY
     for name, field in _pydantic_fields(cls):
         for option in MODEL_OPTIONS if is_model(cls) else OUTPUT_OPTIONS:
             if getattr(field, option, None) not in (None, False, name):
-                yield f"`{option}` of {name}"
+                yield f"`{option}` of {name}", OUTPUT_REMEDY
 
 
 def _pydantic_fields(cls: Any) -> list[tuple[str, object]]:

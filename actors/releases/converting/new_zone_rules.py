@@ -16,6 +16,9 @@ from ...protocol.zone_files import ZoneFiles
 from ...schema.routes import ActorType
 from ...table import Table
 
+MERGED = "have become equal"
+"""What heaps/heap_reader.c says of two keys or members."""
+
 
 def renewed(
     actor: ActorType, instances: Mapping[bytes, Any], old: ZoneFiles, new: ZoneFiles
@@ -33,7 +36,12 @@ def renewed(
         RUNNING_ENTRY.zone_files = new
         try:
             result[key] = actor.decode(body)
-        except msgspec.ValidationError, ValueError:
+        except (msgspec.ValidationError, ValueError) as error:
+            if MERGED in str(error):
+                raise BuildRefused(
+                    "its tzdata makes two datetimes equal that are keys of one dict or members of "
+                    f"one set, in an actor of the class {actor.name}: first remove one of them"
+                ) from None
             raise BuildRefused(
                 f"an actor of the class {actor.name} holds a time zone that its tzdata lacks: "
                 "install a newer tzdata"

@@ -117,4 +117,6 @@ class HeapCheck:
         step = self.old.version if is_upcast else self.new.version
         upcaster = f'@upcast(from_version={step}, of={owner}, drops=["{loss.name}"])'
         moving = f"move its value to another attribute with {upcaster} in {self.new.name}"
+        if not is_upcast:
+            moving += f", which then needs version={step + 1}"
         return evolve(problem, alternative=f"if it was renamed or is a property now, {moving}")

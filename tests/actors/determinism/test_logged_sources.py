@@ -291,7 +291,7 @@ def test_an_import_advances_nothing(tmp_path, monkeypatch):
 GENERATOR = "a generator that outlives its commands"
 REFUSED = {
     "time.perf_counter()": ("", "the clock"),
-    "uuid.uuid7()": ("", "the clock"),
+    "uuid.uuid7()": ("", r"the clock.*use uuid.uuid4\(\) or context.uuid\(\)"),
     "secrets.token_hex()": ("", "randomness"),
     "random.gauss()": ("", "randomness"),
     "random.seed(1)": ("", "the state of the module `random`"),

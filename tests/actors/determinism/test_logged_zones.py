@@ -79,7 +79,19 @@ class Ladder(Actor[str]):
             self.top = [self.top, self.top]
 
 
-app = App(actors=[Meeting, Desk, Ladder])
+class Diary(Actor[str]):
+    days: Any = None
+
+    @command
+    def plan(self) -> None:
+        self.days = {datetime(2030, 6, 1, 18, tzinfo=AT_IMPORT): "local", NOON: "noon"}
+
+    @command
+    def cancel(self) -> None:
+        del self.days[NOON]
+
+
+app = App(actors=[Meeting, Desk, Ladder, Diary])
 
 
 @pytest.fixture(autouse=True)
@@ -185,6 +197,16 @@ def test_a_build_that_lacks_a_stored_zone_is_refused():
     activate(fold, {"Europe/Berlin": 1})
     assert "install a newer tzdata" in fold.machine.refused_build
     assert meeting.found_at(NOON.replace(hour=7)) == (1, "blue")
+
+
+def test_rules_that_make_two_keys_equal_are_refused_until_one_is_gone():
+    activate(fold := Folded(app), {NAME: 5})
+    fold.at(Diary, "a").plan()
+    activate(fold, {NAME: 6})
+    assert "makes two datetimes equal" in fold.machine.refused_build
+    fold.at(Diary, "a").cancel()
+    activate(fold, {NAME: 6})
+    assert fold.actor(Diary, "a").days[NOON] == "local"
 
 
 def test_a_build_that_imports_zoneinfo_records_all_zones():

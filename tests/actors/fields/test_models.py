@@ -354,6 +354,25 @@ class Computing(BaseModel):
         return 1
 
 
+class Bill(BaseModel):
+    net: Decimal
+    shown: str
+
+    @property
+    def gross(self) -> Decimal:
+        return 2 * self.net
+
+
+def test_the_remedies_for_computed_fields_and_serializers_work():
+    class Till(Actor[str]):
+        @command
+        def bill(self, net: Decimal) -> Bill:
+            return Bill(net=net, shown=f"{net:.2f}")
+
+    bill = Folded(App(actors=[Till])).at(Till, "a").bill(Decimal(3))
+    assert (bill.gross, bill.shown) == (6, "3.00")
+
+
 class Lenient(BaseModel):
     model_config = ConfigDict(extra="allow")
 
@@ -378,9 +397,9 @@ class Keyed(BaseModel):
     [
         (Excluding, "does not apply `exclude` of token"),
         (Ticket, "QuietTicket hides token"),
-        (Masking, "does not apply the serializer masked"),
-        (Rounding, "does not apply PlainSerializer"),
-        (Computing, "does not apply the computed field total"),
+        (Masking, "does not apply the serializer masked.*let the handler mask or convert"),
+        (Rounding, "does not apply PlainSerializer.*let the handler mask or convert"),
+        (Computing, "does not apply the computed field total.*handler fills, or a plain @property"),
         (Lenient, "would lose the extra fields"),
         (Drawing, "private attributes are not sent"),
         (Preparing, "private attributes are not sent"),

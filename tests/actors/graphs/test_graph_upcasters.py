@@ -148,8 +148,18 @@ def test_an_attribute_that_becomes_a_property(build):
         fold = filled(build(before, OPEN, fill="self.item = Item(); self.item.n = 7"))
         reason = refusal(fold, build(after, OPEN))
         assert '@upcast(from_version=0, of=Item, drops=["n"])' in reason and "Was" not in reason
+        assert "needs version=1" in reason
         new = build(after, OPEN, "of=Item, drops=['n'] -> {'_n': old['n']}")
         assert released(fold, new).item.n == 7
+
+
+def test_the_remedy_for_a_renamed_attribute_works(build):
+    fold = filled(build(plain("self.n = n"), OPEN, fill="self.item = Item(7)"))
+    after = plain("self.size = n")
+    reason = refusal(fold, build(after, OPEN))
+    assert "of=Item) in the actor, whose drops=[...]" in reason and "Was" not in reason
+    new = build(after, OPEN, "of=Item, drops=['n'] -> {'size': old['n']}")
+    assert released(fold, new).item.size == 7
 
 
 def test_a_class_that_stops_being_a_dict(build):

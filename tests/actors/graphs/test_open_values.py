@@ -13,7 +13,7 @@ from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, Flag
 from fractions import Fraction
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, NamedTuple, TypedDict
 from uuid import UUID
 from zoneinfo import ZoneInfo
@@ -188,6 +188,7 @@ MAKERS: list[Any] = [
     lambda: OrderedDict(b=1, a=2),
     lambda: Counter("aab"),
     lambda: defaultdict(list, a=[1]),
+    lambda: defaultdict(lambda: deque(maxlen=2)),
     lambda: Tally(a=1),
     lambda: {(1, 2): {3.5}, None: [[]]},
     lambda: Person(name="Ann", tags=["a"]),
@@ -257,6 +258,7 @@ def change_constant(box: Box) -> None:
         (store(lambda: logging.getLogger("\ud800")), "surrogate"),
         (store(lambda: frozenset([Named("a")])), "frozenset cannot hold a Named"),
         (store(lambda: [].append), "append"),
+        (store(lambda: defaultdict(partial(deque, maxlen=2))), "factory is a partial.*no local"),
         (store(local_instance), "Local"),
         (store(lambda: {id(Thing()): 1}), r"id\(\) differs"),
         (store(lambda: hash(Thing()) % 8), r"hash\(\) of an object"),
