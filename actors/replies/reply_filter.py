@@ -13,9 +13,10 @@ from itertools import cycle
 from typing import Any, get_origin
 
 from attrs import Factory, define
-from msgspec import Raw, inspect
-from msgspec.msgpack import encode
+from msgspec import DecodeError, Raw, inspect
+from msgspec.msgpack import Ext, decode, encode
 
+from ..codec.extensions import Given
 from ..codec.field_types import has_only_scalars
 from ..codec.former_names import former_names_of
 from ..codec.integers import map_head
@@ -27,6 +28,7 @@ from ..codec.unions import TAG
 from ..transaction.shapes import message_shape
 
 ENCODED_TAG = encode(TAG)
+ENCODED_GIVEN = encode(GIVEN)
 
 Fields = dict[bytes, "_Place | None"]
 """The places of a record's fields, under each of their encoded names."""
@@ -97,7 +99,7 @@ class ReplyFilter:
         if info.cls not in self._records:
             fields: Fields = {ENCODED_TAG: None}
             if hasattr(info.cls, GIVEN):
-                fields[encode(GIVEN)] = None
+                fields[ENCODED_GIVEN] = None
             self._records[info.cls] = fields  # It is noted first, since a class may contain itself.
             former = former_names_of(get_origin(info.cls) or info.cls)
             for field in info.fields:
@@ -138,6 +140,18 @@ def _declared_parts(record: bytes, classes: dict[bytes, Fields]) -> list[Part]:
         fields = {name: place for each in classes.values() for name, place in each.items()}
     parts: list[Part] = []
     for name, value in values.items():
-        if name in fields:
-            parts += (name, None), (value, fields[name])
+        kept = _declared_given(value, fields) if name == ENCODED_GIVEN else value
+        if name in fields and kept is not None:
+            parts += (name, None), (kept, fields[name])
     return parts
+
+
+def _declared_given(value: Raw, fields: Fields) -> bytes | None:
+    """A model's `Given` without the names that a subclass adds. None for what a dict has in its place."""
+    try:
+        given = decode(value, type=Ext)
+        names = decode(given.data, type=list[str])
+    except DecodeError:
+        return None
+    declared = [name for name in names if encode(name) in fields]
+    return encode(Ext(Given.code, encode(declared))) if given.code == Given.code else None

@@ -177,6 +177,36 @@ def test_only_the_undeclared_fields_are_lost(release, hint, value, strict):
     assert new_values == old_values
 
 
+MODELS = """
+from pydantic import BaseModel
+
+class Card(BaseModel):
+    name: str = ""
+    age: int = 0
+
+class FullCard(Card):
+    secret: bool = False
+"""
+
+
+@pytest.mark.parametrize(
+    "value",
+    [
+        "{'name': 'ann', '__given__': 'secret'}",
+        "{'name': 'ann', '__given__': ['secret']}",
+        "FullCard(name='ann', secret=True)",
+    ],
+)
+def test_the_set_of_a_models_given_fields_carries_nothing_else(release, value):
+    source = MODELS + APP.replace("-> HINT", "-> Card")
+    module = release(source.replace("HINT", "int").replace("VALUE", value))
+    fold = Folded(module.app)
+    reply = fold.at(module.Account, "a").give()
+
+    assert b"ann" in fold.log[-1].egress and b"secret" not in fold.log[-1].egress
+    assert reply.model_dump(exclude_unset=True) == {"name": "ann"}
+
+
 @pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize(("hint", "value"), EXACT)
 def test_an_exact_reply_is_not_opened(release, monkeypatch, hint, value):
