@@ -19,7 +19,7 @@ from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
 from typing import Any
 
 from ..codec.records import field_names, is_record
-from .kinds import LIBRARIES, is_compiled, why_not_plain
+from .kinds import is_compiled, why_not_plain
 from .lambdas import inner_functions, is_same_lambda, source_of
 from .leaves import leaf_of
 from .registries import items_in
@@ -242,10 +242,10 @@ class Names:
         """Like `find`, for a name from the build `former`, if that is known. A class may have moved
         to another module, where that build had none of its name."""
         module, _, path = name.partition(":")
-        is_library = module.partition(".")[0] in (*sys.stdlib_module_names, *LIBRARIES)
-        is_dropped = module not in self.modules and not is_library
         namesakes = self._called({path}) or self._with_alias(path)
         namesakes = namesakes or self._before_rename(name, former)
+        # The process may still have such a module, with the classes of the build that is leaving.
+        is_dropped = former is not None and module in former.modules and module not in self.modules
         found = (
             MISSING if is_dropped and namesakes and name not in self.classes else self.find(name)
         )

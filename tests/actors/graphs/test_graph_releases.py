@@ -238,6 +238,16 @@ def test_a_class_moves_although_leftfold_has_one_of_its_name(build):
     assert type(fold.actor(new.Market, "m").book.queue[0]) is new.Index
 
 
+@pytest.mark.parametrize("value", ["pytest.ExitCode.OK", "pytest.ExitCode"])
+def test_a_class_of_a_library_does_not_become_its_namesake_in_the_app(build, value):
+    top = "import pytest\nclass ExitCode: pass\n"
+    old, new = (build(init=f"self.note = {value}", top=top) for _ in "ab")
+    fold = filled(old)
+    restart(fold)
+    fold.upgrade(new.app)
+    assert fold.actor(new.Market, "m").book.queue[0].note is new.Order(1).note
+
+
 def test_a_rollback_undoes_the_rename_of_a_class(build):
     old = build()
     fold, new = filled(old), build(order="Ticket", top="Order = Ticket\n")
