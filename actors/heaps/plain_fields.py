@@ -46,11 +46,29 @@ def _has_subclass(graph: ObjectGraph, shapes: Shapes, actor: type) -> bool:
     return shapes.may_hold_undeclared(actor) and any(base in shapes.classes for base in bases)
 
 
+def _stored_places(graph: ObjectGraph, shapes: Shapes) -> int:
+    """As many as a restored replica has, where each place holds its own copy of a value."""
+    count, seen, waiting = 1, set[int](), [graph.root]
+    while waiting:
+        for part in graph.parts[id(waiting.pop())].values():
+            count += 1
+            if id(part) not in seen or _is_value(part.__class__, shapes):
+                seen.add(id(part))
+                waiting.append(part)
+    return count
+
+
+def _is_value(cls: type, shapes: Shapes) -> bool:
+    if cls in shapes.classes:
+        return not shapes.has_identity(cls)
+    return issubclass(cls, tuple | frozenset)
+
+
 def _can_be_tree(value: object, shapes: Shapes, actor: type) -> bool:
     graph = ObjectGraph([value], Anatomy(shapes))
     if _has_subclass(graph, shapes, actor):
         return False
-    level, room = [graph.root], REPEATS_MAX * graph.places.total()
+    level, room = [graph.root], REPEATS_MAX * _stored_places(graph, shapes)
     for _ in range(DEPTH_MAX):
         room -= sum(len(graph.parts[id(holder)]) for holder in level)
         if room < 0 or not level:

@@ -10,6 +10,7 @@ import pytest
 from samples.object_worlds import restart
 
 from leftfold import Folded
+from leftfold.actors.heaps import plain_fields
 from leftfold.testing import UpgradeRefused
 
 ORDER = """
@@ -43,7 +44,9 @@ class Market(Actor[str]{options}):
 {members}
 app = App(actors=[Market], name="market", removed={removed})
 """
-HEAD = "from dataclasses import field\nfrom leftfold import Actor, App, command, upcast\n"
+HEAD = (
+    "from dataclasses import dataclass, field\nfrom leftfold import Actor, App, command, upcast\n"
+)
 
 
 @pytest.fixture
@@ -267,3 +270,38 @@ def test_an_upcaster_may_name_the_type_of_an_undeclared_field(build):
     fold, new = filled(build()), build(options=", version=1", members=upcaster)
     fold.upgrade(new.app)
     assert fold.at(new.Market, "m").grow() == 11
+
+
+TARIFFS = """
+@dataclass(frozen=True)
+class Tariff:
+    steps: tuple[tuple[int, int], ...]
+"""
+WITH_TARIFFS = """
+tariffs: list[Tariff] = []
+kind: str = ""
+
+@command
+def share(self) -> None:
+    self.tariffs = [Tariff(tuple((n, n) for n in range(20)))] * 20
+"""
+NOTING_KIND = """
+@upcast(from_version=0)
+@staticmethod
+def _note_kind(old):
+    return old | {"kind": type(old["tariffs"][0]).__name__}
+"""
+
+
+@pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
+@pytest.mark.parametrize("restarts", [False, True])
+def test_an_upcaster_gets_a_repeated_value_alike_after_a_restart(build, monkeypatch, restarts):
+    monkeypatch.setattr(plain_fields, "REPEATS_MAX", 2)
+    old = build(top=TARIFFS, members=WITH_TARIFFS)
+    fold = Folded(old.app)
+    fold.at(old.Market, "m").share()
+    if restarts:
+        restart(fold)
+    new = build(top=TARIFFS, options=", version=1", members=WITH_TARIFFS + NOTING_KIND)
+    fold.upgrade(new.app)
+    assert fold.actor(new.Market, "m").kind == "dict"
