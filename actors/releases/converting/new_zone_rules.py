@@ -11,6 +11,7 @@ import msgspec
 
 from ... import _native
 from ...errors import BuildRefused
+from ...heaps.codec import is_heap
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.zone_files import ZoneFiles
 from ...schema.routes import ActorType
@@ -33,8 +34,11 @@ def renewed(
     for key in keys:
         RUNNING_ENTRY.zone_files = old
         body = actor.encode(instances[key])
+        heap = None if is_heap(body) else _as_heap(actor, instances[key])
         RUNNING_ENTRY.zone_files = new
         try:
+            if heap:  # The decoder of a tree would merge equal keys in silence.
+                _check_keys(actor, heap)
             result[key] = actor.decode(body)
         except (msgspec.ValidationError, ValueError) as error:
             if MERGED in str(error):
@@ -47,3 +51,20 @@ def renewed(
                 "install a newer tzdata"
             ) from None
     return result
+
+
+def _as_heap(actor: ActorType, instance: object) -> bytes | None:
+    """None for a tree that holds what no heap can name."""
+    try:
+        return actor.heaps.write(instance)
+    except TypeError, ValueError:
+        return None
+
+
+def _check_keys(actor: ActorType, heap: bytes) -> None:
+    """Raise ValueError if two have become equal. All else is for the tree's decoder to judge."""
+    try:
+        actor.heaps.read_untracked(heap)
+    except (AttributeError, LookupError, TypeError, ValueError) as error:
+        if MERGED in str(error):
+            raise

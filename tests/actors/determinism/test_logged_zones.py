@@ -91,7 +91,18 @@ class Diary(Actor[str]):
         del self.days[NOON]
 
 
-app = App(actors=[Meeting, Desk, Ladder, Diary])
+class Agenda(Actor[str]):
+    days: dict[datetime, str] = {}  # noqa: RUF012
+    starts: frozenset[datetime] = frozenset()
+    ends: set[datetime] = set()  # noqa: RUF012
+
+    @command
+    def plan(self, name: str) -> None:
+        days = {datetime(2030, 6, 1, 18, tzinfo=AT_IMPORT): "local", NOON: "noon"}
+        setattr(self, name, {"days": days, "starts": frozenset(days), "ends": set(days)}[name])
+
+
+app = App(actors=[Meeting, Desk, Ladder, Diary, Agenda])
 
 
 @pytest.fixture(autouse=True)
@@ -207,6 +218,17 @@ def test_rules_that_make_two_keys_equal_are_refused_until_one_is_gone():
     fold.at(Diary, "a").cancel()
     activate(fold, {NAME: 6})
     assert fold.actor(Diary, "a").days[NOON] == "local"
+
+
+@pytest.mark.parametrize("name", ["days", "starts", "ends"])
+def test_they_are_refused_for_a_declared_field_too(name):
+    activate(fold := Folded(app), {NAME: 5})
+    fold.at(Agenda, "a").plan(name)
+    activate(fold, {NAME: 6})
+    assert "makes two datetimes equal" in fold.machine.refused_build
+    activate(fold, {NAME: 7})
+    assert not fold.machine.refused_build
+    assert len(getattr(fold.actor(Agenda, "a"), name)) == 2
 
 
 def test_a_build_that_imports_zoneinfo_records_all_zones():
