@@ -307,7 +307,7 @@ def in_node(tmp_path: Path, script: str, given: Any) -> Any:
 @pytest.mark.sampled
 def test_the_javascript_client_reads_and_writes_every_value(tmp_path):
     cases = [case(at) for at in range(len(SAMPLES))]
-    given = [(web_schema.web_schema(app), encode(sent).hex()) for app, sent in cases]
+    given = [(web_schema.web_schema(app), encode(sent, output_form).hex()) for app, sent in cases]
     script = "given.map(([schema, body]) => written(schema, new Reader(unhex(body), schema, true).message(1)))"
     for (app, sent), body in zip(cases, in_node(tmp_path, script, given), strict=True):
         assert encode(app.decode(1, bytes.fromhex(body))) == encode(sent), sent
