@@ -82,12 +82,16 @@ def schema_of(
             entry |= _taken(routes[id])
         messages[str(id)] = entry
     actors: dict[str, Any] = {}
+    named = {id for actor in actor_types.values() for id in actor.named_events.values()}
     for id, actor in sorted(actor_types.items()):
+        # An event is listed for its borrowers only if no actor names it. So an app that uses no
+        # other events has the same schema, and the same build's name, as before version 17.
+        emits = {*actor.named_events.values()} | ({*actor.emits.values()} - named)
         actors[str(id)] = {
             **_head(actor.cls, actor.versions),
             "key": actor.key.__name__,
             **described.body(infos[actor.cls]),
-            "emits": sorted(actor.emits.values()),
+            "emits": sorted(emits),
             **({"keyless": True} if actor.is_keyless else {}),
         }
         if awaited := [message for actor_type, message in results if actor_type == id]:

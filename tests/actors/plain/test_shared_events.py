@@ -173,3 +173,9 @@ def test_an_older_build_has_only_the_events_that_it_names(made):
     with code_of_a_log(EVENTS_RELAYED - 1):
         module = made(hint=": Charged")
     assert not module.app.actor_type(module.Account).emits
+
+
+def test_borrowing_a_named_event_leaves_the_schema_as_it_was(made):
+    with code_of_a_log(EVENTS_RELAYED - 1):
+        before = made().app.schema()
+    assert made().app.schema() == before
