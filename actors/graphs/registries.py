@@ -21,15 +21,20 @@ def items_in(
     registry: Any, is_wanted: Callable[[object], bool]
 ) -> Iterator[tuple[str | None, object]]:
     """The wanted objects at any depth, each with its path if that lasts."""
-    waiting: list[tuple[str | None, Any]] = [("", registry)] if type(registry) in CONTAINERS else []
+    waiting: list[tuple[str | None, Any]] = [("", registry)] if _is_container(registry) else []
     entered = {id(registry)}
     for path, container in waiting:  # It grows.
         for key, item in _entries(container):
-            if type(item) in CONTAINERS and id(item) not in entered:
+            if _is_container(item) and id(item) not in entered:
                 entered.add(id(item))
                 waiting.append((_extended(path, key), item))
             elif is_wanted(item):
                 yield _extended(path, key), item
+
+
+def _is_container(value: object) -> bool:
+    cls = type(value)
+    return type(cls) is type and cls in CONTAINERS  # Another metaclass may refuse to hash it.
 
 
 def _entries(container: Any) -> list[tuple[object, object]]:
