@@ -101,6 +101,16 @@ ALLOWED = {  # Random is seeded from the position.
     ("indexes/domains.py", "datetime"),
     ("inspecting/upcaster_comparisons.py", "datetime"),
     ("judging/value_changes.py", "datetime"),
+    # They read the recorded zone files from bytes in memory.
+    ("protocol/zone_files.py", "io"),
+    ("determinism/logged_zones.py", "io"),
+    # They store these modules' objects, or recognize their classes.
+    *((f"graphs/{name}.py", "random") for name in ("names", "stand_ins", "stored_random")),
+    ("transaction/open_shapes.py", "random"),
+    ("graphs/leaves.py", "logging"),
+    ("heaps/plain_fields.py", "datetime"),
+    # It caches facts about classes, which never change.
+    ("graphs/kinds.py", "weakref"),
     # A `Folded` that recovers discards what its replay prints.
     ("machine/interruptions.py", "io"),
     # They cache what warnings and reports say about a build, which is not replicated.
