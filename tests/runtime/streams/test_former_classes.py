@@ -17,11 +17,13 @@ from leftfold.testing import UpgradeRefused
 # ruff: noqa: F811 (tests take that fixture)
 pytestmark = pytest.mark.filterwarnings("ignore:W206")
 
-TILL = """
+SOLD = """
 @event({options})
 class Sold:
     price: {price}
 {upcaster}
+"""
+TILL = """
 class Till(Actor[int]):
     @command
     def sell(self) -> None:
@@ -33,7 +35,8 @@ EMIT = "self.context.emit(Sold(Decimal('1.50')))"
 
 def shop(release, actors="Account, Till", **changes):
     parts = {"options": "", "price": "Decimal", "upcaster": "", "emit": EMIT} | changes
-    return release(account() + TILL.format(**parts), actors)
+    source = SOLD + TILL if parts["emit"] else TILL
+    return release(account() + source.format(**parts), actors)
 
 
 def exported(cluster, module, path, format=None):
@@ -104,7 +107,8 @@ def test_a_record_that_needs_the_class_waits_for_its_code(release, tmp_path, pri
 def test_one_exporter_with_the_next_code_runs_through_the_release(release, tmp_path):
     old = shop(release)
     parts = {"options": "", "price": "Decimal", "upcaster": "", "emit": EMIT}
-    new = release(account() + TILL.format(**parts).replace("Sold", "Settled"), "Account, Till")
+    source = (SOLD + TILL).format(**parts).replace("Sold", "Settled")
+    new = release(account() + source, "Account, Till")
     cluster, path = FoldedCluster(old.app), tmp_path / "events"
     exporter = Exporter(cluster, JsonLines(str(path), ""), EventRecords(new.app), "events")
 
