@@ -22,15 +22,15 @@ def refuse(*_arguments):
 
 
 def instance_with(*bases, **members):
-    return type("Unruly", bases, {"__module__": "library", **members})()
+    return type("Unruly", bases, {"__module__": "unruly_library", **members})()
 
 
 def class_with(**members):
-    return type("UnrulyClass", (type,), members)("Unruly", (), {"__module__": "library"})
+    return type("UnrulyClass", (type,), members)("Unruly", (), {"__module__": "unruly_library"})
 
 
 def lazy_module():
-    module = types.ModuleType("library")
+    module = types.ModuleType("unruly_library")
     module.__getattr__ = refuse
     return module
 
