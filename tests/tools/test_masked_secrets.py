@@ -6,9 +6,9 @@ import pytest
 from paths import APPS
 from processes.command import leftfold
 from processes.replica import replica
+from secret_logins import Login, Vault
 from services.external_services import Postgresql
 from services.mirror_site import Site
-from vault import Login, Vault
 
 from leftfold import BlockingClient
 
@@ -21,7 +21,7 @@ def site(tmp_path_factory):
     with (
         Postgresql(tmp_path_factory.mktemp("postgresql")) as server,
         Site(server, tmp_path_factory.mktemp("site")) as site,
-        replica(site.directory, "vault:app") as running,
+        replica(site.directory, "secret_logins:app") as running,
     ):
         with BlockingClient("127.0.0.1", running.port) as client:
             client.at(Vault, "a").join(Login(name="ann", password=SECRET))

@@ -177,7 +177,7 @@ def test_a_declared_package_is_part_of_the_build(schema, monkeypatch, folder):
         body=f"{PAY}        tell(self.context)"
     )
     schema("freeze", source)
-    without_event = source.replace("tell(self.context)", "")
+    without_event = source.replace("tell(self.context)", "").replace(", tell", "")
     if folder == "libs":
         save(without_event)
         with imports_undone(), pytest.raises(OperatorError, match=r'packages=\["pricing"\].*py:\d'):

@@ -254,5 +254,7 @@ def test_which_events_need_a_key():
         if (refusal := policy.check_subscription(ann, *ids, None))
     }
 
-    assert refused == {("Chart", "Edited"): KEY_NEEDED, ("Fleet", "Posted"): KEY_NEEDED}
+    borrowed = ("Crew", "Edited"), ("Fleet", "Edited")
+    keyed = ("Chart", "Edited"), ("Fleet", "Posted"), *borrowed
+    assert refused == dict.fromkeys(keyed, KEY_NEEDED)
     assert not any(policy.check_subscription(ann, *ids, b"a") for ids in events.values())
