@@ -8,7 +8,7 @@ import dataclasses
 import importlib.util
 import sys
 import warnings
-from collections import deque
+from collections import defaultdict, deque
 from contextlib import contextmanager
 from enum import Enum
 from functools import partial
@@ -147,10 +147,10 @@ def _outcome(step, driver):
 @contextmanager
 def _importing(case, folder):
     """Yield a function that imports the case from a file, since checks read the source."""
-    names = []
+    names = defaultdict(lambda: f"tiny_app_{next(NUMBERS)}")
 
     def load(library):
-        names.append(name := f"tiny_app_{next(NUMBERS)}")
+        name = names[library]  # A restart imports the app under the same name.
         path = folder / f"{name}.py"
         path.write_text(case.source(library))
         spec = importlib.util.spec_from_file_location(name, path)
@@ -161,5 +161,5 @@ def _importing(case, folder):
     try:
         yield load
     finally:
-        for name in names:
+        for name in names.values():
             del sys.modules[name]
