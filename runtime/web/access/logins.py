@@ -283,13 +283,18 @@ class LoginWatch:
             if self._renewal[0] != self.principal.expires_s:  # A recheck must not postpone it.
                 self._renewal = self.principal.expires_s, min(RENEW_BEFORE_S, left_s / 2)
             self._timers.append(later(left_s - self._renewal[1], self.expiring))
-            self._timers.append(later(left_s, self.end, EXPIRED))
+            self._timers.append(later(left_s, self._expire))
 
     def renew(self, token: str) -> None:
         """Check this token, and continue with it. The old expiry applies meanwhile."""
         if self._checking is None:
             self._checking = asyncio.create_task(self._check())
         self.token = token
+
+    def _expire(self) -> None:
+        # After a stall, a recheck is due too. It would report the old token as a refused login.
+        self.stop()
+        self.end(EXPIRED)
 
     async def _check(self) -> None:
         checked = self.token

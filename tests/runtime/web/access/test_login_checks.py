@@ -2,6 +2,7 @@
 
 import asyncio
 import base64
+import time
 from itertools import count
 from pathlib import Path
 
@@ -39,6 +40,22 @@ def test_a_refusal_ends_a_login_although_new_tokens_keep_arriving():
         return await asyncio.wait_for(ended, 30)
 
     assert asyncio.run(run()) == EXPIRED
+
+
+def test_a_login_that_expires_during_a_stall_is_not_reported_as_refused():
+    async def run():
+        async def who(_token):
+            return "ann", login.expires_s
+
+        ended = asyncio.Queue()
+        login = Principal("ann", expires_s=time.time() + 0.02)
+        logins = Logins(WebConfig(app="", caller_of=who, recheck_s=0.01), lines.append)
+        LoginWatch(logins, "", REQUEST, login, ended.put_nowait).start()
+        time.sleep(0.03)  # noqa: ASYNC251  The recheck and the expiry fall due together.
+        return await ended.get(), ended.qsize()
+
+    lines = []
+    assert (asyncio.run(run()), lines) == ((EXPIRED, 0), [])
 
 
 @pytest.mark.parametrize("kind", [KeyError, OSError, SystemExit, asyncio.CancelledError])
