@@ -51,7 +51,7 @@ def test_a_login_that_expires_during_a_stall_is_not_reported_as_refused():
         login = Principal("ann", expires_s=time.time() + 0.02)
         logins = Logins(WebConfig(app="", caller_of=who, recheck_s=0.01), lines.append)
         LoginWatch(logins, "", REQUEST, login, ended.put_nowait).start()
-        time.sleep(0.03)  # noqa: ASYNC251  The recheck and the expiry fall due together.
+        time.sleep(0.03)  # noqa: ASYNC251 (the recheck and the expiry fall due together)
         return await ended.get(), ended.qsize()
 
     lines = []
