@@ -32,7 +32,7 @@ from .checks.notices.refusals import (
     refuse_new_code,
     stop_if_refused,
 )
-from .codec.integers import decoder, encode_as_request
+from .codec.integers import decoder, sender_encoder
 from .codec.set_order import holds_sets
 from .determinism.handler_code import check_method
 from .determinism.secure_random import uses_secure_rng
@@ -463,7 +463,7 @@ class App:
         if id is None:
             problem = f"{type(message).__qualname__} is not a message of App {self.name!r}"
             raise self._unknown(type(message), problem)
-        return id, encode_as_request(message)
+        return id, sender_encoder(type(message))(message)
 
     def decode(self, id: int, body: bytes | memoryview, version: int | None = None) -> Any:
         """Decode a message from its wire id and body, upcasting an older version. Id 0 is None."""

@@ -49,7 +49,7 @@ from .checks.notices.limit_warnings import (
 from .clock.instants import datetime_of, duration_ns, instant_ns
 from .clock.read_time import ReadTime
 from .clock.schedules import mark_of, new_schedule
-from .codec.integers import FormOf, encode_64_bits, encode_only_fields, usual_form
+from .codec.integers import FormOf, encode_64_bits, encode_only_fields, encode_zoneless, usual_form
 from .codec.message_codec import codec_for
 from .codec.message_sizes import outside_bytes_max
 from .codec.records import may_hold_open_records
@@ -277,6 +277,9 @@ class Context:
     )
     _encode_body: Callable[[object], bytes] = attrs.field(
         default=_by_rule("any_integer", encode_body, encode_64_bits), repr=False
+    )
+    _encode_reply: Callable[[object], bytes] | None = attrs.field(
+        default=None, init=False, repr=False
     )
     _form_of: FormOf = attrs.field(default=usual_form, init=False, repr=False)
     _own_timer_ids: bool = attrs.field(
@@ -836,8 +839,12 @@ class Context:
                 raise ContextMisuse(f"`start` takes an instance of an @effect class, not {name}")
             raise ContextMisuse(f"{actor.name} has no @{kind} method that takes {name}")
         self._check_constraints(message)
-        body, bytes_max = self._encode_body(message), outside_bytes_max(self._rules)
+        is_exact = self._rules.mistaken_values_refused and self._is_exact(message)
+        body = encode_zoneless(message) if is_exact else self._encode_body(message)
+        bytes_max = outside_bytes_max(self._rules)
         self._check_size(message, body, bytes_max)
+        if is_exact:
+            return route, body
         try:
             decoded = route.decode(body)
         except ValueError as error:
@@ -846,6 +853,11 @@ class Context:
             body = self._encode_decoded(decoded)
             self._check_size(message, body, bytes_max)
         return route, body
+
+    def _is_exact(self, message: object) -> bool:
+        """Whether decoding it would surely give the same message."""
+        shape = self._message_shapes.get(type(message))
+        return bool(shape and not may_hold_open_records(type(message)) and shape.fits(message))
 
     def _put_timer(self, deadline_ns: int, route: Route, message_id: int, message: object) -> int:
         timers = self._state.timers
@@ -924,10 +936,11 @@ class Context:
         codec = codec_for(type(message))
         if codec and (body := (codec.encode_declared if converts else codec.encode)(message)):
             return body  # C writes no wrong value.
-        body, shape = self._encode_body(message), self._message_shapes.get(type(message))
+        shape = self._message_shapes.get(type(message))
         may_hold_more = converts and may_hold_open_records(type(message))
         if shape is not None and not may_hold_more and shape.fits(message):
-            return body
+            return encode_zoneless(message)
+        body = self._encode_body(message)
         try:
             decoded = self._app._decoders[id](body)  # pyright: ignore[reportPrivateUsage]
         except MemoryError:

@@ -1,6 +1,7 @@
 """Messages and state as msgpack.
 
 field_types.py     the table of supported types
+declared_types.py  what a declared type holds
 message_codec.py   decides which classes C can encode and decode itself; message_codec.c does it
 message_base.c     the base of all message classes, with fast construction; message_base.h reuses instances
 message_sizes.py   which size limit applies, and the words that refuse a request

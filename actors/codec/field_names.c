@@ -15,28 +15,53 @@ static const uint8_t *next_name(struct reader *reader, uint64_t *length)
 
 static int is_named(PyObject *known, const uint8_t *name, uint64_t length)
 {
-    int has_length = PyBytes_Check(known) && (uint64_t)PyBytes_GET_SIZE(known) == length;
-    return has_length && memcmp(PyBytes_AS_STRING(known), name, length) == 0;
+    if (!PyBytes_CheckExact(known) || (uint64_t)PyBytes_GET_SIZE(known) != length)
+        return 0;
+    /* Names are too short to repay a call of memcmp. */
+    const uint8_t *letters = (const uint8_t *)PyBytes_AS_STRING(known);
+    uint64_t at = 0;
+    while (at < length && letters[at] == name[at])
+        at++;
+    return at == length;
 }
 
-/* In a list of names and outlines; NULL if it lacks this name. */
-static PyObject *outline_named(PyObject *pairs, const uint8_t *name, uint64_t length)
+/* In a list of names and outlines; NULL if it lacks this name. The search begins after the last name that was found,
+ * since most records are written in the order of their fields. */
+static PyObject *outline_named(PyObject *pairs, Py_ssize_t *next_at, const uint8_t *name, uint64_t length)
 {
-    for (Py_ssize_t at = 0; at + 1 < PyList_GET_SIZE(pairs); at += 2)
+    Py_ssize_t size = PyList_GET_SIZE(pairs);
+    for (Py_ssize_t left = size / 2; left; left--) {
+        Py_ssize_t at = *next_at + 1 < size ? *next_at : 0;
+        *next_at = at + 2;
         if (is_named(PyList_GET_ITEM(pairs, at), name, length))
             return PyList_GET_ITEM(pairs, at + 1);
+    }
     return NULL;
 }
 
 static int fields_follow(struct reader *reader, uint64_t count, PyObject *record, int depth)
 {
-    for (; count; count--) {
+    for (Py_ssize_t next_at = 0; count; count--) {
         uint64_t length;
         const uint8_t *name = next_name(reader, &length);
-        PyObject *outline = name ? outline_named(record, name, length) : NULL;
-        if (!outline || !follows(reader, outline, depth + 1))
+        PyObject *outline = name ? outline_named(record, &next_at, name, length) : NULL;
+        if (!outline)
+            return 0;
+        if (outline == Py_None && count == 1 && depth == 0)
+            break; /* no name comes after this value */
+        if (!(outline == Py_None ? skip_value(reader) : follows(reader, outline, depth + 1)))
             return 0;
     }
+    return 1;
+}
+
+static int positions_follow(struct reader *reader, uint64_t count, PyObject *outlines, int depth)
+{
+    if (!PyList_CheckExact(outlines) || count != (uint64_t)PyList_GET_SIZE(outlines))
+        return 0;
+    for (Py_ssize_t at = 0; at < PyList_GET_SIZE(outlines); at++)
+        if (!follows(reader, PyList_GET_ITEM(outlines, at), depth + 1))
+            return 0;
     return 1;
 }
 
@@ -56,7 +81,8 @@ static PyObject *outline_of_member(struct reader reader, PyObject *tag_name, PyO
     if (!name || !is_named(tag_name, name, length) || !PyList_CheckExact(by_tag))
         return NULL;
     const uint8_t *tag = next_name(&reader, &length);
-    PyObject *outline = tag ? outline_named(by_tag, tag, length) : NULL;
+    Py_ssize_t first = 0;
+    PyObject *outline = tag ? outline_named(by_tag, &first, tag, length) : NULL;
     return outline && PyList_CheckExact(outline) ? outline : NULL;
 }
 
@@ -71,7 +97,10 @@ static int follows(struct reader *reader, PyObject *outline, int depth)
     int is_map = next_map(reader, *head, &count);
     if (!is_map && !next_array(reader, *head, &count))
         return skip_scalar(reader, *head);
-    if (is_map && PyTuple_CheckExact(outline) && PyTuple_GET_SIZE(outline) == 2)
+    int is_pair = PyTuple_CheckExact(outline) && PyTuple_GET_SIZE(outline) == 2;
+    if (is_pair && PyTuple_GET_ITEM(outline, 0) == Py_None)
+        return !is_map && positions_follow(reader, count, PyTuple_GET_ITEM(outline, 1), depth);
+    if (is_pair && is_map)
         outline = outline_of_member(*reader, PyTuple_GET_ITEM(outline, 0), PyTuple_GET_ITEM(outline, 1));
     if (!outline)
         return 0;
@@ -81,13 +110,18 @@ static int follows(struct reader *reader, PyObject *outline, int depth)
     return is_container && items_follow(reader, count, is_map, PyTuple_GET_ITEM(outline, 0), depth);
 }
 
+int follows_outline(const uint8_t *body, size_t length, PyObject *outline)
+{
+    struct reader reader = {body, body + length};
+    return follows(&reader, outline, 0);
+}
+
 static PyObject *has_only_known_names(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2 || !PyBytes_Check(arguments[0]))
         Py_RETURN_FALSE;
-    const uint8_t *start = (const uint8_t *)PyBytes_AS_STRING(arguments[0]);
-    struct reader reader = {start, start + PyBytes_GET_SIZE(arguments[0])};
-    return PyBool_FromLong(follows(&reader, arguments[1], 0));
+    const uint8_t *body = (const uint8_t *)PyBytes_AS_STRING(arguments[0]);
+    return PyBool_FromLong(follows_outline(body, (size_t)PyBytes_GET_SIZE(arguments[0]), arguments[1]));
 }
 
 int add_field_names(PyObject *module)

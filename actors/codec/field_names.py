@@ -7,6 +7,7 @@ The *outline* of a type is one of these:
     [name, outline, ...]        a record, with each name that a field may have
     (outline,)                  a container of such items, or a dict of such values
     (TAG, [tag, outline, ...])  a union of records, each of which begins with its tag
+    (None, [outline, ...])      a tuple of such items
     IRREGULAR                   anything else, for which C makes no promise
 """
 
@@ -50,8 +51,8 @@ def _outline_of_member(info: inspect.Type, records: dict[object, list[object]]) 
             outline = _outline(item, records)
             return None if outline is None else (outline,)
         case inspect.TupleType():
-            is_plain = all(_outline(item, records) is None for item in info.item_types)
-            return None if is_plain else IRREGULAR
+            outlines = [_outline(item, records) for item in info.item_types]
+            return None if all(each is None for each in outlines) else (None, outlines)
         case inspect.CustomType():
             return IRREGULAR
         case _:

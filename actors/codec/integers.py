@@ -14,7 +14,7 @@ A Table is written as the dict with the same items, and made from one. A set is 
 from collections import deque
 from collections.abc import Callable
 from datetime import date, datetime
-from functools import partial
+from functools import lru_cache, partial
 from struct import pack
 from typing import Any, ClassVar, TypeVar, cast
 from zoneinfo import ZoneInfo
@@ -26,8 +26,10 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table, dict_hint
 from . import datetimes
 from .containers import is_collection, is_encoded_deque
+from .declared_types import may_hold_datetimes
 from .extensions import BY_CODE, Typed, encodable, restored
 from .former_names import Renamer, current_name, oldest_name, renamer_for
+from .message_codec import CLASSES_MAX
 from .model_texts import is_model_text
 from .object_keys import decode_with_object_keys
 from .records import is_record, written_names
@@ -110,6 +112,7 @@ def _convert(value: object, cls: Any) -> Any:
 encode_64_bits: Callable[[object], bytes] = msgspec.msgpack.Encoder(enc_hook=_from_table).encode
 
 
+Encode = Callable[[object], bytes]
 FormOf = Callable[[type], datetimes.Form | None]
 """Chooses the form of the local datetimes in a value of a class; None makes them UTC."""
 
@@ -126,7 +129,8 @@ def output_form(_: type) -> datetimes.Form | None:
     return datetimes.with_offset if RUNNING_ENTRY.keeps_zones else None
 
 
-def _request_form(_: type) -> datetimes.Form:
+def request_form(_: type) -> datetimes.Form:
+    """For what a client sends, whatever machine may have run in its process."""
     return datetimes.as_marked_timestamp
 
 
@@ -149,9 +153,30 @@ def encode(value: object, form_of: FormOf = usual_form) -> bytes:
     return body
 
 
-def encode_as_request(value: object) -> bytes:
-    """As `encode`, whatever machine may have run in this process."""
-    return encode(value, _request_form)
+def encode_zoneless(value: object) -> bytes:
+    """As `encode`, for a value without `Any` whose datetimes are all in UTC. It saves the search for
+    others, and repeats the steps between since a call would cost as much."""
+    if Renamer.is_needed:
+        value = _with_oldest_names(value, _encode_exactly)
+    try:
+        if RUNNING_ENTRY.sorts_sets:
+            return _native.with_sorted_sets(_encode_in_one_pass, value)
+        return _encode_in_one_pass(value) if TaggedUnion.exists else encode_64_bits(value)
+    except OverflowError:
+        return _encode_piecewise(value, None)
+
+
+def encoder(message: type, form_of: FormOf) -> Encode:
+    """`encode` for the messages of one class."""
+    if not may_hold_datetimes(message):
+        return encode_zoneless
+    return lambda value: encode(value, form_of)
+
+
+@lru_cache(CLASSES_MAX)
+def sender_encoder(message: type) -> Encode:
+    """The `encoder` of clients and workers."""
+    return encoder(message, request_form)
 
 
 def encode_sorted(value: object, form_of: FormOf = usual_form) -> bytes:
@@ -247,15 +272,19 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
     ).decode
     is_message = hasattr(cls, "__message_id__")
 
-    def decode(body: bytes) -> T:
+    def decode_zoneless(body: bytes) -> T:
+        try:
+            return decode_64_bits(body)
+        except msgspec.ValidationError as error:
+            return _decode_extended(body, cls, error)
+
+    def decode_with_zones(body: bytes) -> T:
         if is_message and _marked_timestamps(body):
             body = with_offsets(body, datetimes.with_offset)
         try:
             value: T = decode_64_bits(body)
         except msgspec.ValidationError as error:
-            if "`ext`" not in str(error):
-                raise
-            value = _from_plain(decode_any(body), cls)
+            value = _decode_extended(body, cls, error)
         if RUNNING_ENTRY.makes_utc and _native.may_hold_local_time(value):
             return in_utc(value)
         return value
@@ -268,6 +297,7 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
             return value
         return _from_plain(decode_any(encode(value)), cls)
 
+    decode = decode_zoneless if is_message and not may_hold_datetimes(cls) else decode_with_zones
     renamer = renamer_for(cls)
     if renamer is None:
         return decode
@@ -281,13 +311,21 @@ def decoder(cls: type[T]) -> Callable[[bytes], T]:
     return decode_under_any_name
 
 
+def _decode_extended(body: bytes, cls: type[T], error: msgspec.ValidationError) -> T:
+    """msgspec takes no extension in the place of a declared type. Any other error is raised again."""
+    if "`ext`" not in str(error):
+        raise error
+    return _from_plain(decode_any(body), cls)
+
+
 def _from_plain(plain: object, cls: type[T]) -> T:
     return _convert(restored(plain) if hasattr(cls, "__lowered__") else plain, cls)
 
 
 def decode_any(body: bytes) -> Any:
     """Like `decode_untyped`, but the key of a dict may be an object."""
-    body = with_offsets(body)
+    if _marked_timestamps(body):
+        body = with_offsets(body)
     try:
         return decode_untyped(body)
     except TypeError, msgspec.DecodeError:

@@ -121,6 +121,10 @@ static inline int skip_value(struct reader *reader)
         uint64_t count;
         if (!head)
             return 0;
+        if (*head <= 0x7f) /* a small integer, which is the most common value */
+            continue;
+        if (*head >> 5 == 5 && next_str(reader, *head, &count))
+            continue;
         if (next_array(reader, *head, &count))
             left += count;
         else if (next_map(reader, *head, &count))

@@ -23,6 +23,7 @@ import msgspec
 from msgspec import inspect
 
 from ..codec.containers import TypedDictType
+from ..codec.declared_types import parts_of
 from ..codec.field_types import BY_INFO, LIMITS, class_of_values, has_only_scalars
 from ..codec.message_codec import CLASSES_MAX, CONSTRAINT_LIBRARIES, CONSTRAINTS_KEY
 from ..codec.records import is_record
@@ -30,7 +31,7 @@ from ..codec.unions import TAG, expanded, tag_of
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..protocol.rules import Rules
-from ..table import Table, table_hint
+from ..table import Table
 
 KEY = CONSTRAINTS_KEY
 HARMLESS = ("strict", "unit", "documentation", "fail_fast", "union_mode")
@@ -244,22 +245,6 @@ def members(info: inspect.Type, outer: tuple[Constraints, ...] = ()) -> list[Mem
     return [Member(info, () if isinstance(info, inspect.NoneType) else outer)]
 
 
-def _parts(info: inspect.Type) -> list[inspect.Type]:
-    if hint := table_hint(info):
-        return list(inspect.multi_type_info(list(get_args(hint))))
-    match info:
-        case inspect.DataclassType():
-            return [field.type for field in info.fields]
-        case inspect.DictType():
-            return [info.key_type, info.value_type]
-        case inspect.TupleType():
-            return list(info.item_types)
-        case inspect.CollectionType():
-            return [info.item_type]
-        case _:
-            return []
-
-
 def all_members(
     info: inspect.Type, is_opaque: Callable[[inspect.Type], bool] = lambda _: False
 ) -> Iterator[Member]:
@@ -271,7 +256,7 @@ def all_members(
             cls = member.info.cls if isinstance(member.info, inspect.DataclassType) else None
             if (cls is None or cls not in seen) and not is_opaque(member.info):
                 seen.add(cls)
-                waiting += _parts(member.info)
+                waiting += parts_of(member.info)
 
 
 def _tests(member: Member, with_limits: bool, with_nested: bool) -> list[Constraint]:
@@ -409,7 +394,7 @@ class _Compiler:
     def _member(self, member: Member) -> Check | None:
         info, tests = member.info, _tests(member, self.with_limits, self.with_nested)
         if not isinstance(info, inspect.DataclassType):
-            inner = [self.check(part) for part in _parts(info)]
+            inner = [self.check(part) for part in parts_of(info)]
             return _all_of(tests, _for_items(info, inner) if any(inner) else None)
         if (fields := self._fields.get(info.cls)) is None:
             fields = self._fields[info.cls] = []  # The class may hold itself.

@@ -545,15 +545,16 @@ def _reply_encoder(app: App, context: Context) -> Callable[[object], bytes]:
     ids = {cls: id for cls, id in replies.items() if not is_boxed(cls)}
     filtered = replies if context._rules.replies_filtered else ()
     filters = {cls: reply_filter for cls in filtered if (reply_filter := filter_for(cls))}
+    encode_reply = context._encode_reply or context._encode_body
     if not (ids or filters) or not context._checks_outgoing:
-        return context._encode_body
+        return encode_reply
 
     def encode(reply: object) -> bytes:
         cls = type(reply)
         if cls in ids:
             body = context._encode_readable(reply, ids[cls], WrongReply)
         else:
-            body = context._encode_body(reply)
+            body = encode_reply(reply)
         return filters[cls].filtered(reply, body) if cls in filters else body
 
     return encode

@@ -1,16 +1,17 @@
 """The encoders of what a handler sends, emits or returns, for whatever C does not write."""
 
-from collections.abc import Callable
+from collections.abc import Iterable
+from functools import partial
 
 from ..app import App
 from ..codec import datetimes
-from ..codec.integers import FormOf, encode
+from ..codec.integers import Encode, FormOf, encode, encoder
 from ..codec.subclasses import holds_subclass, may_hold_subclasses, refuse_subclasses
-from ..message import is_boxed, is_message
+from ..message import is_boxed
 from ..protocol.failure import WrongValue
 from ..protocol.rules import Rules
 from ..schema.declared_values import without_subclasses
-from ..transaction.sent_values import exactness_test, may_be_mistaken, refuse_mistaken
+from ..transaction.sent_values import may_be_mistaken, refuse_mistaken, unless_exact
 
 
 def _passed_classes(app: App) -> set[type]:
@@ -33,46 +34,55 @@ def form_in_handler(app: App) -> FormOf:
     return lambda cls: forms.get(cls, datetimes.with_offset)
 
 
-def has_records(app: App) -> bool:
-    """Whether any of its messages holds one."""
-    return any("__record_types__" in vars(cls) for cls in app.messages.values())
+class HandlerEncoders:
+    """One for each message class, with only the checks that its types need. All are made beforehand,
+    so that no handler has to inspect a class."""
+
+    def __init__(self, app: App, rules: Rules, form_of: FormOf) -> None:
+        self._passed = _passed_classes(app) if rules.values_unchanged else set[type]()
+        self._refuses_mistaken = rules.mistaken_values_refused
+        self._form_of = form_of
+        self._by_class = {cls: self._encoder(cls) for cls in app.messages.values()}
+
+    def for_all(self) -> Encode:
+        """Encodes any value."""
+        of_class, of_others = self._by_class.get, partial(encode, form_of=self._form_of)
+        return lambda message: of_class(type(message), of_others)(message)
+
+    def for_only(self, classes: Iterable[type]) -> Encode:
+        """It saves a call if these classes have one encoder, as they usually do."""
+        encoders = {self._by_class[cls] for cls in classes}
+        return encoders.pop() if len(encoders) == 1 else self.for_all()
+
+    def _encoder(self, cls: type) -> Encode:
+        encode = encoder(cls, self._form_of)
+        if "__record_types__" in vars(cls):
+            encode = partial(_encode_passed if cls in self._passed else _encode_reduced, encode)
+        # A boxed reply was checked when its method returned.
+        if self._refuses_mistaken and not is_boxed(cls) and may_be_mistaken(cls):
+            return unless_exact(cls, partial(_encode_unmistaken, encode))
+        return encode
 
 
-def encoder_in_handler(app: App, rules: Rules, form_of: FormOf) -> Callable[[object], bytes]:
-    """Most messages pass a quick test, which spares them the searches for wrong classes."""
-    passed = _passed_classes(app) if rules.values_unchanged else set[type]()
-    may_reduce = has_records(app)
-    tests: dict[type, Callable[[object], bool]] = {}
-
-    def encode_checked(message: object) -> bytes:
-        cls = type(message)
-        if (test := tests.get(cls)) and test(message):
-            return encode(message, form_of)
-        body = _encode_records(passed, form_of, message) if may_reduce else encode(message, form_of)
-        if rules.mistaken_values_refused and is_message(cls):
-            if not is_boxed(cls):  # A boxed reply was checked when its method returned.
-                refuse_mistaken(message, body, WrongValue)
-            tests[cls] = test or _quick_test(cls)
-        return body
-
-    return encode_checked
+def _encode_unmistaken(encode: Encode, message: object) -> bytes:
+    body = encode(message)
+    refuse_mistaken(message, body, WrongValue)
+    return body
 
 
-def _quick_test(cls: type) -> Callable[[object], bool]:
-    has_classes = "__record_types__" in vars(cls) or may_be_mistaken(cls)
-    return exactness_test(cls) if has_classes else lambda _: True
+def _encode_passed(encode: Encode, message: object) -> bytes:
+    """A method would lose what an instance of a subclass adds."""
+    body = encode(message)
+    refuse_subclasses(message, WrongValue)
+    return body
 
 
-def _encode_records(passed: set[type], form_of: FormOf, message: object) -> bytes:
-    """For an app whose messages may hold an instance of a subclass. In those that are not `passed`,
-    it is written as the declared class."""
-    body = encode(message, form_of)
-    if type(message) in passed:
-        refuse_subclasses(message, WrongValue)
-        return body
+def _encode_reduced(encode: Encode, message: object) -> bytes:
+    """An instance of a subclass is written as the declared class."""
+    body = encode(message)
     if not may_hold_subclasses(type(message)):
         return body
     reduced = without_subclasses(message)
     # Unlike the classes that a process has loaded, the instances are the same on each replica.
     is_reduced = reduced is not message and holds_subclass(message)
-    return encode(reduced, form_of) if is_reduced else body
+    return encode(reduced) if is_reduced else body

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from copy import deepcopy
 from functools import partial
+from itertools import filterfalse
 from types import CodeType
 from typing import Any, TypeVar
 from uuid import UUID, SafeUUID
@@ -61,11 +62,7 @@ from ..transaction.shapes import message_shape
 from . import lost_writes
 from .cancellations import Cancellations
 from .jobs.starting import JobStarter
-from .message_encoding import (
-    encoder_in_handler,
-    form_in_handler,
-    has_records,
-)
+from .message_encoding import HandlerEncoders, form_in_handler
 from .nested_guards import admits, not_allowed_to_call
 from .recording.creation_log import CreationLog
 
@@ -126,10 +123,13 @@ class TransactionContext(Context):
         self._has_reserve, self._asking = False, None
         if self._app.keeps_zones(self._rules):
             self._form_of = form_in_handler(self._app)
-        if self._rules.any_integer or has_records(self._app):
-            self._encode_body = encoder_in_handler(self._app, self._rules, self._form_of)
+        encoders = HandlerEncoders(self._app, self._rules, self._form_of)
+        self._encode_body = encoders.for_all()
+        self._encode_reply = encoders.for_only(_reply_classes(self._app))
         if self._checks_outgoing:
-            classes = (cls for cls in _outgoing_classes(self._app) if _may_need_python(cls))
+            classes = [*filter(_may_need_python, _outgoing_classes(self._app))]
+            if self._rules.mistaken_values_refused:
+                classes += (route.message for route in self._app.results.values())
             self._message_shapes = {cls: message_shape(cls) for cls in classes}
         actors, results = self._app.actor_types, self._app.results
         if self._rules.outgoing_values_declared:
@@ -677,8 +677,12 @@ def _outgoing_classes(app: App) -> Iterator[type]:
     for actor in app.actor_types.values():
         yield from actor.emits
     yield from (route.message for route in app.timers.values())
+    yield from filterfalse(is_boxed, _reply_classes(app))
+
+
+def _reply_classes(app: App) -> Iterator[type]:
     for route in (*app.commands.values(), *app.queries.values()):
-        yield from (cls for cls, id in route.replies.items() if id and not is_boxed(cls))
+        yield from (cls for cls, id in route.replies.items() if id)
 
 
 def _may_need_python(cls: type) -> bool:

@@ -18,7 +18,7 @@ from msgspec import inspect
 from .. import _native
 from ..codec.field_types import has_only_scalars
 from ..codec.former_names import MARKED_NAME_HEAD
-from ..codec.integers import decode_any, decode_untyped, encode
+from ..codec.integers import decode_any, decode_untyped, encode, sender_encoder
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
 from ..codec.object_keys import decode_with_object_keys
@@ -67,8 +67,10 @@ def _holds_records(message: type) -> bool:
 def _dropped_fields(message: object, body: bytes) -> Iterator[UnknownField]:
     """The fields that the caller has passed, and that the decoded message lacks."""
     body = bytes(body)  # A memoryview cannot be searched.
+    # The search is far slower than these comparisons, which most requests pass.
+    if RUNNING_ENTRY.rules.carried_fields_ignored and _encodes_as(message, body):
+        return
     sent = decode_any(body)
-    # The search is far slower than this comparison, which most requests pass.
     with suppress(TypeError, ValueError, OverflowError):
         if decode_any(encode(message)) == sent:
             return
@@ -79,6 +81,13 @@ def _dropped_fields(message: object, body: bytes) -> Iterator[UnknownField]:
     omitted = _native.marked_names(body)
     passed = {name: value for name, value in sent.items() if name not in omitted}
     yield from unknown_fields(passed, type(message))
+
+
+def _encodes_as(message: object, body: bytes) -> bool:
+    try:
+        return sender_encoder(type(message))(message) == body
+    except TypeError, ValueError, OverflowError:
+        return False
 
 
 def _decode_unless_marked(scalar: bytes) -> object:

@@ -29,10 +29,24 @@ static int place_fits(const struct shape *declared, PyObject *value, size_t dept
 
 int fits_exactly(const struct shape *declared, PyObject *value) { return place_fits(declared, value, 0); }
 
+/* An iterator would cost more than a few items do. */
+static int sequence_fits(const struct shape *shape, PyObject *sequence, size_t depth)
+{
+    int fits = 1;
+    for (Py_ssize_t at = 0; fits && at < Py_SIZE(sequence); at++) {
+        PyObject *new_item = Py_NewRef(PySequence_Fast_GET_ITEM(sequence, at));
+        fits = place_fits(shape->parts[shape->kind == TUPLE ? at : 0].shape, new_item, depth);
+        Py_DECREF(new_item);
+    }
+    return fits && !PyErr_Occurred();
+}
+
 static int items_fit(const struct shape *shape, PyObject *container, size_t depth)
 {
     Py_ssize_t count = PyObject_Size(container);
     int fits = count >= shape->length_min && count <= shape->length_max;
+    if (PyList_CheckExact(container) || PyTuple_CheckExact(container))
+        return fits && sequence_fits(shape, container, depth);
     if (shape->kind == DICT) {
         PyObject *key, *value;
         for (Py_ssize_t at = 0; fits && PyDict_Next(container, &at, &key, &value);)

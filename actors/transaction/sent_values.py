@@ -13,7 +13,7 @@ from numbers import Number
 from msgspec import inspect
 
 from ..codec.field_types import has_only_scalars
-from ..codec.integers import decoder, encode, encode_as_request, output_form
+from ..codec.integers import Encode, decoder, encode, encode_zoneless, output_form, sender_encoder
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
 from ..codec.subclasses import refuse_subclasses
@@ -38,21 +38,25 @@ def may_be_mistaken(cls: type) -> bool:
 def encode_request(message: object) -> bytes:
     """Encode a client's command or query. Raises TypeError if an argument would not stay itself."""
     refuse_subclasses(message)
-    body = encode_as_request(message)
+    body = sender_encoder(type(message))(message)
     refuse_mistaken(message, body)
     return body
 
 
-def request_encoder(cls: type) -> Callable[[object], bytes]:
+def request_encoder(cls: type) -> Encode:
     """`encode_request` for the messages of one class."""
-    fits = exactness_test(cls)
-    return lambda message: encode_as_request(message) if fits(message) else encode_request(message)
+    if "__record_types__" in vars(cls) or may_be_mistaken(cls):
+        return unless_exact(cls, encode_request)
+    return sender_encoder(cls)
 
 
-def exactness_test(cls: type) -> Callable[[object], bool]:
-    """A quick test. A message that passes holds only the declared classes, and needs no other check."""
-    shape = _shape_of(cls)
-    return shape.fits if shape else lambda _: False
+def unless_exact(cls: type, encode_checked: Encode) -> Encode:
+    """Most messages fit their shape. They hold only the declared classes and no local datetime, which
+    spares them all searches."""
+    if not (shape := _shape_of(cls)):
+        return encode_checked
+    fits = shape.fits
+    return lambda message: encode_zoneless(message) if fits(message) else encode_checked(message)
 
 
 def refuse_mistaken(message: object, body: bytes, error: type[TypeError] = TypeError) -> None:

@@ -16,7 +16,7 @@ from functools import lru_cache
 from typing import Any, cast
 
 from ...actors.codec.former_names import former_names_of, with_mark
-from ...actors.codec.integers import decode_any, decoder, encode, encode_as_request
+from ...actors.codec.integers import decode_any, decoder, encode, request_form
 from ...actors.codec.records import GIVEN, HOOKS, field_names, is_open, is_record
 from ...actors.codec.unions import TAG, UNTOUCHED
 from ...actors.table import Table
@@ -75,7 +75,7 @@ def encode_with_carried_fields(message: object) -> bytes:
         return body
     for plain, note in carried:
         plain.update((_STAND_IN + name, value) for name, value in note.items())
-    body = encode_as_request(fields)
+    body = encode(fields, request_form)
     for name in {name for _, note in carried for name in note}:
         body = body.replace(encode(_STAND_IN + name), with_mark(name))
     return body

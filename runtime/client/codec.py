@@ -24,7 +24,7 @@ from ...actors import _native
 from ...actors.access.private_events import has_current_audience
 from ...actors.actor import Declaration
 from ...actors.codec.field_names import IRREGULAR, outline_of
-from ...actors.codec.integers import decoder, encode_as_request
+from ...actors.codec.integers import decoder, sender_encoder
 from ...actors.codec.message_codec import codec_for, row_codec
 from ...actors.codec.parser_limits import too_deep
 from ...actors.errors import Rejected, UnreadableVersion, UpcastFailed
@@ -47,7 +47,7 @@ from ...actors.protocol.slot_layout import Status
 from ...actors.replies.rejections import decode_rejection
 from ...actors.schema.routes import decode_key, encode_key, reply_types
 from ...actors.system_messages.system_requests import SYSTEM
-from ...actors.transaction.sent_values import may_be_mistaken, request_encoder
+from ...actors.transaction.sent_values import request_encoder
 from ..protocol import client_frames as frames
 from .carried_fields import (
     encode_with_carried_fields,
@@ -83,12 +83,21 @@ EVENTS_CHUNK = 64
 """Events that are decoded at a time: few enough to be freed before the garbage collector runs,
 although a chunk lives until the next one is complete, and a message may hold several objects."""
 
-Reader: TypeAlias = "_native.MessageCodec | Callable[[bytes], Any]"
-ReaderEntry: TypeAlias = "tuple[int, Reader] | tuple[int, Reader, str]"
-Readers: TypeAlias = "dict[int | None, ReaderEntry | None]"
-"""By message id: the version that C may decode, its decoder, and for a boxed reply the field to unwrap.
-A function returns NotImplemented to leave a body to Python. An entry of None decodes as None, and
-the key None stands for all other ids."""
+
+class Reader(NamedTuple):
+    """How C decodes the messages of one class (request.c). It leaves a body to Python if that has
+    another version or a name outside the outline, or if its decoder fails."""
+
+    version: int
+    decode: _native.MessageCodec | Callable[[bytes], Any]
+    is_boxed: bool = False
+    outline: object = None
+    """As in field_names.py. A MessageCodec needs none, since it declines an unknown field."""
+
+
+Readers: TypeAlias = dict[int | None, Reader | None]
+"""By message id. An entry of None decodes as None, and the key None stands for all other ids."""
+LEFT_TO_PYTHON = Reader(-1, bytes)
 
 
 @frozen
@@ -208,8 +217,6 @@ class Route(NamedTuple):
 def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = "") -> None:
     """Let C encode the next calls like this one."""
     cls = encoded.message
-    is_of_app = message_id(cls) != SYSTEM
-    holds_classes = is_of_app and ("__record_types__" in vars(cls) or may_be_mistaken(cls))
     if len(routes) >= ROUTES_MAX:
         routes.clear()
     route = routes[cls] = Route(
@@ -218,7 +225,7 @@ def add_route(routes: dict[type, Route], key: Any, encoded: Call, name: str = ""
         encoded.version,
         encoded.key_type,
         _native_codec(cls),
-        request_encoder(cls) if holds_classes else encode_as_request,
+        sender_encoder(cls) if message_id(cls) == SYSTEM else request_encoder(cls),
         _reply_readers(cls),
         evolve(encoded, key=b"", body=b""),
         _key_encoder(cls, key),
@@ -368,12 +375,17 @@ def _readers(classes: Iterable[type]) -> Readers:
     return {message_id(cls): _reader(cls) for cls in classes if is_message(cls)}
 
 
-def _reader(cls: type) -> ReaderEntry:
-    version = message_version(cls)
-    if not is_boxed(cls):
-        return version, _native_codec(cls) or _declining_decoder(cls)
-    codec = row_codec(cls)
-    return (version, codec, "value") if codec else (version, _declining_decoder(cls))
+def _reader(cls: type) -> Reader:
+    version, keeps_fields = message_version(_prepared(cls)), _keeps_fields(cls)
+    codec = row_codec(cls) if is_boxed(cls) and not keeps_fields else _native_codec(cls)
+    if codec:
+        return Reader(version, codec, is_boxed(cls))
+    return Reader(version, decoder(cls), is_boxed(cls), _outline(cls) if keeps_fields else None)
+
+
+def _keeps_fields(cls: type) -> bool:
+    """Whether it has a record that its receiver may send back (carried_fields.py)."""
+    return message_id(cls) != SYSTEM and (not is_boxed(cls) or "__record_types__" in vars(cls))
 
 
 @lru_cache(maxsize=4096)
@@ -392,32 +404,17 @@ def _outline(cls: type) -> object:
 
 
 def _keeping_decoder(cls: type) -> Callable[[bytes], Any]:
-    """Its records keep the fields that their classes lack. C decodes no body that has one."""
+    """Its records keep the fields that their classes lack."""
     decode: Any = decoder(_prepared(cls))
-    if message_id(cls) == SYSTEM or (is_boxed(cls) and "__record_types__" not in vars(cls)):
+    if not _keeps_fields(cls):
         return decode
-    codec, outline = _native_codec(cls), _outline(cls)
+    outline = _outline(cls)
 
     def decoded(body: bytes) -> Any:
-        message = codec and codec.decode(body)
-        if message is None:
-            message = decode(body)
-            if not _native.has_only_known_names(body, outline):
-                keep_unknown_fields(message, body)
+        message = decode(body)
+        if not _native.has_only_known_names(body, outline):
+            keep_unknown_fields(message, body)
         return message
-
-    return decoded
-
-
-def _declining_decoder(cls: type) -> Callable[[bytes], Any]:
-    decode = _keeping_decoder(cls)
-    unwraps = is_boxed(cls)
-
-    def decoded(body: bytes) -> Any:
-        try:
-            return decode(body).value if unwraps else decode(body)
-        except Exception:  # noqa: BLE001 (`_decoder` raises it again, in its place in the stream)
-            return NotImplemented
 
     return decoded
 
@@ -552,7 +549,7 @@ class EventFilter:
             if id := message_id(cls) or ids.get(message_names(cls)[0]):
                 self.decoders[id], self.readers[id] = _decoder(cls), _reader(cls)
         if not self.decoded_only:
-            self.readers.update({None: None, POST: (0, lambda _: NotImplemented)})
+            self.readers.update({None: None, POST: LEFT_TO_PYTHON})
         return ids.get(self.actor_name, self.actor_type)
 
     def wants(self, frame: frames.EventFrame) -> bool:

@@ -7,11 +7,12 @@
  * callback of its own, which costs more than all the rest of a call; `wake` resumes a whole batch of tasks from one.
  */
 #include "client_request.h"
+#include "field_names.h"
 
 #include <math.h>
 
 PyTypeObject *request_type;
-static PyObject *empty_string, *run_name, *outcome_name, *rejection_name, *call_soon_name, *popleft_name, *context_keyword;
+static PyObject *empty_string, *run_name, *outcome_name, *rejection_name, *call_soon_name, *popleft_name, *value_name, *context_keyword;
 
 struct request *as_request(PyObject *object)
 {
@@ -104,31 +105,49 @@ static void request_dealloc(struct request *self)
 
 /* Decoding */
 
+/* The fields of `Reader` in codec.py. */
+enum { READER_VERSION, READER_DECODE, READER_IS_BOXED, READER_OUTLINE, READER_FIELDS };
+
+static PyObject *new_decoded_in_c(const struct message_codec *codec, int is_boxed, const uint8_t *body, size_t length)
+{
+    PyObject *message = codec_decode(codec, body, length);
+    if (!message || !is_boxed)
+        return message;
+    PyObject *value = Py_XNewRef(*field_address(message, &codec->fields[0]));
+    release_message(message);
+    return value;
+}
+
+static PyObject *new_decoded_by(PyObject *decode, int is_boxed, const uint8_t *body, size_t length)
+{
+    PyObject *new_bytes = bytes_from(body, length);
+    PyObject *decoded = new_bytes ? PyObject_Vectorcall(decode, &new_bytes, 1, NULL) : NULL;
+    Py_XDECREF(new_bytes);
+    if (decoded && is_boxed)
+        Py_SETREF(decoded, PyObject_GetAttr(decoded, value_name));
+    if (!decoded && PyErr_ExceptionMatches(PyExc_Exception))
+        PyErr_Clear(); /* Python raises it again, in its place in the stream */
+    return decoded;
+}
+
 PyObject *new_decoded(PyObject *readers, PyObject *message_id, unsigned long version, const uint8_t *body, size_t length)
 {
-    PyObject *entry = PyDict_GetItemWithError(readers, message_id);
-    if (!entry && !PyErr_Occurred())
-        entry = PyDict_GetItemWithError(readers, Py_None);
-    if (!entry || entry == Py_None)
-        return Py_XNewRef(entry);
-    PyObject *reader = PyTuple_GetItem(entry, 1);
-    if (!reader || PyLong_AsLong(PyTuple_GetItem(entry, 0)) != (long)version)
+    PyObject *reader = PyDict_GetItemWithError(readers, message_id);
+    if (!reader && !PyErr_Occurred())
+        reader = PyDict_GetItemWithError(readers, Py_None);
+    if (!reader || reader == Py_None)
+        return Py_XNewRef(reader);
+    if (!PyTuple_Check(reader) || PyTuple_GET_SIZE(reader) != READER_FIELDS)
+        return PyErr_Format(PyExc_TypeError, "expected a Reader");
+    if (PyLong_AsLong(PyTuple_GET_ITEM(reader, READER_VERSION)) != (long)version)
         return NULL;
-    if (Py_IS_TYPE(reader, message_codec_type)) {
-        const struct message_codec *codec = (struct message_codec *)reader;
-        PyObject *message = codec_decode(codec, body, length);
-        if (!message || Py_SIZE(entry) < 3)
-            return message;
-        PyObject *value = Py_XNewRef(*field_address(message, &codec->fields[0]));
-        release_message(message);
-        return value;
-    }
-    PyObject *new_bytes = bytes_from(body, length);
-    PyObject *decoded = new_bytes ? PyObject_Vectorcall(reader, &new_bytes, 1, NULL) : NULL;
-    Py_XDECREF(new_bytes);
-    if (decoded == Py_NotImplemented)
-        Py_CLEAR(decoded);
-    return decoded;
+    PyObject *decode = PyTuple_GET_ITEM(reader, READER_DECODE), *outline = PyTuple_GET_ITEM(reader, READER_OUTLINE);
+    int is_boxed = PyTuple_GET_ITEM(reader, READER_IS_BOXED) == Py_True;
+    if (Py_IS_TYPE(decode, message_codec_type))
+        return new_decoded_in_c((struct message_codec *)decode, is_boxed, body, length);
+    if (outline != Py_None && !follows_outline(body, length, outline))
+        return NULL;
+    return new_decoded_by(decode, is_boxed, body, length);
 }
 
 /* NULL without an exception for a subclass of Rejected. Its details follow a byte that no UTF-8 text has. */
@@ -430,6 +449,7 @@ int add_request(PyObject *module)
            (outcome_name = PyUnicode_InternFromString("outcome")) &&
            (rejection_name = PyUnicode_InternFromString("rejection")) &&
            (popleft_name = PyUnicode_InternFromString("popleft")) &&
+           (value_name = PyUnicode_InternFromString("value")) &&
            (call_soon_name = PyUnicode_InternFromString("call_soon")) &&
            (context_keyword = Py_BuildValue("(N)", PyUnicode_InternFromString("context"))) &&
            (request_type = (PyTypeObject *)PyType_FromSpec(&spec)) && PyModule_AddType(module, request_type) == 0 &&

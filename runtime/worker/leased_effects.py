@@ -7,11 +7,10 @@ depth, may be the currency of a payment.
 import msgspec
 
 from ...actors.app import App
-from ...actors.codec.integers import decode_any
+from ...actors.codec.integers import decode_any, sender_encoder
 from ...actors.codec.unknown_fields import unknown_field
 from ...actors.errors import UnreadableVersion
 from ...actors.machine_state.pending_effects import PendingEffect
-from ...actors.schema.routes import encode_body
 
 
 def read_effect(app: App, pending: PendingEffect) -> object:
@@ -24,7 +23,7 @@ def read_effect(app: App, pending: PendingEffect) -> object:
             f"this worker's {cls.__name__} differs from the cluster's: {error}"
         ) from error
     is_upcast = pending.version != app.versions.get(pending.message_id, 0)
-    if is_upcast or encode_body(effect) == pending.body:
+    if is_upcast or sender_encoder(cls)(effect) == pending.body:
         return effect
     if unknown := unknown_field(decode_any(pending.body), cls):
         raise UnreadableVersion(f"this worker's {cls.__name__} has no field {unknown.dotted_name}")

@@ -13,7 +13,7 @@ from samples.releases import release  # noqa: F401 (a fixture)
 from leftfold import ActorFailed, DefinitionError, LeftfoldError
 from leftfold.actors import _native
 from leftfold.actors.codec import datetimes
-from leftfold.actors.codec.integers import decode_any, encode, encode_as_request, output_form
+from leftfold.actors.codec.integers import decode_any, encode, output_form, request_form
 from leftfold.actors.codec.json_input import from_plain, type_info
 from leftfold.actors.codec.state_json import to_state
 from leftfold.actors.protocol.zone_files import INSTALLED_ZONES
@@ -281,7 +281,7 @@ local_times = st.datetimes(datetime(2, 1, 1), datetime(9998, 1, 1), timezones=of
 
 @given(local_times)
 def test_a_decoder_that_knows_no_mark_reads_requests_in_utc_and_replies_as_sent(at):
-    request = encode_as_request([datetimes.MARK + bytes(12), at])
+    request = encode([datetimes.MARK + bytes(12), at], request_form)
     assert msgspec.msgpack.decode(request) == [datetimes.MARK + bytes(12), at]
     assert msgspec.msgpack.decode(request)[1].tzinfo is UTC
     assert decode_any(request)[0] == datetimes.MARK + bytes(12)

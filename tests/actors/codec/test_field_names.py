@@ -3,6 +3,7 @@
 from collections import deque
 from copy import deepcopy
 from dataclasses import dataclass
+from itertools import permutations
 
 import msgspec
 import pytest
@@ -72,5 +73,12 @@ def test_another_field_is_found_even_if_another_class_has_it(path, name):
     assert not is_known(Wallet, msgspec.msgpack.encode(plain))
 
 
-def test_records_in_a_tuple_are_left_to_python():
-    assert not is_known(Pair, encode(Pair((Cash(1), CARD))))
+def test_each_record_in_a_tuple_has_the_names_of_its_position():
+    assert is_known(Pair, encode(Pair((Cash(1), CARD))))
+    assert not is_known(Pair, encode(Pair((CARD, Cash(1)))))
+    assert not is_known(Pair, encode(Pair((Cash(1), CARD, CARD))))
+
+
+@pytest.mark.parametrize("names", [*permutations(["name", "limits", "spare", "added"], 3)])
+def test_the_order_of_the_names_does_not_matter(names):
+    assert is_known(Wallet, encode(dict.fromkeys(names))) == ("added" not in names)

@@ -14,11 +14,13 @@ import pytest
 
 from leftfold import Actor, App, Command, Folded, Was, command, message, state
 from leftfold.actors.codec.integers import decode_any, encode
+from leftfold.actors.message import message_id
 from leftfold.actors.protocol.rules import CARRIED_FIELDS_IGNORED, NEWEST
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.runtime.client import carried_fields, codec, record_notes
 from leftfold.runtime.client.callers import request_for
 from leftfold.runtime.client.codec import Codec
+from leftfold.runtime.protocol.client_frames import EventFrame
 
 IDS = count(9_300)
 SENT = {"street": "Mian", "flat": "4b", "floors": [1, {"lift": 1 << 70}]}
@@ -45,10 +47,11 @@ class Wire:
         self.codec = Codec()
 
     def read(self, plain):
+        """C decodes what it can, as it does with a reply."""
         body = encode({"value": plain})
-        _, reader = codec._reader(self.reply)
-        in_c = getattr(reader, "decode", reader)(body)
-        return (in_c or codec._decoder(self.reply)(0, body)).value
+        frame = EventFrame(message_id(self.reply), (1, 0, 0), 1, 0, b"a", body)
+        (event,) = codec.EventFilter.of(None, None, self.reply).events([frame])
+        return event.message.value
 
     def send(self, value):
         """The first request of a class is encoded in Python, and the next ones by its route."""
