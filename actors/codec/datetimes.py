@@ -251,10 +251,11 @@ def outside_utc(root: object) -> Iterator[datetime]:
                 yield value
         elif id(value) not in seen:
             seen.add(id(value))
-            waiting += _parts_of(value)
+            waiting += values_in(value)
 
 
-def _parts_of(value: Any) -> list[Any]:
+def values_in(value: Any) -> list[Any]:
+    """A record's fields, or a container's keys and items."""
     cls = value.__class__
     if issubclass(cls, dict | Table):
         return [*value.keys(), *value.values()]

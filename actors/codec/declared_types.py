@@ -37,12 +37,14 @@ def may_hold_datetimes(message: type) -> bool:
     if has_only_scalars(message):  # msgspec takes long to describe a class.
         return any(field.type is MOMENT for field in attrs.fields(message))
     try:
-        return _leads_to_datetime(type_info(message), set())
+        return leads_to_datetime(type_info(message))
     except NameError:
         return True
 
 
-def _leads_to_datetime(info: inspect.Type, seen: set[object]) -> bool:
+def leads_to_datetime(info: inspect.Type, seen: set[object] | None = None) -> bool:
+    """Whether a value of this type may be or hold one. The classes in `seen` are skipped."""
+    seen = set() if seen is None else seen
     for member in alternatives(info):
         if type(member) not in BY_INFO or isinstance(member, _MAY_BE_DATETIMES):
             return True
@@ -50,6 +52,6 @@ def _leads_to_datetime(info: inspect.Type, seen: set[object]) -> bool:
             if member.cls in seen:
                 continue
             seen.add(member.cls)
-        if any(_leads_to_datetime(part, seen) for part in parts_of(member)):
+        if any(leads_to_datetime(part, seen) for part in parts_of(member)):
             return True
     return False

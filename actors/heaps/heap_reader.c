@@ -38,6 +38,8 @@ struct heap {
     unsigned int needs;   /* of the entry that is being filled */
 };
 
+static PyObject *merged_keys; /* the class of an exception */
+
 static PyObject *damaged(void)
 {
     return PyErr_Occurred() ? NULL : PyErr_Format(PyExc_ValueError, "the heap is damaged");
@@ -107,7 +109,7 @@ static PyObject *read_frozenset(struct heap *self, size_t count)
     if (new_members && has_entries && PyList_Append(self->frozensets, new_members) < 0)
         Py_CLEAR(new_members);
     if (new_members && (size_t)PySet_GET_SIZE(new_members) != count) {
-        PyErr_SetString(PyExc_ValueError, "two members of a frozenset have become equal");
+        PyErr_SetString(merged_keys, "two members of a frozenset have become equal");
         Py_CLEAR(new_members);
     }
     return new_members;
@@ -191,7 +193,7 @@ static PyObject *read_part(struct heap *self)
 
 static int refuse_merged(PyObject *container)
 {
-    PyErr_Format(PyExc_ValueError, "two keys of a %s have become equal", Py_TYPE(container)->tp_name);
+    PyErr_Format(merged_keys, "two keys of a %s have become equal", Py_TYPE(container)->tp_name);
     return 0;
 }
 
@@ -401,5 +403,7 @@ int add_heap_reader(PyObject *module)
         {"read_heap", read_heap_from_python, METH_VARARGS, "(bytes of entries, their count, layouts): the actor, which is not yet tracked."},
         {NULL, NULL, 0, NULL},
     };
-    return PyModule_AddFunctions(module, functions) == 0;
+    merged_keys = PyErr_NewExceptionWithDoc("leftfold.actors._native.MergedKeys", "Two stored keys or members have become equal.",
+                                            PyExc_ValueError, NULL);
+    return merged_keys && PyModule_AddObjectRef(module, "MergedKeys", merged_keys) == 0 && PyModule_AddFunctions(module, functions) == 0;
 }

@@ -218,7 +218,8 @@ class Reader:
         if build is not None:
             self._rules = Rules(build.rules)
             RUNNING_ENTRY.rules = self._rules
-            RUNNING_ENTRY.zone_files = zone_files_of(state.build, self._rules)
+            if not self.is_upgrade:  # An upgrade chooses them.
+                RUNNING_ENTRY.zone_files = zone_files_of(state.build, self._rules)
             if self.load is not None:
                 self.app = self.load(build)
             RUNNING_ENTRY.makes_utc = self.app.makes_utc(self._rules)

@@ -145,7 +145,8 @@ class Writer:
         RUNNING_ENTRY.rules = rules = Rules(build.rules if build else FIRST)
         RUNNING_ENTRY.sorts_sets = self.app.sorts_sets(rules)
         RUNNING_ENTRY.makes_utc = self.app.makes_utc(rules)
-        RUNNING_ENTRY.zone_files = zone_files_of(self.state.build, rules)
+        if self.heir is None:  # An upgrade chooses them.
+            RUNNING_ENTRY.zone_files = zone_files_of(self.state.build, rules)
 
     def records(self) -> Iterator[bytes]:
         """Everything but the end."""

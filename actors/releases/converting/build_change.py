@@ -25,6 +25,7 @@ from ...machine_state.state import State
 from ...machine_state.timers import Timers
 from ...protocol.assigned_ids import assign
 from ...protocol.build_record import BuildRecord
+from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.rules import FIRST, Rules
 from ...protocol.zone_files import ZoneFiles, zone_files_of
 from ...schema.routes import ActorType
@@ -114,13 +115,16 @@ def take_over(
         state = _without_unused_host(old, new, state)
     if state.quarantined or not rules.transactions:
         old_indexes = None
+    old_files, new_files = (zone_files_of(each, rules_of(each)) for each in (state.build, build))
+    RUNNING_ENTRY.zone_files = old_files or new_files  # See new_zone_rules.py.
     moved = _without_encoding(old, new, state, build, old_indexes, prepared)
     converted = _through_snapshot(old, new, state, limits, seed, build, ids, moved, compares_types)
     if files := changed_zone_files(state.build, build):
-        for id, actors in moved.items():
-            if instances := renewed(new.actor_types[id], actors.instances, *files):
+        for id, actor in sorted(new.actor_types.items()):
+            if instances := renewed(actor, converted.actors.get(id, {}), *files):
                 converted.actors[id] = instances
                 moved[id] = Actors(instances, {}, untracked=instances)
+    RUNNING_ENTRY.zone_files = new_files
     filled = {id: actors.indexes for id, actors in moved.items()}
     new_indexes = _indexed(new, converted, rules, filled, checks=True)
     if old_indexes is None:

@@ -1,70 +1,96 @@
 """Renews the actors that hold local datetimes, for a build that brings other rules of time zones.
 
 Such a datetime keeps its wall clock, so its instant may move. Its hash, its place in a set and its entries
-in indexes must then be those that a replica gets which restores a snapshot.
+in indexes must then be those that a replica gets which restores a snapshot. This is the last step of a
+conversion: all others run under the old rules, since some replicas take them before the switch.
 """
 
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Any
 
-import msgspec
+from msgspec import inspect
 
 from ... import _native
+from ...codec.datetimes import values_in
+from ...codec.declared_types import leads_to_datetime, parts_of
+from ...codec.json_input import type_info
+from ...codec.message_codec import CLASSES_MAX
+from ...codec.unions import UNTOUCHED
 from ...errors import BuildRefused
+from ...fields.constraints import all_members
 from ...heaps.codec import is_heap
 from ...protocol.entry_rules import RUNNING_ENTRY
+from ...protocol.failure import describe_error
 from ...protocol.zone_files import ZoneFiles
 from ...schema.routes import ActorType
 from ...table import Table
 
-MERGED = "have become equal"
-"""What heaps/heap_reader.c says of two keys or members."""
+HASHING_TYPES = (inspect.DictType, inspect.SetType, inspect.FrozenSetType, inspect.CustomType)
+"""Their first part is the key or the member. A Table is a custom type."""
+HASHING_CLASSES = (dict, Table, set, frozenset)
 
 
 def renewed(
     actor: ActorType, instances: Mapping[bytes, Any], old: ZoneFiles, new: ZoneFiles
 ) -> Table[bytes, Any] | None:
     """The instances under the new files; None if none has to change. Raises BuildRefused."""
-    # The search would visit a shared object once for each path to it.
-    is_graph = "__holds_undeclared__" in vars(actor.cls)
-    keys = [key for key in instances if is_graph or _native.may_hold_local_time(instances[key])]
+    lacks_zones = not old.names <= new.names
+    keys = [key for key in instances if lacks_zones or _may_change(actor, instances[key])]
     if not keys:
         return None
     result = Table[bytes, Any](instances.items())
     for key in keys:
         RUNNING_ENTRY.zone_files = old
         body = actor.encode(instances[key])
-        heap = None if is_heap(body) else _as_heap(actor, instances[key])
         RUNNING_ENTRY.zone_files = new
         try:
-            if heap:  # The decoder of a tree would merge equal keys in silence.
-                _check_keys(actor, heap)
-            result[key] = actor.decode(body)
-        except (msgspec.ValidationError, ValueError) as error:
-            if MERGED in str(error):
-                raise BuildRefused(
-                    "its tzdata makes two datetimes equal that are keys of one dict or members of "
-                    f"one set, in an actor of the class {actor.name}: first remove one of them"
-                ) from None
+            result[key] = _decoded(actor, body, instances[key])
+        except _native.MergedKeys:
             raise BuildRefused(
-                f"an actor of the class {actor.name} holds a time zone that its tzdata lacks: "
-                "install a newer tzdata"
+                "its tzdata makes two datetimes equal that are keys of one dict or members of "
+                f"one set, in an actor of the class {actor.name}: first remove one of them"
+            ) from None
+        except MemoryError:
+            raise
+        except Exception as error:  # noqa: BLE001 (a hook may raise anything)
+            raise BuildRefused(
+                f"an actor of the class {actor.name} cannot be read with its tzdata "
+                f"({describe_error(error)}): correct that actor, or install a newer tzdata if it "
+                "lacks a zone"
             ) from None
     return result
 
 
-def _as_heap(actor: ActorType, instance: object) -> bytes | None:
-    """None for a tree that holds what no heap can name."""
-    try:
-        return actor.heaps.write(instance)
-    except TypeError, ValueError:
-        return None
+def _may_change(actor: ActorType, instance: object) -> bool:
+    """A heap is not searched: that would visit a shared object once for each path to it."""
+    return actor.heaps.is_needed(instance) or _native.may_hold_local_time(instance)
 
 
-def _check_keys(actor: ActorType, heap: bytes) -> None:
-    """Raise ValueError if two have become equal. All else is for the tree's decoder to judge."""
-    try:
-        actor.heaps.read_untracked(heap)
-    except (AttributeError, LookupError, TypeError, ValueError) as error:
-        if MERGED in str(error):
-            raise
+def _decoded(actor: ActorType, body: bytes, original: object) -> Any:
+    """Raises MergedKeys as the reader of a heap does. That of a tree merges them in silence."""
+    instance = actor.decode(body)
+    may_have_merged = not is_heap(body) and _hashes_datetimes(actor.cls)
+    if may_have_merged and _count_keys(instance) < _count_keys(original):
+        raise _native.MergedKeys
+    return instance
+
+
+@lru_cache(CLASSES_MAX)
+def _hashes_datetimes(cls: type) -> bool:
+    """Whether it declares keys or members that are datetimes, or hold some."""
+    infos = (member.info for member in all_members(type_info(cls)))
+    containers = (info for info in infos if isinstance(info, HASHING_TYPES))
+    return any(leads_to_datetime(key) for info in containers for key in parts_of(info)[:1])
+
+
+def _count_keys(tree: object) -> int:
+    """Those of all its dicts, and the members of all its sets."""
+    count = 0
+    waiting: list[Any] = [tree]
+    while waiting:
+        value = waiting.pop()
+        if value.__class__ not in UNTOUCHED:
+            count += len(value) if issubclass(value.__class__, HASHING_CLASSES) else 0
+            waiting += values_in(value)
+    return count

@@ -9,13 +9,15 @@ from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import pytest
 
-from leftfold import Actor, App, Folded, command, index, query
+from leftfold import Actor, App, Folded, command, index, query, upcast
 from leftfold.actors.clock.zones import HEADER
 from leftfold.actors.protocol.build_record import BuildRecord, environment_of
 from leftfold.actors.protocol.entry_rules import RUNNING_ENTRY
 from leftfold.actors.protocol.rules import NEWEST, ZONES_KEPT, Rules
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.zone_files import INSTALLED_ZONES, pack_zone_files, zone_files_of
+from leftfold.actors.releases import activation
+from leftfold.actors.releases.converting import build_change
 from leftfold.runtime.builds.source_archive import Extras, SourceArchive
 
 NAME = "Asia/Almaty"
@@ -115,11 +117,16 @@ def fixed(hours):
     return header + pack(">lBB", hours * 3600, 0, 0) + b"LOG\0"
 
 
-def activate(fold, hours_by_zone):
+def record_with(hours_by_zone):
     files = pack_zone_files({name: fixed(hours) for name, hours in hours_by_zone.items()})
     sources = SourceArchive("meetings:app", extras=Extras(zone_files=files)).pack()
-    fold.machine.load = lambda _: app
-    fold.apply(EntryKind.UPGRADE, BuildRecord(str(hours_by_zone), NEWEST, sources).encode())
+    return BuildRecord(str(hours_by_zone), NEWEST, sources)
+
+
+def activate(fold, hours_by_zone, new=app):
+    record, old = record_with(hours_by_zone), fold.machine.app
+    fold.machine.load = lambda each: new if each == record else old
+    fold.apply(EntryKind.UPGRADE, record.encode())
 
 
 def test_a_zone_has_the_recorded_rules_wherever_it_came_from():
@@ -229,6 +236,77 @@ def test_they_are_refused_for_a_declared_field_too(name):
     activate(fold, {NAME: 7})
     assert not fold.machine.refused_build
     assert len(getattr(fold.actor(Agenda, "a"), name)) == 2
+
+
+@dataclass(frozen=True)
+class Slot:
+    start: datetime
+
+
+def planner(is_new):
+    """The new class has an upcaster, so its actors are converted as in a snapshot."""
+
+    class Planner(Actor[str], version=int(is_new)):
+        start: datetime | None = None
+        zone: ZoneInfo | None = None
+        weeks: list[tuple[int, set[Slot]]] = []  # noqa: RUF012
+
+        if is_new:
+            hour: int = 0
+
+            @upcast(from_version=0)
+            @staticmethod
+            def add_hour(fields):
+                return fields | {"hour": NOON.astimezone(AT_IMPORT).hour}
+
+        @command
+        def plan(self, hour: int) -> None:
+            self.start = datetime(2030, 6, 1, hour, tzinfo=AT_IMPORT)
+            self.weeks = [(22, {Slot(self.start), Slot(NOON)})]
+
+        @command
+        def move(self) -> None:
+            self.zone = AT_IMPORT
+
+    return Planner, App(actors=[Planner])
+
+
+@pytest.fixture(params=["judged", "through a snapshot", "prepared"])
+def release(request, monkeypatch):
+    """Replicas differ in how they convert the actors."""
+    monkeypatch.setattr(activation, "is_worthwhile", lambda *_: True)
+    if request.param == "through a snapshot":
+        monkeypatch.setattr(build_change, "_without_encoding", lambda *_: {})
+
+    def release(fold, hours_by_zone, new):
+        if request.param == "prepared":
+            record, old = record_with(hours_by_zone), fold.machine.app
+            fold.machine.load = lambda each: new if each == record else old
+            assert fold.machine.begin_preparing(record.encode())
+            fold.machine.prepare_slice(10)
+        activate(fold, hours_by_zone, new)
+        return fold.machine.refused_build
+
+    return release
+
+
+@pytest.mark.parametrize("has_upcaster", [False, True])
+def test_each_way_of_converting_gives_the_same_actors_and_verdicts(release, has_upcaster):
+    (before, old), (after, new) = planner(False), planner(has_upcaster)
+    activate(fold := Folded(old), {NAME: 5}, old)
+    fold.at(before, "a").plan(18)
+    assert "makes two datetimes equal" in release(fold, {NAME: 6}, new)
+    assert not release(fold, {NAME: 7}, new)
+    (actor,) = next(iter(fold.machine.state.actors.values())).values()
+    assert type(actor) is after and Slot(NOON.replace(hour=11)) in actor.weeks[0][1]
+    assert not has_upcaster or actor.hour == 17
+
+
+def test_a_zone_is_missed_although_no_datetime_has_it(release):
+    (before, old), (_, new) = planner(False), planner(False)
+    activate(fold := Folded(old), {NAME: 5}, old)
+    fold.at(before, "a").move()
+    assert "install a newer tzdata" in release(fold, {"Europe/Berlin": 1}, new)
 
 
 def test_a_build_that_imports_zoneinfo_records_all_zones():
