@@ -98,6 +98,12 @@ def has_only_scalars(cls: type) -> bool:
     )
 
 
+def limits_of(limited: object) -> dict[str, Any]:
+    """Those that a `msgspec.Meta` sets, or that msgspec's description of a type has."""
+    limits = {name: getattr(limited, name, None) for name in LIMITS}
+    return {name: limit for name, limit in limits.items() if limit is not None}
+
+
 def scalar_class(info: inspect.Type) -> type | None:
     """The class of a scalar type's values; None for any other type."""
     row = SCALARS.get(type(info))

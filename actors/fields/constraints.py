@@ -15,7 +15,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sized
 from contextlib import contextmanager
 from decimal import Decimal
 from functools import lru_cache
-from itertools import count, repeat
+from itertools import count, repeat, starmap
 from typing import Annotated, Any, ClassVar, NamedTuple, cast, get_args
 
 import attrs
@@ -24,7 +24,7 @@ from msgspec import inspect
 
 from ..codec.containers import TypedDictType
 from ..codec.declared_types import parts_of
-from ..codec.field_types import BY_INFO, LIMITS, class_of_values, has_only_scalars
+from ..codec.field_types import BY_INFO, class_of_values, has_only_scalars, limits_of
 from ..codec.message_codec import CLASSES_MAX, CONSTRAINT_LIBRARIES, CONSTRAINTS_KEY
 from ..codec.records import is_record
 from ..codec.unions import TAG, expanded, tag_of
@@ -170,10 +170,11 @@ def with_limits_as_constraints(hint: Any) -> Any:
 
 
 def _limits_in(note: object) -> list[Constraint]:
-    if not isinstance(note, msgspec.Meta):
-        return []
-    limits = (Constraint(name, getattr(note, name)) for name in LIMITS)
-    return [limit for limit in limits if limit.bound is not None]
+    return _limits(note) if isinstance(note, msgspec.Meta) else []
+
+
+def _limits(limited: object) -> list[Constraint]:
+    return [*starmap(Constraint, limits_of(limited).items())]
 
 
 def _nested(constraints: Constraints) -> msgspec.Meta:
@@ -260,10 +261,9 @@ def all_members(
 
 
 def _tests(member: Member, with_limits: bool, with_nested: bool) -> list[Constraint]:
-    limits = (Constraint(name, getattr(member.info, name, None)) for name in TESTS if with_limits)
     counted = (each for each in member.constraints if with_nested or not each.is_nested)
     tests = [test for constraints in counted for test in constraints.tests]
-    return tests + [limit for limit in limits if limit.bound is not None]
+    return tests + _limits(member.info) if with_limits else tests
 
 
 def _all_of(constraints: list[Constraint], check_parts: Check | None = None) -> Check:

@@ -7,7 +7,7 @@ and the machine, so none of those depends on the App.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from enum import Enum
 from functools import partial
 from types import NoneType, UnionType
@@ -213,6 +213,12 @@ class ActorType:
     def name(self) -> str:
         """The class's name, for messages."""
         return self.cls.__qualname__
+
+
+def unnamed_events(actors: Collection[ActorType]) -> set[type]:
+    """The events that some of an app's actors borrow, and that none of them names."""
+    emitted = {event for actor in actors for event in actor.emits}
+    return emitted.difference(*(actor.named_events for actor in actors))
 
 
 @attrs.frozen(eq=False)

@@ -37,7 +37,7 @@ import msgspec.inspect
 from attrs import Factory, define
 
 from ..codec.containers import NamedTupleType
-from ..codec.field_types import LIMITS, SCALARS
+from ..codec.field_types import LIMITS, SCALARS, limits_of
 from ..codec.former_names import former_names_of
 from ..codec.records import is_model
 from ..codec.unions import expanded
@@ -46,7 +46,7 @@ from ..fields.constraints import members
 from ..message import is_boxed, message_versions
 from ..table import table_hint
 from ..versions import Versions
-from .routes import ActorType, Route
+from .routes import ActorType, Route, unnamed_events
 
 FORMAT = 1
 WITH_TABLES = ("leftfold.actors.exchange.tables", "leftfold.actors.cache.tables")
@@ -82,16 +82,16 @@ def schema_of(
             entry |= _taken(routes[id])
         messages[str(id)] = entry
     actors: dict[str, Any] = {}
-    named = {id for actor in actor_types.values() for id in actor.named_events.values()}
+    unnamed = unnamed_events(actor_types.values())
     for id, actor in sorted(actor_types.items()):
         # An event is listed for its borrowers only if no actor names it. So an app that uses no
         # other events has the same schema, and the same build's name, as before version 17.
-        emits = {*actor.named_events.values()} | ({*actor.emits.values()} - named)
+        listed = actor.named_events.keys() | (actor.emits.keys() & unnamed)
         actors[str(id)] = {
             **_head(actor.cls, actor.versions),
             "key": actor.key.__name__,
             **described.body(infos[actor.cls]),
-            "emits": sorted(emits),
+            "emits": sorted(actor.emits[event] for event in listed),
             **({"keyless": True} if actor.is_keyless else {}),
         }
         if awaited := [message for actor_type, message in results if actor_type == id]:
@@ -180,9 +180,7 @@ class Description:
         info = expanded(info)
         if hint := table_hint(info):
             info = msgspec.inspect.type_info(hint)
-        limits = {
-            name: limit for name in LIMITS if (limit := getattr(info, name, None)) is not None
-        }
+        limits = limits_of(info)
         if scalar := SCALARS.get(type(info)):
             return {scalar.name: None, **limits} if limits else scalar.name
         match info:

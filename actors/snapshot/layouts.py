@@ -18,7 +18,7 @@ from msgspec import inspect
 
 from .. import _native
 from ..codec.containers import DequeType, TypedDictType
-from ..codec.field_types import LIMITS, class_of_values, scalar_class
+from ..codec.field_types import class_of_values, limits_of, scalar_class
 from ..codec.integers import encode_64_bits
 from ..codec.message_codec import KINDS, MOMENT
 from ..codec.records import HOOKS, field_names, is_frozen
@@ -164,7 +164,7 @@ def _may_refuse(info: inspect.Type) -> bool:
         cls: type = get_origin(info.cls) or info.cls
         has_validator = attrs.has(cls) and any(field.validator for field in attrs.fields(cls))
         return has_validator or any(hasattr(cls, hook) for hook in HOOKS)
-    return any(getattr(info, limit, None) is not None for limit in LIMITS)
+    return bool(limits_of(info))
 
 
 def _is_only_fields(cls: type) -> bool:

@@ -28,7 +28,7 @@ from ..codec.containers import (
     ZoneType,
     described,
 )
-from ..codec.field_types import LIMITS, class_of_values, scalar_class
+from ..codec.field_types import class_of_values, limits_of, scalar_class
 from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
 from ..codec.records import holds_any, holds_models, is_frozen
 from ..codec.unions import DATES, is_tagged_union
@@ -251,7 +251,7 @@ class Shapes:
         for choice in choices:
             member, cls = choice.info, scalar_class(choice.info)
             has_zone = isinstance(member, inspect.DateTimeType | inspect.TimeType | ZoneType)
-            if has_zone or (cls is not None and _limits(member)):
+            if has_zone or (cls is not None and limits_of(member)):
                 continue  # Each value is converted, which checks it.
             if cls in KINDS:
                 holds |= KINDS[cls]
@@ -551,10 +551,6 @@ def _problem_of_default(error: Exception) -> str:
     return f"holds a wrong value: {problem}"
 
 
-def _limits(info: inspect.Type) -> dict[str, Any]:
-    return {name: limit for name in LIMITS if (limit := getattr(info, name, None)) is not None}
-
-
 def hint_of(info: inspect.Type) -> Any:
     """The type hint that msgspec describes in this way."""
     if note := note_on(info):
@@ -587,7 +583,7 @@ def hint_of(info: inspect.Type) -> Any:
         kind, cls, inside = _container(info)
         arguments = (*map(hint_of, inside), *([...] if kind is Kind.SEQUENCE else []))
         hint = cast(Any, cls)[arguments]
-    limits = _limits(info)
+    limits = limits_of(info)
     return Annotated[hint, msgspec.Meta(**limits)] if limits else hint
 
 

@@ -284,10 +284,8 @@ def _lines(app: App) -> list[str]:
     schema = app.schema()
     messages = schema["messages"]
     lines = [f"App {app.name!r}"]
-    named = {actor.cls.__name__: actor.named_events.values() for actor in app.actor_types.values()}
     for actor_head, actor in _headings(schema, "actor"):
-        events = sorted(named.get(actor["name"], actor["emits"]) or ())
-        emits = ", ".join(messages[str(event)]["name"] for event in events)
+        emits = ", ".join(messages[str(event)]["name"] for event in actor["emits"])
         emitting = f", emits {emits}" if emits else ""
         lines += ["", f"{actor_head}{_version(actor)}, key {actor['key']}{emitting}"]
         lines += _fields(actor)

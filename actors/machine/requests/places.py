@@ -15,7 +15,7 @@ from msgspec import inspect
 
 from ..._native import has_owner, is_plain_object
 from ...codec.containers import NamedTupleType
-from ...codec.field_types import BY_INFO, LIMITS, class_of_values, scalar_class
+from ...codec.field_types import BY_INFO, class_of_values, limits_of, scalar_class
 from ...codec.integers import decode_untyped, decoder, encode
 from ...codec.json_input import alternatives, type_info
 from ...codec.json_values import STATE, to_plain
@@ -272,8 +272,9 @@ def hint_of(info: inspect.Type) -> Any:
     if hasattr(info, "cls"):
         return cast(Any, info).cls
     hint = scalar_class(info) or cast(Any, BY_INFO[type(info)].cls)[_arguments(info)]
-    limits = {name: getattr(info, name, None) for name in (*LIMITS, "tz")}
-    limits = {name: limit for name, limit in limits.items() if limit is not None}
+    limits = limits_of(info)
+    if (needs_zone := getattr(info, "tz", None)) is not None:
+        limits["tz"] = needs_zone
     return Annotated[hint, msgspec.Meta(**limits)] if limits else hint
 
 

@@ -18,7 +18,7 @@ from ...app import App
 from ...message import needs_key
 from ...schema.compatibility import is_named
 from ...schema.field_compatibility import Schema
-from ...schema.routes import ActorType, Route
+from ...schema.routes import ActorType, Route, unnamed_events
 from .guard_digests import digest_of
 from .handler_decisions import Decision, DecisionReader
 
@@ -101,8 +101,8 @@ def _read_access(app: App) -> Access:
 def recorded_events(actor: ActorType, app: App) -> dict[type, int]:
     """The events that a class names. A borrowed one has a guard of its own or names its receivers, so it
     counts only if no class that names it shows that guard."""
-    named = {event for each in app.actor_types.values() for event in each.named_events}
-    guarded = {cls: id for cls, id in actor.emits.items() if event_guard(cls) and cls not in named}
+    unnamed = unnamed_events(app.actor_types.values())
+    guarded = {cls: id for cls, id in actor.emits.items() if cls in unnamed and event_guard(cls)}
     return actor.named_events | guarded
 
 
