@@ -8,6 +8,7 @@ from pathlib import Path
 from types import ModuleType
 
 from ...actors.app import App
+from ...actors.checks.notices.refusals import all_at_once
 from .code_hash import ImportRoot
 from .load_app import resolve_annotations
 from .source_finder import without_bytecode
@@ -38,7 +39,7 @@ def import_release(module: str, /, *directories: str | PathLike[str]) -> ModuleT
     current = {name: sys.modules.pop(name) for name in _imported_from(packages)}
     path, sys.path = sys.path, [*folders, *sys.path]
     try:
-        with without_bytecode(module):
+        with without_bytecode(module), all_at_once(with_lines=True):
             imported = importlib.import_module(module)
         for value in list(vars(imported).values()):
             if isinstance(value, App):
