@@ -32,7 +32,7 @@ from .annotations import (
 )
 from .default_values import DefaultValue, can_change
 from .field_places import place_of_field
-from .open_hints import Undeclared, note_on
+from .open_hints import Undeclared, lacks_type, note_on
 from .untyped_values import lowered
 
 LEAVES = (*SCALARS, msgspec.inspect.EnumType, msgspec.inspect.LiteralType)
@@ -154,8 +154,7 @@ def check_fields(cls: type, owner: str, *, is_ordinary: bool = False) -> None:
             )
         elif field.converter is not None:
             _check_default_is_converted(field, where)
-        # attrs has the same type for a field that is annotated with `None`.
-        if field.type is None and all(field.name not in own_annotations(c) for c in cls.__mro__):
+        if lacks_type(cls, field):
             refuse(f"{where} has no annotation; write `{field.name}: <type>`")
         if Definitions.are_checked and can_change(field.default):
             refuse(

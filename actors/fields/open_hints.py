@@ -22,6 +22,7 @@ import attrs
 import msgspec
 from attrs import frozen
 
+from ..app_modules.class_scope import own_annotations
 from ..codec.containers import COLLECTIONS, is_collection, is_named_tuple, is_typed_dict
 from ..codec.field_types import FIELD_TYPES
 from ..codec.records import HOOKS, field_names, is_frozen, is_model, is_record, slots_of
@@ -228,7 +229,7 @@ def _keeps_more_than_fields(cls: Any) -> bool:
     if any(isinstance(member, cached_property) for member in members):
         return True
     if attrs.has(cls):
-        return False
+        return any(lacks_type(cls, field) for field in attrs.fields(cls))
     fields = cls.__dataclass_fields__.values()
     if any(field._field_type is cast(Any, dataclasses)._FIELD_INITVAR for field in fields):
         return True
@@ -236,6 +237,11 @@ def _keeps_more_than_fields(cls: Any) -> bool:
     codes = (getattr(getattr(each, "written", each), "__code__", None) for each in makers)
     in_dict = other_attributes(cls).difference(slots_of(cls))  # A hook may compute a slot.
     return not in_dict.isdisjoint(name for code in codes if code for name in code.co_names)
+
+
+def lacks_type(cls: type, field: Any) -> bool:
+    """As `attr.ib()` does. attrs has the same type for a field that is annotated with `None`."""
+    return field.type is None and all(field.name not in own_annotations(c) for c in cls.__mro__)
 
 
 def other_attributes(cls: type) -> set[str]:
