@@ -7,7 +7,7 @@ of the annotation. So classes without such unions pay no extra cost.
 
 from collections.abc import Callable
 from datetime import date, datetime
-from typing import Any, ClassVar, cast
+from typing import Any, ClassVar, cast, get_origin
 
 import msgspec.inspect
 
@@ -63,7 +63,7 @@ def expanded(info: msgspec.inspect.Type) -> msgspec.inspect.Type:
 
 def tag_of(cls: type) -> str | None:
     """The tag of a class that is a member of some union."""
-    return vars(cls).get("__union_tag__")
+    return vars(get_origin(cls) or cls).get("__union_tag__")
 
 
 def decode_member(union: type[TaggedUnion], value: Any, convert: Callable[[Any, Any], Any]) -> Any:

@@ -561,7 +561,7 @@ def _has_fields(cls: Any) -> bool:
 def _count_classes(hint: Any) -> int:
     if is_tagged_union(hint):
         return len(hint.classes)
-    return isinstance(hint, type) and is_record(hint)
+    return is_generic_dataclass(hint) or (isinstance(hint, type) and is_record(hint))
 
 
 def _union(parts: tuple[Any, ...], where: str) -> type[TaggedUnion]:
@@ -585,7 +585,7 @@ def _tagged_union(alternatives: tuple[Any, ...]) -> type[TaggedUnion]:
     classes = {member.__name__: member for member in alternatives if _count_classes(member)}
     others = tuple(member for member in alternatives if not _count_classes(member))
     for tag, cls in classes.items():
-        cls.__union_tag__ = tag
+        (get_origin(cls) or cls).__union_tag__ = tag
     TaggedUnion.exists = True
     body = {
         "classes": classes,

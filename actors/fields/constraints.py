@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from decimal import Decimal
 from functools import lru_cache
 from itertools import count, repeat, starmap
-from typing import Annotated, Any, ClassVar, NamedTuple, cast, get_args
+from typing import Annotated, Any, ClassVar, NamedTuple, cast, get_args, get_origin
 
 import attrs
 import msgspec
@@ -298,7 +298,7 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
         if isinstance(info, inspect.LiteralType):
             literals.append((info.values, check))
             continue
-        cls = class_of_values(info)
+        cls = get_origin(class_of_values(info)) or class_of_values(info)
         by_class[cls] = by_tag[tag_of(cls)] = check
         by_group["map" if cls is Table else BY_INFO[type(info)].group] = check
 

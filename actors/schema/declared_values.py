@@ -111,7 +111,8 @@ def _record_for(cls: type, members: list[inspect.Type]) -> inspect.DataclassType
     """The only class that a field declares, or else the nearest base among them."""
     records = [member for member in members if isinstance(member, inspect.DataclassType)]
     if len(records) > 1:
-        records = [record for base in cls.__mro__ for record in records if record.cls is base]
+        by_class = {get_origin(record.cls) or record.cls: record for record in records}
+        records = [by_class[base] for base in cls.__mro__ if base in by_class]
     if not records:
         raise TypeError(f"a {cls.__name__} is not of its field's type")
     return records[0]

@@ -4,14 +4,19 @@ import json
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
+from typing import Annotated
 
 import pytest
+from annotated_types import Gt
 from samples.releases import release  # noqa: F401 (a fixture)
 
-from leftfold import Actor, App, Folded, command, event, invariant, query
+from leftfold import Actor, App, Folded, Rejected, command, event, invariant, query
 from leftfold.actors.codec.json_values import encode_json
 from leftfold.actors.fields.arguments import built_from_json
 from leftfold.actors.testing import CommandFailed
+from leftfold.runtime.web.config import WebConfig
+from leftfold.runtime.web.http.openapi import openapi
+from leftfold.runtime.web.messages.exposure import Exposure
 from leftfold.testing import simulate
 
 # ruff: noqa: F811 (tests take that fixture)
@@ -115,14 +120,88 @@ def test_json_holds_it():
     assert built_from_json(text, type(message)) == message
 
 
+@dataclass
+class Ok[T]:
+    value: T
+
+
+@dataclass
+class Err:
+    reason: str
+
+
+type Result[T] = Ok[T] | Err
+
+
+@event
+class Tried:
+    result: Result[User]
+
+
+class Handles(Actor[str], allow="anyone"):
+    last: Result[User] | None = None
+
+    @command(web=True)
+    def note(self, result: Result[User], times: Result[datetime] | None = None) -> Result[User]:
+        self.last = result
+        self.context.emit(Tried(result))
+        return result
+
+    @command(web=True)
+    def admin(self) -> list[Result[User]]:
+        self.context.emit(Tried(Ok(ANN)))
+        return [Ok(ANN), Err("none")]
+
+    @command
+    def count(self, result: Result[Annotated[int, Gt(0)]]) -> Result[int]:
+        return Ok("a") if result == Ok(2) else result
+
+
+results = App(actors=[Handles])
+
+
+@pytest.mark.parametrize("result", [Ok(User("ann")), Err("taken")])
+def test_it_may_be_a_member_of_a_union(result):
+    fold = Folded(results)
+    assert fold.at(Handles, "a").note(result) == result == fold.actor(Handles, "a").last
+    assert fold.events[0].message == Tried(result)
+    fold.check_replay()
+    message = Handles.note(result)
+    text = encode_json(message)
+    assert json.loads(text)["result"]["$type"] == type(result).__name__
+    assert built_from_json(text, type(message)) == message
+
+
+def test_openapi_describes_such_a_member():
+    schemas = openapi(Exposure(results), WebConfig(app="handles:app"))["components"]["schemas"]
+    (note,) = (each for each in schemas.values() if "times" in each.get("properties", ()))
+    members = note["properties"]["result"]["anyOf"]
+    assert [each["properties"]["$type"]["const"] for each in members] == ["Ok", "Err"]
+    assert "value" in schemas[members[0]["$ref"].rpartition("/")[2]]["properties"]
+
+
+def test_such_a_member_is_cut_down_and_checked():
+    fold = Folded(results)
+    handles = fold.at(Handles, "a")
+    assert handles.admin() == [Ok(User("ann")), Err("none")]
+    assert b"secret" not in fold.apply(fold.log[-1].kind, fold.slot("a", Handles.admin()))
+    with pytest.raises(TypeError, match="would arrive as a User"):
+        handles.note(Ok(ANN))
+    with pytest.raises(Rejected, match="greater than 0"):
+        handles.count(Ok(0))
+    with pytest.raises(CommandFailed, match="Expected `int`, got `str`"):
+        handles.count(Ok(2))
+    assert handles.count(Ok(1)) == Ok(1)
+
+
 @pytest.mark.campaign
 def test_a_simulation_makes_it():
     class Guests(Actor[str]):
         count: int = 0
 
         @command
-        def invite(self, page: Page[User]) -> None:
-            self.count += len([user.name for user in page.items])
+        def invite(self, page: Page[User], host: Result[User]) -> None:
+            self.count += len([user.name for user in page.items]) * isinstance(host, Ok)
 
         @invariant
         def is_empty(self) -> bool:

@@ -399,7 +399,6 @@ def test_the_remedy_for_a_constant_can_be_released(release):
 
 
 REPLYING = "@query\ndef get(self) -> {}: ..."
-RESULTS = "@dataclass\nclass Ok[T]:\n    value: T\n@dataclass\nclass Err: ..."
 
 
 @pytest.mark.parametrize(
@@ -410,7 +409,6 @@ RESULTS = "@dataclass\nclass Ok[T]:\n    value: T\n@dataclass\nclass Err: ..."
         (case("class Van(list): ...", "vans: list[Van] = []"), "UserList"),
         (case("import numpy", "ticks: numpy.int64 = 0"), "declare an int"),
         (case("from fractions import Fraction", REPLYING.format("Fraction")), "use a Decimal"),
-        (case(RESULTS, REPLYING.format("Ok[str] | Err")), "without type parameters"),
         (case(base="Actor[Literal['main']]"), "A Literal.* use an enum of strings"),
     ],
 )
