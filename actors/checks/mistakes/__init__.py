@@ -12,6 +12,7 @@ factories.py          default factories that count, or use `secrets`
 caches.py             cached functions that read the state
 shared_state.py       handlers that keep state in a class or a global
 shared_objects.py     the same for a global object, a closure or a generator of random numbers
+singletons.py         the same for an object that a `__new__` or a memo hands out again
 random_sources.py     NumPy's generators, and memos of the clock or of random numbers
 lookup_options.py     an option of `find` that reads as a condition on a field
 utc_dates.py          schedules in a time zone that take their date from UTC
@@ -47,6 +48,7 @@ from .lookup_options import refuse_ambiguous_options
 from .open_access import refuse_open_access
 from .random_sources import refuse_random_sources
 from .shared_state import refuse_shared_state
+from .singletons import refuse_changing_singletons
 from .stored_values import refuse_changing_defaults
 from .utc_dates import refuse_utc_dates
 
@@ -62,6 +64,7 @@ def refuse_mistakes(app: DefinedApp) -> None:
         partial(refuse_cached_state, app, code),
         partial(refuse_varying_factories, app, code),
         partial(refuse_shared_state, code),
+        partial(refuse_changing_singletons, code),
         partial(refuse_random_sources, app, code),
         partial(refuse_changing_defaults, app),
         partial(refuse_lost_identities, app, code),

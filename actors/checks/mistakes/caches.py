@@ -10,10 +10,13 @@ from ...app_modules.class_scope import signature_of
 from ...app_modules.lazy_imports import names_in
 from ...app_modules.opaque_objects import globals_of, members_of
 from ...codec.records import is_frozen, is_record
+from ...graphs.kinds import attributes_named_by
 from ...plain.mentions import reached_from
 from ..notices.refusals import refuse_new_code
-from ..reading.app_code import CONSTRUCTORS, DOTTED, AppCode, is_cache, source_of, syntax_of
+from ..reading.app_code import CONSTRUCTORS, DOTTED, AppCode, cached_among, source_of, syntax_of
+from ..reading.declared_types import alternatives_of, hints_of
 from ..reading.defined_app import DefinedApp
+from ..reading.later_changes import changed_among
 from ..reading.references import References
 from ..reading.writes import writes_in
 
@@ -21,12 +24,15 @@ LOOKUPS = frozenset({"at", "all", "count", "exists", "find"})
 
 
 def refuse_cached_state(app: DefinedApp, code: AppCode) -> None:
-    """That is a method of something mutable, or a function that takes or looks up actors."""
-    for cached in filter(is_cache, code.reached):
-        function = getattr(cached, "__wrapped__", None)
-        if not isinstance(function, FunctionType) or not code.is_own(function):
+    """That is a method of something mutable, or a function that takes such a thing or looks up actors."""
+    for function, cached in cached_among(code.reached).items():
+        if not code.is_own(function):
             continue
-        if _is_method_of_state(cached, app, code) or _takes_actor(function) or looks_up(function):
+        reads_actor = _takes_actor(function) or looks_up(function)
+        reads_object = _is_method_of_state(cached, app, code) or _reads_changes(
+            cached, function, code
+        )
+        if reads_actor or reads_object:
             refuse_new_code(
                 f"{function.__qualname__} is cached, so it would miss changes until a restart",
                 "Remove the cache",
@@ -62,10 +68,36 @@ def _is_method_of_state(cached: object, app: DefinedApp, code: AppCode) -> bool:
     for cls in (*app.shapes.classes, *models):
         if is_record(cls) and is_frozen(cls) and cls.__eq__ is not object.__eq__:
             continue
-        members = (member for base in cls.__mro__ for member in members_of(base).values())
-        if any(cached is (each.fget if isinstance(each, property) else each) for each in members):
+        if _is_member(cached, cls):
             return True
     return False
+
+
+def _is_member(cached: object, cls: type) -> bool:
+    members = (member for base in cls.__mro__ for member in members_of(base).values())
+    return any(cached is (each.fget if isinstance(each, property) else each) for each in members)
+
+
+def _reads_changes(cached: object, function: FunctionType, code: AppCode) -> bool:
+    """Whether it gets a stored object, of which it may read an attribute that other code changes."""
+    hints = (hint for name, hint in hints_of(function).items() if name != "return")
+    taken = [each for hint in hints for each in alternatives_of(hint)]
+    for cls in code.stored_models:
+        if cls in taken or _is_member(cached, cls):
+            names = _names_used_by(function, cls, code) & attributes_named_by(cls)
+            if changed_among(names, cls, code):
+                return True
+    return False
+
+
+def _names_used_by(function: FunctionType, cls: type, code: AppCode) -> set[str]:
+    """With those of the methods and properties of a class that it names, at any remove."""
+    methods = [each for each in code.functions if code.owners.get(each) in cls.__mro__]
+    names = {*names_in(function.__code__)}
+    while named := [each for each in methods if each.__name__ in names]:
+        methods = [each for each in methods if each not in named]
+        names.update(name for each in named for name in names_in(each.__code__))
+    return names
 
 
 def _changes_itself(cls: type, code: AppCode) -> bool:

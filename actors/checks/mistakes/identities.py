@@ -20,10 +20,12 @@ from ...codec.records import field_names, is_record
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
 from ..reading.app_code import AppCode, syntax_of
-from ..reading.declared_types import ITEM, DeclaredTypes, Source, Typed
+from ..reading.assigned_types import AssignedTypes, Attribute
+from ..reading.declared_types import ITEM, Source, Typed
 from ..reading.defined_app import DefinedApp
 from ..reading.references import References
 from ..reading.resolver import Resolver
+from .singletons import singletons_in
 
 WITHOUT_IDENTITY = (tuple, frozenset, *(row.cls for row in SCALARS.values() if row.cls))
 """A restore makes new instances of these, and of records."""
@@ -33,10 +35,11 @@ def refuse_lost_identities(app: DefinedApp, code: AppCode) -> None:
     """Check the app's uses of `is`, and of `==` for a record that equals only itself."""
     fields = {name for cls in app.shapes.classes for name in field_names(cls)}
     scalar_fields = cache(partial(_scalar_fields, app, code))
+    assigned: dict[Attribute, object] = {}
     for function in code.functions:
         may_test = _has_identity_test(function) or _names_unique_record(function)
         if may_test and (definition := syntax_of(function)):
-            _Function(function, definition, app, code, scalar_fields).check(fields)
+            _Function(function, definition, app, code, scalar_fields, assigned).check(fields)
 
 
 def _scalar_fields(app: DefinedApp, code: AppCode) -> set[str]:
@@ -81,13 +84,14 @@ class _Function:
         app: DefinedApp,
         code: AppCode,
         scalar_fields: Callable[[], set[str]],
+        assigned: dict[Attribute, object],
     ) -> None:
         self._function, self._definition, self._shapes = function, definition, app.shapes
         self._is_handler = function in code.handlers
         self._code, self._scalar_fields = code, scalar_fields
         self._references = References(function, definition, code)
         self._resolver = Resolver(function, definition, code.owners.get(function))
-        self._types: DeclaredTypes = self._references.types
+        self._types = AssignedTypes(function, self._resolver, code, assigned)
 
     def check(self, fields: set[str]) -> None:
         """`fields`: those of all stored classes."""
@@ -97,6 +101,8 @@ class _Function:
                     self._check_constant(node, left, right, fields)
                     self._check_constant(node, right, left, fields)
                     self._check_places(node, left, right)
+                    self._check_singleton(node, left, right, fields)
+                    self._check_singleton(node, right, left, fields)
                 case ast.Compare(left, [ast.Eq() | ast.NotEq()], [right]):
                     for copy, constant in ((left, right), (right, left)):
                         if _is_unique_record(self._resolver.value_of(constant)):
@@ -125,6 +131,18 @@ class _Function:
                 f"{'a field' if field else 'an argument'} holds a copy of {ast.unparse(constant)}"
             )
             self._refuse(test, problem, _remedy_for(type(value)))
+
+    def _check_singleton(
+        self, test: ast.Compare, copy: ast.expr, call: ast.expr, fields: set[str]
+    ) -> None:
+        """As `self.next is Nil()`. One that the import has made is a constant, and stays itself."""
+        cls = self._types.class_of(call) if isinstance(call, ast.Call) else None
+        if cls is None or not self._field_read_by(copy, fields):
+            return
+        constants = self._shapes.names.constants.values() if self._shapes.has_open_places else ()
+        if cls in singletons_in(self._code) and cls not in (type(each) for _, each in constants):
+            remedy = f"Create it at the top of the module, as in `ONLY = {ast.unparse(call)}`"
+            self._refuse(test, f"a field holds a copy of that {cls.__name__}", remedy)
 
     @property
     def _parameters(self) -> set[str]:
@@ -180,7 +198,9 @@ class _Function:
         return self._is_stored(other) and not is_one_place
 
     def _is_stored(self, typed: Typed) -> bool:
-        is_state = self._resolver.owner in self._shapes.classes and typed.source is Source.SELF
+        owner = self._resolver.owner
+        is_of_state = owner in self._shapes.classes or owner in self._code.stored_models
+        is_state = is_of_state and typed.source is Source.SELF
         return bool(typed.path) and (is_state or typed.source is Source.ACTOR)
 
     def _is_value(self, cls: type | None) -> bool:

@@ -10,11 +10,11 @@ from random import Random
 from types import FunctionType
 from typing import cast
 
-from ...access.function_source import Definition, body_of, nodes_in
+from ...access.function_source import Definition, nodes_in
 from ...codec.records import is_record
 from ..reading.app_code import AppCode, syntax_of
 from ..reading.references import References
-from ..reading.writes import fills_memo, mentions, reads, writes_in
+from ..reading.writes import fills_memo, reads, starts_afresh, writes_in
 
 KEEP_IN_FIELD = "Keep it in a field of an actor"
 Finding = tuple[ast.stmt | ast.expr, str, str]
@@ -56,7 +56,7 @@ def _attribute_kept_by(cls: type, name: str, code: AppCode) -> str | None:
     for write in writes_in(definition):
         if (path := references.path_from_self(write.target)) is None:
             continue
-        if fills_memo(write, definition) or _starts_afresh(path[0], definition):
+        if fills_memo(write, definition) or starts_afresh(path[0], definition):
             continue
         # A record's fields are read from outside, as a price is.
         outside = code.functions_naming(path[0]) if is_record(cls) else ()
@@ -64,13 +64,3 @@ def _attribute_kept_by(cls: type, name: str, code: AppCode) -> str | None:
         if any(reads(each, path[0]) for each in (*used, *readers) if each):
             return path[0]
     return None
-
-
-def _starts_afresh(attribute: str, definition: Definition) -> bool:
-    """Whether a method resets an attribute before it works with it, as a parser does its position."""
-    statements = (each for each in body_of(definition) if mentions(each, attribute))
-    match [*statements]:
-        case [ast.Assign([ast.Attribute(attr=name)], value), _, *_]:
-            return name == attribute and not mentions(value, attribute)
-        case _:
-            return False

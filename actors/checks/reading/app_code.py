@@ -24,6 +24,8 @@ from ...plain.mentions import is_library, packages_of, reached_from, values_name
 from ...plain.methods import function_of
 from .declared_types import alternatives_of, hints_of
 from .defined_app import DefinedApp
+from .resolver import Resolver
+from .writes import holders_of, values_of, writes_in
 
 CLASS_HOOKS = ("__init_subclass__", "__set_name__")
 CONSTRUCTORS = ("__new__", "__init__", *HOOKS)
@@ -48,6 +50,7 @@ class AppCode:
         """The classes whose instances leftfold itself creates."""
         self._own_modules: dict[object, bool] = {}
         self._declared = app.shapes.classes
+        self._has_open_places = app.shapes.has_open_places
         self.reached = self._reached_from([*filter(self.is_own, roots)])
         """Also what is neither a function nor a class, such as a cache around a function."""
         functions = (each for each in self.reached if isinstance(each, FunctionType))
@@ -58,11 +61,13 @@ class AppCode:
         self.classes = [cls for cls in dict.fromkeys(bases) if self.is_own(cls)]
 
     def _reached_from(self, roots: list[object]) -> list[object]:
-        """A global object of the app leads to its class."""
+        """A global object of the app leads to its class, and a cache to those that its function names."""
         while True:
             reached = [*filterfalse(is_opaque, reached_from(roots))]
             known = {*map(id, reached)}
-            classes = dict.fromkeys(type(each) for each in reached if id(type(each)) not in known)
+            behind = (each for cached in cached_among(reached) for each in values_named_by(cached))
+            found = [*map(type, reached), *(each for each in behind if isinstance(each, type))]
+            classes = dict.fromkeys(cls for cls in found if id(cls) not in known)
             if not (more := [*filter(self.is_own, classes)]):
                 return reached
             roots += more
@@ -143,11 +148,30 @@ class AppCode:
 
     @cached_property
     def stored_models(self) -> set[type]:
-        """The undeclared classes that the fields name, their subclasses, and what their code leads to."""
+        """The undeclared classes that the fields name or are given, their subclasses, and what their
+        code leads to."""
         hints = (hint for cls in self._declared for hint in hints_of(cls).values())
         named = [cls for hint in hints for cls in _classes_in(hint) if self._is_model(cls)]
+        named += self._models_given_to_fields() if self._has_open_places else ()
         heirs = [cls for cls in self.classes if any(base in named for base in cls.__mro__[1:])]
         return {*filter(self._is_model, reached_from((*named, *heirs)))}
+
+    def _models_given_to_fields(self) -> Iterator[type]:
+        """As in `self.content = Book()`, or `self.orders.append(Order(size))`."""
+        for function in self.handlers.intersection(self.functions):
+            models = [*filter(self._is_model, values_named_by(function))]
+            if not (models and (definition := syntax_of(function))):
+                continue
+            resolver = Resolver(function, definition, self.owners.get(function))
+            for write in writes_in(definition):
+                if any(map(resolver.is_self, holders_of(write.target))):
+                    values = (
+                        each for value in write.values for each in values_of(value, definition)
+                    )
+                    calls = (each for each in values if isinstance(each, ast.Call))
+                    yield from filter(
+                        self._is_model, (resolver.value_of(each.func) for each in calls)
+                    )
 
     def _is_model(self, value: object) -> TypeGuard[type]:
         if not issubclass(type(value), type) or not self.is_own(value):
@@ -194,6 +218,12 @@ def data_of(member: enum.Enum) -> dict[str, object]:
 def is_cache(thing: object) -> bool:
     """Whether it is a function that `functools.cache` or the like has wrapped."""
     return not isinstance(thing, type) and hasattr(type(thing), "cache_info")
+
+
+def cached_among(things: list[object]) -> dict[FunctionType, object]:
+    """The functions that these wrap in a cache, each with that cache."""
+    wrapped = ((getattr(each, "__wrapped__", None), each) for each in filter(is_cache, things))
+    return {function: cache for function, cache in wrapped if isinstance(function, FunctionType)}
 
 
 def source_of(function: FunctionType) -> str:

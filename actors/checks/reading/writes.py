@@ -4,7 +4,7 @@ import ast
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from ...access.function_source import Definition, nodes_in
+from ...access.function_source import Definition, body_of, nodes_in
 
 MUTATORS = {
     *("append", "appendleft", "extend", "extendleft", "insert", "add", "setdefault", "subtract"),
@@ -143,12 +143,12 @@ def fills_memo(write: Write, definition: Definition) -> bool:
         tests = (node.test for node in nodes_in(definition) if isinstance(node, ast.If | ast.While))
         if not any(mentions(test, variable) for test in tests for variable in variables):
             return False
-    values = (each for value in write.values for each in _values_of(value, definition))
+    values = (each for value in write.values for each in values_of(value, definition))
     is_computed = any(_is_computed_without(variables, value) for value in values)
     return is_computed and any(reads(definition, variable) for variable in variables)
 
 
-def _values_of(node: ast.expr, definition: Definition) -> list[ast.expr]:
+def values_of(node: ast.expr, definition: Definition) -> list[ast.expr]:
     """For a local variable, all that is assigned to it."""
     if not isinstance(node, ast.Name):
         return [node]
@@ -159,3 +159,13 @@ def _values_of(node: ast.expr, definition: Definition) -> list[ast.expr]:
 def _is_computed_without(variables: set[str], value: ast.expr) -> bool:
     is_given = isinstance(value, ast.Constant | ast.Name)
     return not is_given and not any(mentions(value, variable) for variable in variables)
+
+
+def starts_afresh(attribute: str, definition: Definition) -> bool:
+    """Whether a method resets an attribute before it works with it, as a parser does its position."""
+    statements = (each for each in body_of(definition) if mentions(each, attribute))
+    match [*statements]:
+        case [ast.Assign([ast.Attribute(attr=name)], value), _, *_]:
+            return name == attribute and not mentions(value, attribute)
+        case _:
+            return False

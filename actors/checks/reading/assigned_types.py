@@ -1,0 +1,88 @@
+"""Works out the types in the classes of a domain model, which seldom declare their attributes.
+
+An attribute has a type if all assignments in its class's methods whose type is known agree on it.
+"""
+
+import ast
+from collections.abc import Iterator
+from types import FunctionType
+from typing import Any
+
+from ...access.function_source import Definition, nodes_in
+from .app_code import AppCode
+from .declared_types import DeclaredTypes, Source, Typed, hints_of
+from .resolver import Resolver
+from .writes import writes_in
+
+ADDERS = ("append", "appendleft", "insert", "add", "heappush", "insort")
+Attribute = tuple[type, str]
+
+
+class AssignedTypes(DeclaredTypes):
+    """Those of one function's expressions."""
+
+    def __init__(
+        self,
+        function: FunctionType,
+        resolver: Resolver,
+        code: AppCode,
+        known: dict[Attribute, Any],
+    ) -> None:
+        """`known` keeps the types of the attributes for all functions of the app."""
+        super().__init__(function, resolver)
+        self._code, self._known = code, known
+
+    def of(self, node: ast.expr) -> Typed | None:
+        """None if neither an annotation nor the assignments tell."""
+        match node:
+            case ast.Tuple():
+                return Typed(tuple, Source.OTHER)
+            case ast.ListComp(first) | ast.List([first]) if item := self.of(first):
+                return Typed(list[item.hint], Source.OTHER)
+            case ast.Attribute(inner, name) if whole := self.of(inner):
+                hint = hints_of(whole.cls).get(name)
+                if hint is None and whole.cls in self._code.stored_models:
+                    hint = self._type_of(whole.cls, name)
+                return whole.part(hint, name)
+            case _:
+                return super().of(node)
+
+    def _type_of(self, cls: Any, name: str) -> Any:
+        if (cls, name) not in self._known:
+            self._known[cls, name] = None  # It may be assigned from itself.
+            first, *others = [*self._assigned(cls, name)] or [None]
+            self._known[cls, name] = first if all(each == first for each in others) else None
+        return self._known[cls, name]
+
+    def _assigned(self, cls: type, name: str) -> Iterator[Any]:
+        for method, definition in self._code.functions_naming(name):
+            if (owner := self._code.owners.get(method)) in cls.__mro__:
+                resolver = Resolver(method, definition, owner)
+                types = AssignedTypes(method, resolver, self._code, self._known)
+                yield from types._written_to(name, definition)
+
+    def _written_to(self, name: str, definition: Definition) -> Iterator[Any]:
+        """The types that this method gives an attribute, or that follow from the items that it adds."""
+        for node in nodes_in(definition):
+            match node:
+                case ast.AnnAssign(target, _, ast.expr() as given) if value := self.of(given):
+                    yield from [value.hint] if self._is_attribute(target, name) else ()
+                case _:
+                    pass
+        for write in writes_in(definition):
+            is_item = isinstance(write.target, ast.Subscript)
+            is_whole = isinstance(write.node, ast.Assign) and not is_item
+            place = write.target if is_whole else write.changed
+            if not (write.values and self._is_attribute(place, name)):
+                continue
+            is_unpacked = write.target not in getattr(write.node, "targets", [write.target])
+            if is_unpacked or (value := self.of(write.values[0])) is None:
+                continue
+            if is_whole:
+                yield value.hint
+            elif write.method in ADDERS:
+                yield list[value.hint]
+
+    def _is_attribute(self, node: ast.expr, name: str) -> bool:
+        is_named = isinstance(node, ast.Attribute) and node.attr == name
+        return is_named and self._resolver.is_self(getattr(node, "value", node))

@@ -1,0 +1,205 @@
+"""A domain model that would act otherwise than in plain Python, or after a restart, is refused. Its near
+neighbors give the answers of plain Python."""
+
+import importlib.util
+import sys
+from itertools import count
+from textwrap import indent
+
+import pytest
+from samples.object_worlds import restart
+
+from leftfold import DefinitionError, Folded
+
+MODEL = """
+from functools import cache, lru_cache
+from heapq import heappush
+from typing import Any, NamedTuple
+from leftfold import Actor, App, command
+{top}
+class Model:
+    def __init__(self, n=1):
+{init}
+    def step(self):
+{step}
+"""
+APP = """
+class Holder(Actor[str]):
+    model: {hint} = None
+    @command
+    def begin(self) -> None:
+        self.model = Model()
+    @command
+    def step(self) -> str:
+        return str(self.model.step())
+app = App(actors=[Holder])
+"""
+NEW = """
+class Rate:
+    only, percent = None, 0
+    def __new__(cls):
+        if cls.only is None:
+            cls.only = super().__new__(cls)
+        return cls.only
+    def raised(self):
+        self.percent += 1
+        return self.percent
+    def measure(self, text):
+        self.at = 0
+        self.at += len(text)
+        return self.at
+"""
+RATE = """
+class Rate{bases}:
+    all = {{}}
+    def __init__(self, *_):
+        self.load()
+        self.uses = 0
+    def load(self):
+        self.percent = 5
+    {member}
+"""
+ONCE = """
+class Once(type):
+    made = {}
+    def __call__(cls):
+        if cls not in cls.made:
+            cls.made[cls] = super().__call__()
+        return cls.made[cls]
+"""
+FLYWEIGHT = """def __new__(cls, name):
+        if name not in cls.all:
+            made = super().__new__(cls)
+            cls.all[name] = made
+        return cls.all[name]"""
+GETTER = """@classmethod
+    def get(cls):
+        if "one" not in cls.all:
+            cls.all["one"] = cls()
+        return cls.all["one"]"""
+CACHED = (
+    "@cache\n    def doubled(self): return 2 * self.read()\n    def read(self): return self.percent"
+)
+
+
+def rate(member="", bases=""):
+    return RATE.format(member=member, bases=bases)
+
+
+def model(top="", init="pass", step="pass"):
+    return MODEL.format(top=top, init=indent(init, " " * 8), step=indent(step, " " * 8))
+
+
+def raising(top, call):
+    return model(top, f"self.rate = {call}", f"self.rate.percent += 1\nreturn {call}.percent")
+
+
+ONE_RATE, TUPLES = "gives all callers one Rate", "gives each place its own tuple"
+REFUSED = {
+    "__new__": (raising(NEW, "Rate()"), ONE_RATE),
+    "not stored": (model(NEW, step="return Rate().raised()"), ONE_RATE),
+    "flyweight": (raising(rate(FLYWEIGHT), "Rate('a')"), ONE_RATE),
+    "metaclass": (raising(ONCE + rate(bases="(metaclass=Once)"), "Rate()"), ONE_RATE),
+    "class method": (raising(rate(GETTER), "Rate.get()"), ONE_RATE),
+    "cached maker": (raising(rate() + "\n@cache\ndef get(): return Rate()", "get()"), ONE_RATE),
+    "identity of a singleton": (
+        model(NEW, "self.rate = Rate()", "return self.rate is Rate()"),
+        "ONLY = Rate()",
+    ),
+    "two attributes": (
+        model("", "self.start = n, n\nself.at = self.start", "return self.at is self.start"),
+        TUPLES,
+    ),
+    "an item": (
+        model(
+            init="self.all = [(n, k) for k in range(2)]\nself.best = self.all[0]",
+            step="return [each is self.best for each in self.all]",
+        ),
+        TUPLES,
+    ),
+    "a heap": (
+        model(
+            init="self.heap = []\nself.last = entry = (n, 'a')\nheappush(self.heap, entry)",
+            step="return self.heap[0] is self.last",
+        ),
+        TUPLES,
+    ),
+    "a NamedTuple": (
+        model(
+            "class Spot(NamedTuple):\n    x: int",
+            "self.start = self.at = Spot(n)",
+            "return self.at is self.start",
+        ),
+        "its own Spot",
+    ),
+    "cached method": (
+        model(rate(CACHED), "self.rate = Rate()", "self.rate.percent += 1\nself.rate.doubled()"),
+        "Rate.doubled is cached",
+    ),
+    "cached function": (
+        model(
+            rate() + "\n@lru_cache\ndef doubled(rate: Rate): return 2 * rate.percent",
+            "self.rate = Rate()",
+            "self.rate.percent += 1\nreturn doubled(self.rate)",
+        ),
+        "doubled is cached",
+    ),
+}
+ACCEPTED = {
+    "a singleton of the import": model(
+        NEW + "ONLY = Rate()", "self.rate = Rate()", "return self.rate is Rate()"
+    ),
+    "a singleton that is only read": model(rate(GETTER), step="return Rate.get().percent"),
+    "one that only counts": model(
+        rate(GETTER), step="Rate.get().uses += 1\nreturn Rate.get().percent"
+    ),
+    "one that starts afresh": model(NEW, step="return Rate().measure('ab')"),
+    "another class's attribute": model(
+        rate(GETTER), "self.percent = 1", "self.percent += Rate.get().percent\nreturn self.percent"
+    ),
+    "lists": model("", "self.start = [n]\nself.at = self.start", "return self.at is self.start"),
+    "a tuple or a sentinel": model(
+        "NOWHERE = object()",
+        "self.at = n, n\nself.none = NOWHERE",
+        "self.at, was = self.none, self.at is self.none\nreturn was",
+    ),
+    "a cache of what stays": model(
+        "class Rate:\n    def __init__(self): self.percent, self.uses = 5, 0\n    " + CACHED,
+        "self.rate = Rate()",
+        "self.rate.uses += 1\nreturn self.rate.doubled(), self.rate.uses",
+    ),
+}
+
+
+@pytest.fixture
+def load(tmp_path, monkeypatch):
+    numbers = count()
+
+    def load(source):
+        path = tmp_path / f"modelled_{next(numbers)}.py"
+        path.write_text(source)
+        spec = importlib.util.spec_from_file_location(path.stem, path)
+        monkeypatch.setitem(sys.modules, path.stem, importlib.util.module_from_spec(spec))
+        spec.loader.exec_module(sys.modules[path.stem])
+        return sys.modules[path.stem]
+
+    return load
+
+
+@pytest.mark.parametrize("hint", ["Model | None", "Any"])
+@pytest.mark.parametrize(("source", "problem"), REFUSED.values(), ids=REFUSED)
+def test_it_is_refused(load, source, problem, hint):
+    with pytest.raises(DefinitionError) as refusal:
+        load(source + APP.format(hint=hint))
+    assert problem in str(refusal.value)
+
+
+@pytest.mark.parametrize("source", ACCEPTED.values(), ids=ACCEPTED)
+def test_it_answers_as_in_plain_python(load, source):
+    plain, module = load(source).Model(), load(source + APP.format(hint="Model | None"))
+    fold = Folded(module.app, strict=False)
+    holder = fold.at(module.Holder, "k")
+    holder.begin()
+    for _ in range(2):
+        assert [holder.step(), holder.step()] == [str(plain.step()), str(plain.step())]
+        restart(fold)
