@@ -225,6 +225,7 @@ class Shape:
         traits: int = ...,
         open_shapes: Mapping[type, Shape | None] = ...,
         open_dict: Shape = ...,
+        caches: list[Any] = ...,
         declared_count: int = ...,
         guarded_field: int = ...,
     ) -> None: ...

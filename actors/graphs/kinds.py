@@ -16,6 +16,7 @@ from collections import (
     deque,
 )
 from enum import IntEnum
+from functools import cache
 from types import MemberDescriptorType, SimpleNamespace
 from typing import Any
 from weakref import WeakKeyDictionary
@@ -58,6 +59,7 @@ CONTAINERS: dict[type, Kind] = {
     defaultdict: Kind.DICT,
     Counter: Kind.DICT,
 }
+CACHE = type(cache(str))
 STANDARD_CLASSES = (
     OrderedDict,
     StoredOrder,
@@ -86,6 +88,7 @@ REMEDIES = {
     "frozendict": "use a dict",
     "mappingproxy": "store the dict, and wrap it when it is read",
     "object": "create it at the top of a module",
+    "sentinel": "create it at the top of a module",
     "lock": "remove it, since one thread runs all handlers",
     "RLock": "remove it, since one thread runs all handlers",
     "ReferenceType": "refer to the object itself",
@@ -204,6 +207,13 @@ def field_default(cls: Any, name: str, instance: object) -> object:
     if field.default_factory is not dataclasses.MISSING:
         return field.default_factory()
     return attrs.NOTHING if field.default is dataclasses.MISSING else field.default
+
+
+def cached_methods(cls: type) -> list[object]:
+    """The methods and properties that `functools.cache` or `lru_cache` wraps."""
+    members = (member for base in cls.__mro__ for member in vars(base).values())
+    methods = (each.fget if type(each) is property else each for each in members)
+    return [each for each in methods if type(each) is CACHE]
 
 
 def is_changeless(cls: Any) -> bool:

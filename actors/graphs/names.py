@@ -26,6 +26,7 @@ from .registries import items_in
 from .stand_ins import STAND_INS
 
 CODE = (type, FunctionType, BuiltinFunctionType)
+SENTINELS = (object, sentinel)
 SCALARS = (type(None), bool, int, float, str, bytes)
 MISSING: Any = object()
 ITEM = "[...]"
@@ -115,7 +116,7 @@ class Names:
             is_plain = (
                 self.is_own(cls) and not why_not_plain(cls) and not issubclass(cls, enum.Enum)
             )
-            if cls is object or cls in STAND_INS or (is_plain and not hasattr(cls, "__actor__")):
+            if cls in (*SENTINELS, *STAND_INS) or (is_plain and not hasattr(cls, "__actor__")):
                 found.setdefault(id(value), (name, value))
         return found
 
@@ -246,6 +247,9 @@ class Names:
         namesakes = namesakes or self._before_rename(name, former)
         # The process may still have such a module, with the classes of the build that is leaving.
         is_dropped = former is not None and module in former.modules and module not in self.modules
+        is_lost = not namesakes and (is_dropped or self.find(name) is MISSING)
+        if is_lost and former and len(heirs := self._before_move(name, former)) == 1:
+            return heirs[0]
         found = (
             MISSING if is_dropped and namesakes and name not in self.classes else self.find(name)
         )
@@ -275,6 +279,16 @@ class Names:
         }
         return self._called(aliases)
 
+    def _before_move(self, name: str, former: Names) -> list[object]:
+        """Likewise for a function or a constant, which that build imports in its old module."""
+        value, path = former.stored_under(name), name.partition(":")[2]
+        heirs = (
+            vars(module).get(path, MISSING)
+            for key, module in self.modules.items()
+            if key in former.modules and vars(former.modules[key]).get(path, MISSING) is value
+        )
+        return [*{id(heir): heir for heir in heirs if heir is not MISSING}.values()]
+
 
 def written_name(code: Any) -> str:
     """The name that a class or a function claims."""
@@ -283,8 +297,9 @@ def written_name(code: Any) -> str:
 
 def _equals_only_itself(value: object) -> bool:
     cls = type(value)
-    is_instance = cls in (object, count, partial) or not (is_compiled(cls) or issubclass(cls, CODE))
-    return is_instance and cls.__eq__ is object.__eq__
+    if cls in (*SENTINELS, count, partial):
+        return True
+    return not (is_compiled(cls) or issubclass(cls, CODE)) and cls.__eq__ is object.__eq__
 
 
 def _by_home(constant: tuple[str, object]) -> tuple[bool, str]:

@@ -27,7 +27,7 @@ from zlib import crc32
 from ..graphs import kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import base_of, has_own_row, leaf_of
-from ..graphs.names import CODE, written_name
+from ..graphs.names import CODE, SENTINELS, written_name
 from ..graphs.stand_ins import STAND_INS, FieldDefaults, StoredOrder
 from ..table import Table
 from ..transaction.open_shapes import method_parts
@@ -95,7 +95,7 @@ class Forms(dict[type | None, Form]):
         return form
 
     def _describe(self, cls: Any) -> tuple[Kind, object, str]:
-        if cls in (None, object, MethodType) or issubclass(cls, CODE):
+        if cls in (None, *SENTINELS, MethodType) or issubclass(cls, CODE):
             return Kind.LEAF, self._name_or_method, NAMED
         if cls is Table or cls is FieldDefaults:
             return (Kind.TABLE, None, TABLE) if cls is Table else (Kind.DICT, None, FIELD_DEFAULTS)

@@ -29,7 +29,7 @@ from ..fields.hooks import hook_of
 from ..graphs import kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import leaf_of
-from ..graphs.names import CODE, MISSING
+from ..graphs.names import CODE, MISSING, SENTINELS
 from ..graphs.stand_ins import FieldDefaults, Gone
 from ..table import Table
 from ..transaction import definitions
@@ -264,7 +264,7 @@ class Loading:
     def _named(self, parts: Any) -> object:
         if type(parts) is str:
             found = self.shapes.names.heir_of(parts, self.former and self.former.names)
-            is_constant = type(found) is object or id(found) in self.shapes.names.constants
+            is_constant = type(found) in SENTINELS or id(found) in self.shapes.names.constants
             return (
                 found
                 if found is not MISSING and (is_constant or isinstance(found, CODE))

@@ -139,12 +139,26 @@ int note_decimal_context(struct transaction *self)
 
 /* The steps of a transaction */
 
+/* What a stored object's method has cached would outlast a change or a rollback, but not a restart. */
+static int clear_caches(PyObject *caches)
+{
+    for (Py_ssize_t at = 0; at < Py_SIZE(caches); at++) {
+        PyObject *new_result = PyObject_CallMethod(PyList_GET_ITEM(caches, at), "cache_clear", NULL);
+        if (!new_result)
+            return 0;
+        Py_DECREF(new_result);
+    }
+    return 1;
+}
+
 int begin_transaction(struct transaction *self, int is_query)
 {
     if (active_log) {
         PyErr_SetString(PyExc_RuntimeError, "a handler cannot run a machine of its own");
         return 0;
     }
+    if (self->log.open_dict && !clear_caches(self->log.open_dict->caches))
+        return 0;
     active_log = &self->log;
     self->times = is_query ? self->query_times : self->command_times;
     self->is_query = is_query;

@@ -25,7 +25,7 @@ from ..codec.message_codec import KINDS, MOMENT
 from ..determinism.logged_sources import SEEDED
 from ..graphs import kinds
 from ..graphs.leaves import has_own_row, leaf_of
-from ..graphs.names import CODE, Names
+from ..graphs.names import CODE, SENTINELS, Names
 from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
 from .attributes import check_attributes, is_undeclared
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
@@ -57,7 +57,10 @@ class OpenShapes(dict[type, Shape | None]):
         """The classes that containers have in open places."""
         self.place = self.new_place()
         _native.set_stand_ins(STAND_INS)
+        self._caches: list[object] = []
+        """The cached methods of the stored classes. Each transaction begins by clearing them."""
         self.dict = Shape()
+        self.dict.extend(caches=self._caches)
         self._item: Part = self.place, "", None
         self._leaf = self._new(Kind.LEAF, None)
         self._bare_leaf = self._new(Kind.LEAF, None, traits=Trait.STAYS_BARE)
@@ -132,13 +135,14 @@ class OpenShapes(dict[type, Shape | None]):
             _native.track_instance_dicts(cls, is_undeclared, check_attributes)
         if kinds.is_model(cls):
             _log_fields_set(cls)
+        self._caches += (each for each in kinds.cached_methods(cls) if each not in self._caches)
         parts = tuple((self.place, sys.intern(name), owner) for name, owner in slots.items())
         return self._new(Kind.OBJECT, cls, parts, traits=traits)
 
     def keep_constant(self, constant: object) -> None:
         """From now on, a command that changes this object of a module fails."""
         cls = type(constant)
-        if cls is partial or (cls is not object and self[cls] is not None):
+        if cls is partial or (cls not in SENTINELS and self[cls] is not None):
             _native.mark_constant(constant)
 
     def refusal_of(self, cls: type) -> str:
@@ -172,7 +176,7 @@ class OpenShapes(dict[type, Shape | None]):
     def check(self, value: Any) -> Any:
         """The function of an open place, for the values without a shape. Raises TypeError."""
         cls = value.__class__
-        if isinstance(value, CODE) or cls is object or id(value) in self.names.constants:
+        if isinstance(value, CODE) or cls in SENTINELS or id(value) in self.names.constants:
             self.names.name_of(value)
         elif refusal := self.refusal_of(type(value)):
             raise TypeError(f"a {cls.__qualname__} cannot be stored: {refusal}")

@@ -1,6 +1,7 @@
 """No result of a handler depends on an address, and Python's built-ins stay as they are."""
 
 import builtins
+import functools
 from dataclasses import dataclass
 from typing import Any
 
@@ -77,9 +78,22 @@ class Mixed(Mixin, Record):
     pass
 
 
+class Tally:
+    """No source shows the App that it is stored, or what changes it."""
+
+    def __init__(self) -> None:
+        self.count = 0
+
+    @functools.cache  # noqa: B019
+    def doubled(self) -> int:
+        return 2 * self.count
+
+
+UNSET = sentinel("UNSET")
 app = App(actors=[Desk], name="desks")
 BY_ADDRESS = {
     "default": Thing,
+    "sentinel": lambda: UNSET,
     "class in a frozenset": lambda: (1, frozenset([Thing])),
     "method": lambda: ByEnd()._hash_of_end,
     "helper": ByEnd,
@@ -145,3 +159,37 @@ def test_the_default_repr_has_no_address():
 def test_the_built_ins_are_not_patched():
     texts = keep(Folded(app), lambda _: [" at 0x" in repr(object()), builtins.hash(Thing()) != -1])
     assert texts == [True, True]
+
+
+def test_a_sentinel_shows_its_name_and_stays_itself():
+    fold = Folded(app)
+    keep(fold, lambda _: UNSET)
+    restart(fold)
+    assert keep(fold, lambda kept: (kept is UNSET, f"{kept}")) == (True, "UNSET")
+    with pytest.raises(ActorFailed, match="create it at the top of a module"):
+        keep(fold, lambda _: sentinel("LOCAL"))
+
+
+@pytest.mark.parametrize("restarts", [False, True])
+def test_the_cache_of_a_method_outlasts_no_change_and_no_rollback(restarts):
+    def count(tally: Tally) -> Tally:
+        tally.count += 1
+        tally.seen = tally.doubled()
+        return tally
+
+    fold = Folded(app, strict=False)
+    keep(fold, lambda _: count(Tally()))
+    with pytest.raises(ActorFailed):
+        keep(fold, lambda tally: count(count(tally)).missing)
+    if restarts:
+        restart(fold)
+    assert keep(fold, count).seen == 4
+    fold.check_replay()
+
+
+def test_a_replay_reveals_an_identity_of_tuples_that_no_source_shows():
+    fold = Folded(app)
+    keep(fold, lambda _: [tuple(range(2))] * 2)
+    assert keep(fold, lambda pair: pair[0] is pair[1])
+    with pytest.raises(AssertionError, match="the state differs"):
+        fold.check_replay()

@@ -164,6 +164,24 @@ def test_a_sentinel_stays_itself_through_a_release_and_its_rollback(build):
     assert fold.actor(old.Market, "m").book.queue[0].next is old.END
 
 
+@pytest.mark.parametrize(
+    "definition", ["END = object()", "END = sentinel('END')", "def END(): pass"]
+)
+def test_a_rollback_undoes_the_move_of_what_is_stored_by_name(build, monkeypatch, definition):
+    old = build(init="self.next = END", top=f"{definition}\n")
+    fold = filled(old)
+    monkeypatch.setitem(sys.modules, "ends", ends := ModuleType("ends"))
+    exec(definition, vars(ends))  # noqa: S102
+    new = build(init="self.next = END", top="import ends\nfrom ends import END\n")
+    fold.upgrade(new.app)
+    restart(fold)
+    assert fold.actor(new.Market, "m").book.queue[0].next is ends.END
+    fold.roll_back()
+    restart(fold)
+    assert fold.actor(old.Market, "m").book.queue[0].next is old.END
+    fold.check_replay()
+
+
 NUMBERING = """
 @upcast(from_version=0, of=Book)
 @staticmethod

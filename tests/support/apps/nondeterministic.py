@@ -1,7 +1,8 @@
-"""An app that breaks the rules in three ways that the checks of its class miss: its handlers
+"""An app that breaks the rules in four ways that the checks of its class miss: its handlers
 produce different results in each process."""
 
 import os
+from zlib import crc32
 
 from leftfold.actors import App, Command, Context, actor, handler, message
 
@@ -48,6 +49,11 @@ class Step(Command[Seen]):
     """A deterministic command."""
 
 
+@message(id=6)
+class Show(Command[Seen]):
+    """Replies with a checksum of a function's `repr`, which has an address."""
+
+
 @actor(id=1, key=str)
 class Walker:
     """Counts its steps."""
@@ -65,6 +71,10 @@ class Walker:
         for thing in set(THINGS):
             order = (31 * order + thing.number) % 1_000_003
         return Seen(order)
+
+    @handler
+    def show(self, command: Show, context: Context) -> Seen:
+        return Seen(crc32(f"{Thing.__init__}".encode()))
 
     @handler
     def keep(self, command: Keep, context: Context) -> None:

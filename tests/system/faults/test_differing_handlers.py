@@ -5,7 +5,7 @@ import re
 from pathlib import Path
 
 import pytest
-from apps.nondeterministic import Keep, Seen, Sort, Step, Tell
+from apps.nondeterministic import Keep, Seen, Show, Sort, Step, Tell
 from processes.cluster import Cluster, cluster
 from processes.replica import wait_until
 from test_cluster import ask
@@ -29,11 +29,11 @@ def quarantine_reason(running: Cluster, key: str) -> str:
 
 @pytest.mark.campaign
 def test_the_cluster_keeps_serving_all_other_actors(tmp_path: Path) -> None:
-    """The causes are a global that differs, the order of a set, and state that no reply reveals.
-    Each is reported with its line. All replicas keep running with the same state, even after a
+    """The causes are a global that differs, the order of a set, an address, and state that no reply
+    reveals. All replicas keep running with the same state, even after a
     restart."""
     with cluster(tmp_path, "nondeterministic:app") as running:
-        commands = {"tells": Tell(), "sorts": Sort(), "keeps": Keep()}
+        commands = {"tells": Tell(), "sorts": Sort(), "shows": Show(), "keeps": Keep()}
         for key, command in commands.items():
 
             async def send(client: Client, key: str = key, command: object = command) -> None:
@@ -56,6 +56,7 @@ def test_the_cluster_keeps_serving_all_other_actors(tmp_path: Path) -> None:
             r"Walker\.sort at index .* nondeterministic\.py:\d+ .* set",
             quarantine_reason(running, "sorts"),
         )
+        assert "Walker.show at index" in quarantine_reason(running, "shows")
         assert "state differed" in quarantine_reason(running, "keeps")
         assert all(running.alive(id) for id in running.replicas)
         assert running.output().count("Tell had different results on the replicas") >= 3
