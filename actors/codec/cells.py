@@ -11,7 +11,7 @@ from typing import Any
 from attrs import Factory, define
 
 from .. import _native
-from .unfolding import MUTABLE, Info, Spot, Unfolding, may_be_in_graph, unfolded
+from .unfolding import MUTABLE, Info, Members, Spot, Unfolding, may_be_in_graph, unfolded
 
 PlaceOf = Callable[[int], str]
 """Given the position of a cell, it returns the path of its value."""
@@ -41,21 +41,24 @@ class _Column:
     positions: dict[int, int] = Factory(dict[int, int])
     """By `id`, the first cell of each value."""
     _shown: dict[int, Spot] = Factory(dict[int, Spot])
+    _members: Members = Factory(Members)
     _room: int = 0
 
     def cell(self, position: int, value: Any, info: Info) -> Any:
         if not may_be_in_graph(value):
             return unfolded(value, info)
         self._room = REPEATED_MAX
-        return unfolded(value, info, Unfolding(self.place_of(position), self._elsewhere))
+        return unfolded(
+            value, info, Unfolding(self.place_of(position), self._elsewhere, self._members)
+        )
 
     def _elsewhere(self, value: Any, spot: Spot) -> str | None:
         if spot.depth and id(value) in self.positions:
             return self.place_of(self.positions[id(value)])
         first = self._shown.setdefault(id(value), spot)
-        size = 1 + len(value) if isinstance(value, MUTABLE) else 1  # pyright: ignore
         if first is spot:
             return None
+        size = 1 + len(value) if isinstance(value, MUTABLE) else 1  # pyright: ignore
         if size > self._room:
             return first.path()
         self._room -= size

@@ -16,7 +16,7 @@ import math
 import re
 from base64 import b64encode
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import lru_cache
 from types import MemberDescriptorType
@@ -209,6 +209,12 @@ def _encoded_order(cls: type) -> list[str]:
 
 
 def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int) -> Any:
+    if format.is_for_state and id(mapping) not in format.as_pairs and _has_names(mapping):
+        return {
+            key: _plain(item, format, may_have_tag, depth)
+            for key, item in mapping.items()
+            if type(item) is not Given
+        }
     pairs = [
         [_plain(key, format, False, depth), _plain(item, format, may_have_tag, depth)]
         for key, item in mapping.items()
@@ -220,3 +226,8 @@ def _plain_dict(mapping: Any, format: JsonFormat, may_have_tag: bool, depth: int
     if format.is_for_state:
         return by_text
     return {str(key) if type(key) is bool else key: item for key, item in pairs}
+
+
+def _has_names(mapping: Iterable[object]) -> bool:
+    """Whether its keys stay as they are, as those of nearly all dicts in an unfolded graph do."""
+    return all(type(key) is str and key.isascii() for key in mapping)

@@ -17,13 +17,13 @@ root's `$objects`, so a long chain is flat. No code of the app runs. shown_value
 
 import json
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 from enum import Enum
 from functools import lru_cache
-from itertools import repeat
+from itertools import islice, repeat
 from math import isfinite
 from types import BuiltinFunctionType, FunctionType, MemberDescriptorType, MethodType
-from typing import Any, NamedTuple, cast, get_origin
+from typing import Any, cast, get_origin
 
 from attrs import Factory, define
 from msgspec import inspect
@@ -45,12 +45,18 @@ OPEN = inspect.AnyType()
 JSON_SCALARS = frozenset((type(None), bool, int, str))
 DECLARED_SCALARS = frozenset(row.cls for row in SCALARS.values())
 MUTABLE = (list, dict, set, deque, Table)
+MAPPINGS, COLLECTIONS = (dict, Table), (list, tuple, deque, set, frozenset)
+CODE = (type, FunctionType, BuiltinFunctionType, MethodType)
 CONTAINERS = (list, tuple, set, frozenset, deque, dict, defaultdict, Counter, OrderedDict)
 Info = inspect.Type | None
 """The declared type of a place; None if it is unknown."""
+Members = dict[tuple[int, type], tuple[Info, Info]]
+"""The results of `member_for`, by the `id` of a type and by class. Each keeps that type alive."""
+_json_text = json.JSONEncoder(ensure_ascii=False).encode
 
 
-class Spot(NamedTuple):
+@define(eq=False)
+class Spot:
     """Where a value is shown."""
 
     holder: Any
@@ -60,21 +66,24 @@ class Spot(NamedTuple):
     """How a path names it: an attribute's name, or a key or an index in a list."""
     outer: Spot | None
     depth: int
+    _path: str | None = None
 
     def path(self) -> str:
         """As an operator writes it. The step of the root is its whole path."""
-        steps, spot = list[str](), self
-        while spot.outer is not None:
-            step, spot = spot.step, spot.outer
-            steps.append(f".{step}" if type(step) is str else f"[{key_text(*cast(Any, step))}]")
-        return f"{spot.step}{''.join(reversed(steps))}".removeprefix(".")
+        if self.outer is None:
+            return str(self.step).removeprefix(".")
+        if self._path is None:
+            step: Any = self.step
+            last = f".{step}" if type(step) is str else f"[{key_text(*step)}]"
+            self._path = f"{self.outer.path()}{last}".removeprefix(".")
+        return self._path
 
 
 def key_text(key: object) -> str:
     """A key or an index, as a path has it."""
-    return json.dumps(
-        key if type(key) in JSON_SCALARS else text_of_leaf(key) or "...", ensure_ascii=False
-    )
+    if type(key) is int:
+        return str(key)
+    return _json_text(key if type(key) in JSON_SCALARS else text_of_leaf(key) or "...")
 
 
 def unfolded(value: Any, info: Info = None, unfolding: Unfolding | None = None) -> Any:
@@ -85,6 +94,14 @@ def unfolded(value: Any, info: Info = None, unfolding: Unfolding | None = None) 
     unfolding = unfolding or Unfolding()
     result = unfolding.of(value, info)
     return result if unfolding.has_marks and (is_open or unfolding.has_met_graph) else value
+
+
+def glimpsed(value: Any, items_max: int, depth_max: int) -> Any:
+    """Like `unfolded`, with only the first items of each container, and with None for what lies deeper.
+    Its cost does not grow with the graph."""
+    if not may_be_in_graph(value):
+        return value
+    return unfolded(value, None, Unfolding(items_max=items_max, depth_max=depth_max))
 
 
 def may_be_in_graph(value: object) -> bool:
@@ -117,12 +134,15 @@ class Unfolding:
     root_path: str = ""
     elsewhere: Callable[[Any, Spot], str | None] | None = None
     """Given an object and where it would be shown, it may return the path of another place instead."""
+    members: Members = Factory(dict)
+    items_max: int | None = None
+    depth_max: int | None = None
     has_marks: bool = False
     has_objects: bool = False
     has_met_graph: bool = False
-    _waiting: deque[tuple[Any, Info, Spot]] = Factory(lambda: deque[tuple[Any, Info, Spot]]())
-    _homes: dict[int, tuple[Spot, object]] = Factory(dict[int, tuple[Spot, object]])
-    _moved: dict[str, Any] = Factory(dict[str, Any])
+    _waiting: deque[tuple[Any, Info, Spot]] = Factory(deque)
+    _homes: dict[int, tuple[Spot, object]] = Factory(dict)
+    _moved: dict[str, Any] = Factory(dict)
     _objects: Spot | None = None
 
     def of(self, root: Any, info: Info) -> Any:
@@ -142,27 +162,29 @@ class Unfolding:
         }
 
     def _shown(self, value: Any, info: Info, spot: Spot) -> Any:
-        if _native.has_owner(value) or isinstance(value, MUTABLE):
-            self.has_met_graph |= _native.has_owner(value)
+        has_owner = _native.has_owner(value)
+        if has_owner or isinstance(value, MUTABLE):
+            self.has_met_graph |= has_owner
             if home := self._homes.get(id(value)):
-                self.has_marks = self.has_objects = True
-                return {REF: home[0].path()}
+                return self._reference(home[0].path())
             if spot.depth > DEPTH_MAX:
                 return self._move(value, info)
-            if (
-                self.elsewhere
-                and _native.has_owner(value)
-                and (path := self.elsewhere(value, spot))
-            ):
-                self.has_marks = self.has_objects = True
-                return {REF: path}
+            if has_owner and self.elsewhere and (path := self.elsewhere(value, spot)):
+                return self._reference(path)
             self._homes[id(value)] = spot, value
-        if _native.is_undeclared_container(value):
-            info = OPEN
-        member = member_for(value, info)
+        if info is OPEN or _native.is_undeclared_container(value):
+            return self._undeclared(value, spot)
+        key = id(info), type(value)
+        if key not in self.members:
+            self.members[key] = member_for(value, info), info
+        member, _ = self.members[key]
         if isinstance(member, inspect.AnyType):
             return self._undeclared(value, spot)
         return self._declared(value, member, spot)
+
+    def _reference(self, path: str) -> dict[str, str]:
+        self.has_marks = self.has_objects = True
+        return {REF: path}
 
     def _move(self, value: Any, info: Info) -> Any:
         self.has_marks = True
@@ -175,12 +197,18 @@ class Unfolding:
     def _put(
         self, holder: Any, label: Any, step: object, value: Any, info: Info, outer: Spot
     ) -> None:
-        holder[label] = value
-        if type(value) not in JSON_SCALARS:
-            self._waiting.append((value, info, Spot(holder, label, step, outer, outer.depth + 1)))
+        if type(value) in JSON_SCALARS:
+            holder[label] = value
+        elif home := self._homes.get(id(value)):
+            holder[label] = self._reference(home[0].path())
+        else:
+            holder[label] = None  # This keeps its position.
+            if outer.depth != self.depth_max:
+                spot = Spot(holder, label, step, outer, outer.depth + 1)
+                self._waiting.append((value, info, spot))
 
     def _items(self, items: Iterable[Any], infos: Iterable[Info], spot: Spot) -> list[Any]:
-        shown = list(items)
+        shown = list(islice(items, self.items_max))
         for at, (item, info) in enumerate(zip(shown, infos, strict=False)):
             self._put(shown, at, [at], item, info, spot)
         return shown
@@ -189,9 +217,9 @@ class Unfolding:
 
     def _declared(self, value: Any, member: Info, spot: Spot) -> Any:
         cls = value.__class__
-        if isinstance(value, dict | Table):
+        if isinstance(value, MAPPINGS):
             return self._declared_mapping(value, member, spot)
-        if isinstance(value, list | tuple | deque | set | frozenset):
+        if isinstance(value, COLLECTIONS):
             items: Any = (
                 member_order.ordered(value) if isinstance(value, set | frozenset) else value
             )  # pyright: ignore
@@ -210,15 +238,9 @@ class Unfolding:
         shown: dict[str, Any] = {TAG: tag} if (tag := tag_of(cls)) and is_named else {}
         if not is_named:
             shown = self._marked(cls, is_object=True)
-        for name, info in fields.items():
-            self._put(
-                shown,
-                name,
-                name,
-                _native.unlogged(lambda n: getattr(value, n, None), name),
-                info,
-                spot,
-            )
+        values = _native.unlogged(_values_of, (value, fields))
+        for (name, info), held in zip(fields.items(), values, strict=True):
+            self._put(shown, name, name, held, info, spot)
         return shown
 
     def _declared_mapping(self, mapping: Any, member: Info, spot: Spot) -> Any:
@@ -230,10 +252,10 @@ class Unfolding:
             getattr(member, "value_type", None),
         )
         is_open = key_type is not None and isinstance(expanded(key_type), inspect.AnyType)
-        if is_open or any(_native.has_owner(key) for key in mapping):
+        if is_open or any(map(_native.has_owner, islice(mapping, self.items_max))):
             return self._entries(mapping.items(), value_type, spot)
         shown: dict[Any, Any] = {}
-        for key, item in mapping.items():
+        for key, item in islice(mapping.items(), self.items_max):
             self._put(shown, key, [key], item, fields.get(key, value_type), spot)
         return shown
 
@@ -254,10 +276,10 @@ class Unfolding:
             return self._entries(value.items(), OPEN, spot)
         if cls in CONTAINERS:
             return self._container(value, spot)
-        if isinstance(value, type | FunctionType | BuiltinFunctionType | MethodType):
+        if isinstance(value, CODE):
             self.has_marks = self.has_objects = True
             return {NAME: value.__qualname__}
-        if (text := text_of_leaf(value)) is not None:
+        if not _native.is_plain_object(value) and (text := text_of_leaf(value)) is not None:
             return self._marked(cls, is_object=isinstance(value, Enum)) | {VALUE: text}
         shown = self._marked(cls, is_object=True)
         for name, attribute in _attributes(value):
@@ -284,6 +306,7 @@ class Unfolding:
         return shown
 
     def _entries(self, items: Any, info: Info, spot: Spot) -> Any:
+        items = list(islice(items, self.items_max))
         if not all(type(key) is str for key, _ in items):
             return self._marked(dict) | {ITEMS: self._pairs(items, info, spot)}
         shown: dict[str, Any] = {}
@@ -293,6 +316,7 @@ class Unfolding:
         return shown
 
     def _pairs(self, items: Iterable[tuple[Any, Any]], info: Info, spot: Spot) -> list[Any]:
+        items = list(islice(items, self.items_max))
         pairs = [[None, None] for _ in items]
         for at, (pair, (key, item)) in enumerate(zip(pairs, items, strict=True)):
             is_plain = type(key) in JSON_SCALARS or text_of_leaf(key) is not None
@@ -340,20 +364,33 @@ def declared_types(cls: type) -> dict[str, inspect.Type] | None:
     return {name: types[name] for name in field_names(cls)}
 
 
-def _attributes(value: Any) -> Iterator[tuple[str, object]]:
+def _attributes(value: Any) -> list[tuple[str, object]]:
     cls = type(value)
+    found: list[tuple[str, object]] = []
     if isinstance(value, tuple):
-        yield from zip(getattr(cls, "_fields", ()), tuple.__iter__(value), strict=False)  # pyright: ignore
-    for base in reversed(cls.__mro__[:-1]):
-        for name, slot in vars(base).items():
-            is_slot = type(slot) is MemberDescriptorType or name in vars(base).get(
-                "__watched_slots__", ()
-            )
-            if is_slot and not name.startswith(("__pydantic_fields_set", "__dict__")):
-                try:
-                    held = slot.__get__(value, cls)
-                except AttributeError:
-                    continue
-                if held is not None or not name.startswith("__pydantic_"):
-                    yield name, held
-    yield from _native.attributes_of(value).items()
+        found += zip(getattr(cls, "_fields", ()), tuple.__iter__(value), strict=False)  # pyright: ignore
+    for base, name in _slots_of(cls):
+        try:
+            held = vars(base)[name].__get__(value, cls)
+        except AttributeError:
+            continue
+        if held is not None or not name.startswith("__pydantic_"):
+            found.append((name, held))
+    found += _native.attributes_of(value).items()
+    return found
+
+
+@lru_cache(1_024)
+def _slots_of(cls: type) -> list[tuple[type, str]]:
+    return [
+        (base, name)
+        for base in reversed(cls.__mro__[:-1])
+        for name, slot in vars(base).items()
+        if type(slot) is MemberDescriptorType or name in vars(base).get("__watched_slots__", ())
+        if not name.startswith(("__pydantic_fields_set", "__dict__"))
+    ]
+
+
+def _values_of(fields: tuple[object, Iterable[str]]) -> list[object]:
+    record, names = fields
+    return [getattr(record, name, None) for name in names]

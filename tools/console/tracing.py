@@ -15,7 +15,7 @@ from attrs import define, field
 
 from ...actors import Actor, App, Context
 from ...actors.simulation.source import is_record
-from .values import Row, children, is_container, label_of, text_of
+from .values import Row, children, glimpse, is_container, label_of, text_of
 
 FIX_PACKAGE = "leftfold.actors.fix."
 """The log keeps its sources, but its calls would bury those of the app."""
@@ -133,7 +133,9 @@ class Tracer:
         variables: dict[str, str] = {}
         for name, value in frame.f_locals.items():
             if type(value) in self._classes:
-                variables |= {f"{name}.{label}": _text(item) for label, item in children(value)}
+                variables |= {
+                    f"{name}.{label}": _text(item) for label, item in children(value, glimpse)
+                }
             elif not isinstance(value, Context):
                 variables[name] = _text(value)
         return variables
@@ -169,7 +171,7 @@ class Tracer:
 def _text(value: Any) -> str:
     cls: type = value.__class__
     if is_record(cls):
-        fields = ", ".join(f"{name}={text_of(item, 1)}" for name, item in children(value))
+        fields = ", ".join(f"{name}={text_of(item, 1)}" for name, item in children(value, glimpse))
         text = f"{cls.__name__}({fields})"
     elif is_container(value) or cls.__module__ != "builtins" or cls in (str, bytes):
         text = str(text_of(value))

@@ -17,7 +17,7 @@ import msgspec
 from ...actors.codec.integers import encode, encode_64_bits, read_extension
 from ...actors.codec.json_values import STATE, to_plain
 from ...actors.codec.set_order import in_order
-from ...actors.codec.unfolding import unfolded
+from ...actors.codec.unfolding import glimpsed, unfolded
 from ...actors.codec.unions import TAG, UNTOUCHED, tag_of, tagged
 from ...actors.protocol.entry_rules import RUNNING_ENTRY
 from ...actors.simulation.source import fields_of, is_record
@@ -28,7 +28,7 @@ ABSENT: Final[Any] = object()
 """The value at a path that leads nowhere."""
 ROWS_MAX = 200
 TEXT_MAX = 400
-PREVIEW_ITEMS = 6
+PREVIEW_ITEMS, PREVIEW_DEPTH = 6, 2
 DIFFERENCES_MAX = 100
 MARKED_ITEMS_MAX = 5
 COMPARED_BYTES_MAX = 2 << 20
@@ -63,11 +63,16 @@ def is_container(value: object) -> bool:
     )
 
 
-def children(value: Any) -> Iterator[tuple[str, Any]]:
+def glimpse(value: Any) -> Any:
+    """As much of a graph as `text_of` shows."""
+    return glimpsed(value, PREVIEW_ITEMS + 1, PREVIEW_DEPTH)
+
+
+def children(value: Any, unfold: Callable[[Any], Any] = unfolded) -> Iterator[tuple[str, Any]]:
     """The fields or items of a value, with their labels."""
     if is_record(value.__class__):
         names = (attribute.name for attribute in fields_of(value.__class__))
-        fields = ((name, unfolded(getattr(value, name, ABSENT))) for name in names)
+        fields = ((name, unfold(getattr(value, name, ABSENT))) for name in names)
         return chain([(TAG, tag)], fields) if (tag := tag_of(value.__class__)) else fields
     if isinstance(value, Mapping):
         mapping = cast(Mapping[Any, Any], value)
@@ -112,7 +117,17 @@ def child(value: Any, label: str) -> Any:
     elif isinstance(value, list | tuple):
         items = cast(Sequence[Any], value)
         return items[int(label)] if label.isdecimal() and int(label) < len(items) else ABSENT
-    return next((item for name, item in children(value) if name == label), ABSENT)
+    return _child_by_search(value, label)
+
+
+def _child_by_search(value: Any, label: str) -> Any:
+    """It unfolds no other field."""
+    found = next((item for name, item in children(value, _as_it_is) if name == label), ABSENT)
+    return unfolded(found) if is_record(value.__class__) else found
+
+
+def _as_it_is(value: object) -> object:
+    return value
 
 
 def value_at(value: Any, path: Iterable[str]) -> Any:
@@ -217,15 +232,17 @@ def text_of(value: Any, depth: int = 0) -> str | None:
     """A short form of a value, whatever its size; None for ABSENT."""
     if value is ABSENT:
         return None
+    value = glimpse(value)
     if not is_container(value):
         scalar = to_plain(value, STATE)
         text = json.dumps(scalar, ensure_ascii=False) if isinstance(scalar, str) else str(scalar)
         return _visible(text if len(text) <= TEXT_MAX or not depth else f"{text[:TEXT_MAX]}…")
     is_named = isinstance(value, Mapping) or is_record(value.__class__)
-    first = list(islice(children(value), PREVIEW_ITEMS + 1 if depth < 2 else 1))
+    count = PREVIEW_ITEMS if depth < PREVIEW_DEPTH else 0
+    first = list(islice(children(value, glimpse), count + 1))
     parts = [
         (f"{_visible(label)}: " if is_named else "") + str(text_of(item, depth + 1))
-        for label, item in first[: PREVIEW_ITEMS if depth < 2 else 0]
+        for label, item in first[:count]
     ]
     if len(first) > len(parts):
         parts.append("…")
@@ -246,7 +263,7 @@ def _escape_unless_printable(match: re.Match[str]) -> str:
 def size_of(value: Any) -> int:
     """How many children a value has."""
     if is_record(value.__class__):
-        return sum(1 for _ in children(value))
+        return sum(1 for _ in children(value, _as_it_is))
     return len(value) if is_container(value) else 0
 
 
