@@ -13,6 +13,7 @@ from types import CodeType, FrameType
 from typing import Any, cast
 
 CACHE_PACKAGES = frozenset({"cachetools"})
+STORES = frozenset((dis.opmap["STORE_GLOBAL"], dis.opmap["STORE_SUBSCR"]))
 TESTS = ("POP_JUMP", "JUMP_IF", "TO_BOOL")
 """The instructions for `if x`, `x is None` and `x or y` begin with these."""
 
@@ -83,6 +84,8 @@ def _layers(frame: FrameType) -> Iterator[object]:
 @lru_cache(256)
 def initializes_global(code: CodeType) -> bool:
     """Whether the code tests a global and assigns it, or reads a global and stores an item in it."""
+    if STORES.isdisjoint(code.co_code[::2]):  # Disassembling is much slower.
+        return False
     instructions = [step for step in dis.get_instructions(code) if step.opname != "EXTENDED_ARG"]
     assigned = {step.argval for step in instructions if step.opname == "STORE_GLOBAL"}
     filled, read = set[str](), set[str]()

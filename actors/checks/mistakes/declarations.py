@@ -37,11 +37,12 @@ def refuse_idle_declarations(app: DefinedApp) -> None:
         for cls in (route.message, *route.replies)
         if "__returns__" in vars(cls) or "__boxed__" in vars(cls)
     }
+    checked = set[type]()
     for actor in app.actor_types.values():
-        _check_class(actor.cls, Role.STATE, actor.cls)
+        _check_class(actor.cls, Role.STATE, actor.cls, checked)
     for cls in app.messages.values():
         role = Role.REQUEST if cls in requests else Role.OUTPUT
-        _check_class(cls, role, methods.get(cls, cls))
+        _check_class(cls, role, methods.get(cls, cls), checked)
         _check_defaults_fit(cls, methods.get(cls))
     for cls in filter(holds_models, _sent_to_pages(app)):
         for problem, remedy in exposed_secrets(inspect.type_info(cls)):
@@ -79,8 +80,8 @@ def _attrs_fields(cls: type) -> tuple[attrs.Attribute[Any], ...]:
     return attrs.fields(cls) if attrs.has(cls) else ()
 
 
-def _check_class(cls: type, role: Role, at: object) -> None:
-    """`at` is where the author has written it."""
+def _check_class(cls: type, role: Role, at: object, checked: set[type]) -> None:
+    """`at` is where the author has written it. `checked` collects the classes that it holds."""
     classes = [cls]
     has_field_as_default = any(is_pydantic_field(field.default) for field in _attrs_fields(cls))
     is_plain = has_only_scalars(cls) and not has_field_as_default
@@ -91,9 +92,11 @@ def _check_class(cls: type, role: Role, at: object) -> None:
         classes = [*filter(None, (class_of(member.info) for member in all_members(info)))]
         for problem, remedy in ignored_features(info, role):
             refuse_new_code(problem, remedy, at=at)
-    for each in classes:
+    unchecked = [each for each in dict.fromkeys(classes) if each not in checked]
+    checked.update(unchecked)
+    for each in unchecked:
         _check_indexes_take_effect(each)
-    for each in filter(is_record, classes):
+    for each in filter(is_record, unchecked):
         _check_hook(each)
         for problem, remedy in stray_decorators(each):
             refuse_new_code(problem, remedy, at=each)

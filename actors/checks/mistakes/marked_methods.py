@@ -19,6 +19,7 @@ from ...actor import Declaration, Mark, Method
 from ...app_modules.opaque_objects import members_of
 from ..notices.app_warnings import Place
 from ..notices.refusals import refuse_new_code
+from ..reading.app_code import syntax_of
 
 ASSIGNMENTS = frozenset((opmap["STORE_ATTR"], opmap["DELETE_ATTR"]))
 NONE_TESTS = frozenset(code for name, code in opmap.items() if name.endswith(("_NONE", "IS_OP")))
@@ -88,7 +89,7 @@ def _check_tests_for_actors(method: Method) -> None:
     function: Any = unwrap(method.function)
     code = getattr(function, "__code__", None)
     may_test = code and "at" in code.co_names and not NONE_TESTS.isdisjoint(code.co_code[::2])
-    if not may_test or not (definition := definition_of(function)):
+    if not may_test or not (definition := syntax_of(function)):
         return
     nodes = [*_own_nodes(definition)]
     names = (

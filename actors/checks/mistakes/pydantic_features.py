@@ -10,7 +10,6 @@ from typing import Any, cast
 
 from msgspec import inspect
 
-from ...app_modules.opaque_objects import members_of
 from ...codec.model_texts import SecretType
 from ...codec.records import is_model, is_pydantic_field
 from ...fields.constraints import all_members
@@ -92,7 +91,7 @@ def exposed_secrets(info: inspect.Type) -> Iterator[Finding]:
 def stray_decorators(cls: type) -> Iterator[Finding]:
     """The methods that have pydantic's decorators, in a class that is not pydantic's."""
     for base in () if is_pydantic(cls) else cls.__mro__[:-1]:
-        for name, value in members_of(base).items():
+        for name, value in vars(base).items():
             if type(value).__name__ == "PydanticDescriptorProxy":
                 feature = f"the pydantic validator or serializer {name}"
                 yield f"{cls.__qualname__}: leftfold does not apply {feature}", DECORATOR_REMEDY
