@@ -58,9 +58,21 @@ PyObject *new_tracked_class(struct shape *shape, PyType_Slot *slots, size_t coun
     return new_class;
 }
 
+/* A Counter has room for attributes inside of it, whose size only its first class knows. So they move to a dict. */
+static void move_attributes_out(PyObject *container)
+{
+    PyObject *new_inside = PyObject_GenericGetDict(container, NULL), *new_dict = PyDict_New();
+    if (!new_inside || !new_dict || PyDict_Update(new_dict, new_inside) < 0 || PyObject_GenericSetDict(container, new_dict, NULL) < 0)
+        Py_FatalError("no memory for the attributes of a container");
+    Py_DECREF(new_inside);
+    Py_DECREF(new_dict);
+}
+
 void set_class(PyObject *container, PyTypeObject *type)
 {
     PyTypeObject *before = Py_TYPE(container);
+    if (before->tp_flags & Py_TPFLAGS_INLINE_VALUES && before != type && (is_tracked(container) || type->tp_getset == tracked_attributes))
+        move_attributes_out(container);
     if (PyType_GetFlags(type) & Py_TPFLAGS_HEAPTYPE)
         Py_INCREF((PyObject *)type);
     if (PyDict_Check(container) && is_tracked(container))

@@ -1,6 +1,6 @@
 """Writes that would get past a copy, a hook or the undo log: each acts as in plain Python, or fails."""
 
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Any
@@ -148,6 +148,13 @@ def test_a_loop_over_a_new_ordered_dict_outlasts_failed_inner_calls():
     STEPS.append(fail)
     fold, number = Folded(app), len(STEPS) - 1
     assert run(fold, outer).content == {"a": [], "b": []}
+
+
+def test_a_stored_counter_has_no_attributes():
+    """Python would look for them beyond the object, if it trusted the class that tracks it."""
+    fold = Folded(app)
+    shop = run(fold, lambda shop: setattr(shop, "content", [Counter("ab") for _ in range(99)]))
+    assert {len(vars(counter)) for counter in shop.content} == {0}
 
 
 @dataclass
