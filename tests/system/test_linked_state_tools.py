@@ -17,11 +17,13 @@ from services.external_services import Postgresql
 from services.mirror_site import Site
 
 from leftfold import BlockingClient, Folded, Quarantined
+from leftfold.actors.codec.unfolding import unfolded
 from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state.state import Quarantine
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.system_messages.system_requests import ReleaseActor
 from leftfold.testing import simulate
+from leftfold.tools.console.values import glimpse, text_of
 
 pytestmark = pytest.mark.campaign
 APP = "linked:app"
@@ -117,6 +119,14 @@ def test_the_console(data, links):
         for step in 1, 3:
             with pytest.raises(Refused, match="Debug the step in place instead"):
                 running.api("pytest", step=step)
+
+
+def test_a_preview_unfolds_only_what_it_shows(fold):
+    """The console's tracer makes one of each variable at each line."""
+    chain, index = fold.actor(Chain, "long"), fold.actor(Index, "long")
+    for value in chain.first, index.links, index.queue, index.ledger:
+        assert len(repr(glimpse(value))) < BYTES_PER_LINK_MAX
+        assert text_of(unfolded(value)).startswith(text_of(value)[:-1])  # Without `$objects`.
 
 
 @pytest.mark.parametrize("links", LENGTHS)

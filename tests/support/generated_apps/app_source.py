@@ -30,10 +30,12 @@ import random
 import typing
 import uuid
 import zoneinfo
-from collections import Counter, defaultdict, deque
+from collections import Counter, OrderedDict, defaultdict, deque
 from copy import deepcopy
 from dataclasses import dataclass
 from decimal import Decimal
+from fractions import Fraction
+from functools import partial
 from math import inf, nan
 from time import sleep
 from typing import Annotated, Any, Literal
@@ -43,6 +45,7 @@ import annotated_types
 import attrs
 import pydantic
 from pydantic import HttpUrl
+from sortedcontainers import SortedDict
 from leftfold import Actor, App, Command, Context, Effect, Fields, GaveUp, Rejected, Returned, Table
 from leftfold import Index as CompoundIndex, RetryAfter, effect_attempt
 from leftfold import Cancelled, Forbidden, PermanentError, Unbounded, effect_cancelled, migration

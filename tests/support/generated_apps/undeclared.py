@@ -2,7 +2,8 @@
 a diary of plain objects.
 
 A *diary* is a field that no message names. Each write to its actor adds an entry, which is linked to its
-neighbors in both directions, holds a copy of the written value, reads the clock and draws.
+neighbors in both directions, holds a copy of the written value, reads the clock and draws. It also has a
+*kit* of containers and helpers, which the next entry changes.
 """
 
 import json
@@ -135,16 +136,45 @@ class {{name}}Base:
         self.at = datetime.datetime.now(zoneinfo.ZoneInfo({ZONE!r}))
         self.id, self.lot = uuid.uuid4(), random.random()
         self.secret = pydantic.SecretStr({SECRET!r})
+        self.kit = Kit(diary[-1].kit.dice if diary else random.Random(1))
         {{attributes}}
         if diary:
             diary[-1].after = self
+            diary[-1].kit.use()
         check_diary([*diary, self], now)
 
 
 type {{name}}Tree = list[{{name}}Tree] | {{cls}}\
 """
 CHECK_DIARY = """\
+class Kit:
+    def __init__(self, dice):
+        self.dice, self.roll, self.stage = dice, dice.getrandbits(32), None
+        self.order, self.ladder = OrderedDict(a=1, b=2), SortedDict({2: Fraction(1, 3)})
+        self.ids, self.seen = itertools.count(5), set()
+        self.lowest, self.note = partial(min, self.ladder), self.see
+
+    def see(self, number):
+        self.seen.add(number)
+
+    def use(self):
+        self.order.move_to_end("a")
+        self.ladder[1] = self.stage = next(self.ids)
+        self.note(7)
+
+    def summary(self):
+        return [*self.order], self.lowest(), repr(self.ids), self.seen, self.stage
+
+
 def check_diary(entries, now):
+    dice = random.Random(1)
+    for entry in entries:
+        new = ["a", "b"], 2, "count(5)", set(), None
+        used = ["b", "a"], 1, "count(6)", {7}, 5
+        if entry.kit.summary() != (used if entry.after else new):
+            raise SystemError("a kit has lost a change, or kept one that was undone")
+        if entry.kit.roll != dice.getrandbits(32):
+            raise SystemError("the dice have lost their position")
     if entries[-1].at < now or len({(each.id, each.lot) for each in entries}) < len(entries):
         raise SystemError("the clock is behind the log, or a draw has repeated")
     for earlier, later in itertools.pairwise(entries):
@@ -230,10 +260,12 @@ class Diary(Type):
 
     def _check_entry(self, entry, fields, format):
         names = {"$class", "field_number", "value", "before", "after", "at", "id", "lot", "secret"}
+        names |= {"kit"}
         names |= {"draft"} if not self.has("remove") else set()
         names |= {"fee"} if entry.fee is not None else set()
         expect("attributes of an entry", sorted(fields), sorted(names))
         expect("class of an entry", fields["$class"], self.cls)
+        expect("class of a kit", fields["kit"]["$class"], "Kit")
         expect("fee", fields.get("fee"), entry.fee)
         expect("secret", fields["secret"], {"$class": "SecretStr", "$value": MASK})
         INT.check(entry.field_number, fields["field_number"], format)
