@@ -1,34 +1,88 @@
 """Frees the cycles that graphs have dropped after the garbage collector had stopped watching them.
 
-That takes a pass over the whole state. So it waits until graphs have gained as many objects as the
-process had after the last one. Objects without cycles are freed at once, and never count.
+A search for them visits all graphs, in slices (transaction/unreached.c). So it waits until they have
+doubled. Objects without cycles are freed at once, and never count.
 """
 
-import gc
+import sys
+from collections.abc import Callable, Iterator
 
 from attrs import define
 
 from .. import _native
+from ..table import Table
 from .machine import Machine
 
 GROWTH_MIN = 200_000
+SLICE_STEPS = 50_000
+"""They take a millisecond or two."""
+STEPS_PER_NEW_OBJECT = 64
+"""A slice grows with the commands before it, so that the search frees faster than they drop."""
+SLICE_STEPS_MAX = 20 * SLICE_STEPS
 
 
 @define
 class DroppedCycles:
-    """Of one process."""
+    """Of one process. Call its methods between commands."""
 
+    current_machine: Callable[[], Machine]
     due_at: int = GROWTH_MIN
+    is_searching: bool = False
+    _is_requested: bool = False
+    _slices: Iterator[None] | None = None
+    _steps: int = 0
+    _owned_after_slice: int = 0
 
     def note_start(self) -> None:
         """The process has loaded its state, which is no growth."""
         self.due_at = max(self.due_at, 2 * _native.count_owned())
 
-    def collect_if_due(self, machine: Machine, *, holds_copy: bool = False) -> None:
-        """Call it between commands. A release's copy of the state is no growth either."""
-        if _native.count_owned() < (2 * self.due_at if holds_copy else self.due_at):
-            return
-        gc.unfreeze()
-        machine.collect_garbage()
-        gc.freeze()
-        self.due_at = _native.count_owned() + max(GROWTH_MIN, gc.get_freeze_count())
+    def search_if_due(self, *, holds_copy: bool = False) -> None:
+        """A release's copy of the state is no growth either."""
+        due_at = 2 * self.due_at if holds_copy else self.due_at
+        if not self.is_searching and _native.count_owned() >= due_at:
+            self.search()
+
+    def search(self) -> None:
+        """Have `work` free all that has been dropped so far, if need be by a second search."""
+        self.is_searching = self._is_requested = True
+        self._owned_after_slice = _native.count_owned()
+
+    def work(self) -> None:
+        """Do a slice, while `is_searching`."""
+        growth = max(0, _native.count_owned() - self._owned_after_slice)
+        self._steps = min(SLICE_STEPS + STEPS_PER_NEW_OBJECT * growth, SLICE_STEPS_MAX)
+        self._slices = self._slices or self._searches()
+        next(self._slices, None)
+        self._owned_after_slice = _native.count_owned()
+
+    def _searches(self) -> Iterator[None]:
+        while self._is_requested:
+            self._is_requested = False
+            yield from self._marking()
+            yield from self._sweeping()
+        owned = _native.count_owned()
+        self.due_at = owned + max(GROWTH_MIN, owned, self.current_machine().state.actors_count)
+        self.is_searching, self._slices = False, None
+
+    def _marking(self) -> Iterator[None]:
+        _native.begin_search()
+        for id in list(self.current_machine().state.actors):
+            end = sys.maxsize
+            while end:
+                end = _native.mark_actors(self._actors_of(id), end, self._steps)
+                yield
+                while _native.follow_reached(self._steps):
+                    yield
+
+    def _actors_of(self, id: int) -> Table[bytes, object]:
+        """A release or a restore may have replaced them since the last slice."""
+        return self.current_machine().state.actors.get(id) or Table()
+
+    def _sweeping(self) -> Iterator[None]:
+        _native.begin_sweep()
+        has_more = True
+        while has_more:
+            has_more = _native.sweep_unreached(self._steps)
+            self.current_machine().collect_garbage(1)
+            yield

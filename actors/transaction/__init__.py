@@ -36,6 +36,7 @@ deep_hashes.c      finds the keys whose hash reads inside their parts
 placement.c        finds what could not stay what it is
 adopt_graph.c      makes a value a part of a graph
 graph_commit.c     the steps of a transaction that concern graphs
+unreached.c        finds the objects that have left them
 
 machine/transaction.c runs handlers on top of these.
 """

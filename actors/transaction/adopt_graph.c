@@ -281,8 +281,11 @@ static int can_be_taken(const struct shape *shape, PyObject *value)
 
 int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject *value, size_t depth, PyObject **new_value)
 {
-    if (original == value && is_own(shape, value))
+    if (original == value && is_own(shape, value)) {
+        if (is_marking)
+            note_reached(value);
         return 1;
+    }
     PyObject *known = known_copy(shape, original);
     if (known) {
         *new_value = Py_NewRef(known);

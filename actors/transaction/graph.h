@@ -161,6 +161,13 @@ int begins_as_graph(const struct shape *shape, PyObject *instance);
 /* Make an actor a graph, outside of a commit. Its wrong values stay as they are, and a conflict raises. */
 int adopt_whole(const struct shape *shape, PyObject *instance);
 
+/* unreached.c */
+
+/* Whether a search has to be told of the objects that get another place, since it may have passed that. */
+extern int is_marking;
+void note_reached(PyObject *object);
+int add_unreached(PyObject *module);
+
 /* addresses.c */
 
 /* 0: the running code may not call `id()`, and an exception is set. */

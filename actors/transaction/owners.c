@@ -5,7 +5,8 @@
 
 enum { CAPACITY_FIRST = 32 };
 
-owner_id **owners_by_region;
+struct region **regions, *newest_region;
+uint8_t search_parity;
 int owners_repeat;
 static owner_id last_owner;
 static size_t owned_count; /* how many objects have an actor's number */
@@ -22,34 +23,60 @@ static void *zeroed(size_t count, size_t bytes)
     return memory;
 }
 
-void set_owner(PyObject *object, owner_id owner)
+static struct region *region_for(const void *object)
 {
-    owner_id former = owner_number(object);
-    if (former == owner)
-        return;
-    if (!owners_by_region)
-        owners_by_region = zeroed((size_t)1 << (ADDRESS_BITS - REGION_BITS), sizeof *owners_by_region);
-    owner_id **region = &owners_by_region[region_of(object)];
-    if (!*region)
-        *region = zeroed((size_t)1 << (REGION_BITS - GRAIN_BITS), sizeof **region);
-    (*region)[grain_of(object)] = owner;
-    owned_count += (size_t)is_actors(owner) - (size_t)is_actors(former);
-    forget_when_freed(Py_TYPE(object));
-}
-
-void forget_object(PyObject *object)
-{
-    owner_id former = owner_number(object);
-    owned_count -= (size_t)is_actors(former);
-    if (former)
-        owners_by_region[region_of(object)][grain_of(object)] = 0;
-    set_note(object, NULL);
+    if (!regions)
+        regions = zeroed((size_t)1 << (ADDRESS_BITS - REGION_BITS), sizeof *regions);
+    struct region **region = &regions[region_of(object)];
+    if (!*region) {
+        *region = zeroed(1, sizeof **region);
+        (*region)->start = (uintptr_t)object >> REGION_BITS << REGION_BITS;
+        (*region)->older = newest_region;
+        newest_region = *region;
+    }
+    return *region;
 }
 
 static void free_collected(void *object)
 {
     forget_object(object);
     PyObject_GC_Del(object);
+}
+
+/* A search gets to the object from its mark alone, so that must surely go when it is freed. */
+static uint8_t first_mark(PyObject *object)
+{
+    uintptr_t address = (uintptr_t)object;
+    int is_forgotten = Py_TYPE(object)->tp_free == free_collected || PyDict_Check(object);
+    if (!is_forgotten || address % HALF_GRAIN_BYTES)
+        return 0;
+    return (uint8_t)(LISTED | search_parity | (address & HALF_GRAIN_BYTES ? UPPER_HALF : 0));
+}
+
+void set_owner(PyObject *object, owner_id owner)
+{
+    owner_id former = owner_number(object);
+    if (former == owner)
+        return;
+    forget_when_freed(Py_TYPE(object));
+    struct region *region = region_for(object);
+    size_t grain = grain_of(object);
+    region->owners[grain] = owner;
+    region->marks[grain] = is_actors(owner) ? first_mark(object) : 0;
+    region->are_used[grain / BLOCK_GRAINS] = 1;
+    owned_count += (size_t)is_actors(owner) - (size_t)is_actors(former);
+}
+
+void forget_object(PyObject *object)
+{
+    owner_id former = owner_number(object);
+    owned_count -= (size_t)is_actors(former);
+    if (former) {
+        struct region *region = regions[region_of(object)];
+        region->owners[grain_of(object)] = 0;
+        region->marks[grain_of(object)] = 0;
+    }
+    set_note(object, NULL);
 }
 
 void forget_when_freed(PyTypeObject *class)
@@ -243,7 +270,7 @@ static PyObject *any_has_owner(PyObject *Py_UNUSED(module), PyObject *instances)
     if (!PyObject_TypeCheck(instances, table_type))
         return PyErr_Format(PyExc_TypeError, "it takes a Table");
     const struct hash_table *items = items_of(instances);
-    for (uint32_t at = items->first; owners_by_region && at < items->end; at++) {
+    for (uint32_t at = items->first; regions && at < items->end; at++) {
         PyObject *instance = object_in(items->records[at].value);
         if (instance && owner_number(instance))
             Py_RETURN_TRUE;

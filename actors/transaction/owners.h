@@ -2,7 +2,7 @@
  *
  * Most actors are trees of declared types, and have no number. One that is a *graph* has a number, and so has everything in
  * it that can change. The numbers are kept in a map with four bytes for each 32 of the address space, whose pages exist only
- * where such objects are. Freeing an object clears its number.
+ * where such objects are. Freeing an object clears its number. A fifth byte is its *mark*, for unreached.c.
  *
  * The numbers are no state. Replicas differ in them, and in which trees have become graphs, so they only save work: no
  * verdict depends on them.
@@ -18,9 +18,27 @@ typedef uint32_t owner_id;
 #define OWNER_MAX (UINT32_MAX - (1u << 26))
 
 enum { ADDRESS_BITS = 48, REGION_BITS = 28, GRAIN_BITS = 5 };
+enum { REGION_GRAINS = 1 << (REGION_BITS - GRAIN_BITS), BLOCK_GRAINS = 4096, HALF_GRAIN_BYTES = 1 << (GRAIN_BITS - 1) };
 
-/* NULL until an object gets a number. */
-extern owner_id **owners_by_region;
+enum mark {
+    LISTED = 1,     /* an actor's object is here, and the garbage collector can visit it */
+    UPPER_HALF = 2, /* of the grain is where it begins */
+    PARITY = 4,     /* that of the last search that has seen it */
+    TRIED = 8,      /* that search did not reach it */
+};
+
+struct region {
+    owner_id owners[REGION_GRAINS];
+    uint8_t marks[REGION_GRAINS];
+    uint8_t are_used[REGION_GRAINS / BLOCK_GRAINS]; /* whether a block has ever had a mark */
+    uintptr_t start;
+    struct region *older;
+};
+
+/* By `region_of`. NULL until an object gets a number. */
+extern struct region **regions, *newest_region;
+/* 0 or PARITY. A new object counts as reached. */
+extern uint8_t search_parity;
 
 static inline size_t region_of(const void *object) { return (uint64_t)(uintptr_t)object % (UINT64_C(1) << ADDRESS_BITS) >> REGION_BITS; }
 static inline size_t grain_of(const void *object) { return (uintptr_t)object % (1 << REGION_BITS) >> GRAIN_BITS; }
@@ -28,8 +46,8 @@ static inline size_t grain_of(const void *object) { return (uintptr_t)object % (
 /* 0: it has none. */
 static inline owner_id owner_number(const void *object)
 {
-    const owner_id *region = owners_by_region ? owners_by_region[region_of(object)] : NULL;
-    return region ? region[grain_of(object)] : 0;
+    const struct region *region = regions ? regions[region_of(object)] : NULL;
+    return region ? region->owners[grain_of(object)] : 0;
 }
 
 static inline int is_actors(owner_id owner) { return owner && owner < CONSTANT; }

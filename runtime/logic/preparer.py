@@ -84,6 +84,8 @@ class Preparer:
     clock_ns: Callable[[], int]
     phase: Phase = Phase.IDLE
     files: LocalFiles | None = None
+    on_dropped_cycles: Callable[[], None] = field(default=lambda: None, init=False)
+    """Called when it has let go of an actor whose cycles are too many for a slice."""
     _refusal: Progress | None = field(default=None, init=False)
     """Why the offered build could not be rolled out. As after an entry that refuses a build, it then
     waits for an operator, even if commands correct the data."""
@@ -203,7 +205,8 @@ class Preparer:
         """Do one slice, if one is due."""
         self._drop_if_ended(machine)
         if self._leftovers:
-            self._leftovers.free(SLICE_ACTORS)
+            if self._leftovers.free(SLICE_ACTORS):
+                self.on_dropped_cycles()
             machine.collect_garbage(0)
             return True
         if self._attempt is None or not self._is_due:

@@ -105,6 +105,8 @@ REGROUPING_BYTES = JOB_STEP_BYTES * REGROUPED_MAX
 COLLECT_EVERY_NS = 25_000_000
 """A small request can leave any amount of garbage, but needs time to make it. So the youngest
 generation is also collected this often, while there is work."""
+COLLECT_EVERY_OBJECTS = 50_000
+"""It can also add any number of objects. They must not pile up for the collection before a fork."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
 SLEEP_NS = 100_000_000
@@ -158,8 +160,9 @@ class Logic:
     digests_first: int = field(default=0, init=False)
     recent: RecentOutputs = field(factory=RecentOutputs, init=False)
     uncollected_bytes: int = field(default=0, init=False)
+    uncollected_objects: int = field(default=0, init=False)
     collected_ns: int = field(default=0, init=False)
-    cycles: DroppedCycles = field(factory=DroppedCycles, init=False)
+    cycles: DroppedCycles = field(init=False)
     replaying: bool = field(default=True, init=False)
     reports: OperatorReports = field(init=False)
     jobs: JobDriver = field(init=False)
@@ -193,6 +196,8 @@ class Logic:
         self.jobs = JobDriver(
             self.counters, self.report, self.clock_ns, self.running_command.memory_percent
         )
+        self.cycles = DroppedCycles(lambda: self.machine)
+        self.builds.preparer.on_dropped_cycles = self.cycles.search
         self.long_polls = LongPolls(self.clock_ns)
         part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
         self.reads = Reads(self.query_guard, self.long_polls, part_bytes, self.clock_ns)
@@ -216,6 +221,10 @@ class Logic:
             self.slow_calls.poll(self.machine, self.report)
         if self.builds.preparer.has_work:
             self.machine.stopwatch.enter(Activity.RELEASE)
+        elif self.cycles.is_searching:
+            with self._timed(Activity.GARBAGE):
+                self.cycles.work()
+            done += 1
         done += self.builds.preparer.work(self.machine)
         if self.machine.state.timers.regroup_effects():
             self._collect(REGROUPING_BYTES)
@@ -322,13 +331,13 @@ class Logic:
     @property
     def more(self) -> bool:
         """Whether there may be work that no ring shows: a child that exited just before the wait,
-        a failure or a quarantine to report, effects to regroup, or a slice of an upgrade or a
-        subscription."""
+        a failure or a quarantine to report, effects to regroup, or a slice of an upgrade, of a
+        subscription or of a search for garbage."""
         if self.reads.has_subscriptions and not self.replay.verdict.is_wrong:
             return True
         if self.reports.is_pending(self.machine) or self.builds.preparer.has_work:
             return True
-        if self.machine.state.timers.effects.misfiled:
+        if self.machine.state.timers.effects.misfiled or self.cycles.is_searching:
             return True
         return self.snapshots.has_children or self.digest_child.pid != 0
 
@@ -668,16 +677,24 @@ class Logic:
         if self.uncollected_bytes >= COLLECT_EVERY_BYTES:
             self._collect_young()
         elif monotonic_ns() - self.collected_ns >= COLLECT_EVERY_NS:
-            with self._timed(Activity.GARBAGE):
-                self.machine.collect_garbage(0)
-            self.collected_ns = monotonic_ns()
+            self._collect_youngest()
+
+    def _collect_youngest(self) -> None:
+        self.uncollected_objects += gc.get_count()[0]
+        if self.uncollected_objects >= COLLECT_EVERY_OBJECTS:
+            self._collect_young()
+            return
+        with self._timed(Activity.GARBAGE):
+            self.machine.collect_garbage(0)
+        self.collected_ns = monotonic_ns()
 
     def _collect_young(self) -> None:
         """The oldest generation is left to `cycles`, since collecting it scans the whole state."""
         with self._timed(Activity.GARBAGE):
             self.machine.collect_garbage(1)
-            self.cycles.collect_if_due(self.machine, holds_copy=self.builds.preparer.holds_copy)
-        self.uncollected_bytes, self.collected_ns = 0, monotonic_ns()
+        self.cycles.search_if_due(holds_copy=self.builds.preparer.holds_copy)
+        self.uncollected_bytes = self.uncollected_objects = 0
+        self.collected_ns = monotonic_ns()
 
     def _write(self, producer: Producer, run: bytes | bytearray) -> None:
         """Write a run in pieces that fit, waiting for space: the only place where logic waits for

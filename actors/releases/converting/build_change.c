@@ -325,38 +325,6 @@ static PyObject *count_values(PyObject *module, PyObject *arguments)
     return PyErr_Occurred() ? NULL : PyLong_FromSsize_t(left > 0 ? enough - left : enough);
 }
 
-/* Leftovers */
-
-/* A `visitproc`, for the parts of a graph through which a cycle may lead. */
-static int list_if_in_graph(PyObject *value, void *listed)
-{
-    if (!PyObject_GC_IsTracked(value))
-        return 0;
-    int is_link = PyTuple_Check(value) || PyFrozenSet_Check(value) || bound_object(value);
-    if (!is_link && !is_actors(owner_number(value)))
-        return 0;
-    PyObject *order = PySet_Check(value) ? note_of(value) : NULL;
-    if (order && PyObject_GC_IsTracked(order) && !map_object(listed, order, 0, NULL))
-        return -1;
-    return map_object(listed, value, 0, NULL) ? 0 : -1;
-}
-
-/* Tracking an object anew puts it into the collector's youngest generation. The collector still decides what is garbage. */
-static PyObject *make_young(PyObject *Py_UNUSED(module), PyObject *instance)
-{
-    struct object_map listed = {0};
-    int done = !is_actors(owner_number(instance)) || list_if_in_graph(instance, &listed) == 0;
-    for (size_t at = 0; done && at < listed.count; at++) {
-        PyObject *object = listed.all[at].object;
-        PyObject_GC_UnTrack(object);
-        PyObject_GC_Track(object);
-        done = Py_TYPE(object)->tp_traverse(object, list_if_in_graph, &listed) == 0;
-    }
-    size_t count = listed.count;
-    free_objects(&listed);
-    return done ? PyLong_FromSize_t(count) : NULL;
-}
-
 /* Changes */
 
 /* Whether a visit's actor was there before the transaction, if any with its key was. A later one may have been created
@@ -399,7 +367,6 @@ int add_build_change(PyObject *module)
          "(instances by key, plans by old class, whether plain containers are shared): the new build's instances, by key."},
         {"keys_after", keys_after, METH_VARARGS, "(instances by key, a key or None, count): the keys that follow it."},
         {"count_values", count_values, METH_VARARGS, "(shape, instance, enough): its fields and items at any depth, up to `enough`."},
-        {"make_young", make_young, METH_O, "(actor): let the next young collection free its cycles. Returns how many objects a graph has, and 0 for a tree."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

@@ -524,15 +524,18 @@ class Leftovers:
         """Queue these actors, and the indexes that refer to them, to be freed."""
         self._waiting.append((instances, their_indexes))
 
-    def free(self, count: int) -> None:
+    def free(self, count: int) -> bool:
         """Free up to this many actors, of which a large graph counts as several. The next collection
-        of the youngest generation frees their cycles."""
+        of the youngest generation frees their cycles. Returns whether one was too large for that."""
         instances, their_indexes = self._waiting[-1]
         keys: list[bytes] = []
+        is_huge = False
         for key in _native.keys_after(instances, None, count):
             keys.append(key)
-            count -= cost_of(_native.make_young(instances[key]))
-            if count <= 0:
+            objects = _native.make_young(instances[key], HUGE_VALUES)
+            is_huge = objects == HUGE_VALUES
+            count -= cost_of(objects)
+            if count <= 0 or is_huge:
                 break
         batch = Instances()
         batch.extend(keys, map(instances.pop, keys))
@@ -540,3 +543,4 @@ class Leftovers:
             index.update(batch, False)
         if not instances:
             self._waiting.pop()
+        return is_huge

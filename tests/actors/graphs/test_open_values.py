@@ -36,7 +36,6 @@ from samples.object_worlds import (
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
 from leftfold.actors import _native
-from leftfold.actors.machine.dropped_cycles import DroppedCycles
 from leftfold.actors.releases.converting.preparation import Leftovers
 
 
@@ -356,31 +355,6 @@ def test_the_cycles_that_a_release_leaves_need_no_full_collection(wrap: Any) -> 
         assert _native.count_owned() > before
         fold.machine.collect_garbage(0)
         assert _native.count_owned() == before
-    finally:
-        gc.unfreeze()
-
-
-def test_dropped_cycles_are_freed_once_there_are_many() -> None:
-    def link(box: Box) -> None:
-        box.content = [Thing() for _ in range(100)]
-        for thing in box.content:
-            thing.all = box.content
-
-    fold = Folded(boxes, strict=False)
-    run(fold, link)
-    gc.collect()
-    gc.freeze()
-    try:
-        run(fold, store(list))
-        before = _native.count_owned()
-        DroppedCycles(due_at=before + 1).collect_if_due(fold.machine)
-        DroppedCycles(due_at=before).collect_if_due(fold.machine, holds_copy=True)
-        started = DroppedCycles(due_at=1)
-        started.note_start()
-        started.collect_if_due(fold.machine)
-        assert _native.count_owned() == before
-        DroppedCycles(due_at=before).collect_if_due(fold.machine)
-        assert _native.count_owned() <= before - 100
     finally:
         gc.unfreeze()
 

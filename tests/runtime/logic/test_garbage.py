@@ -131,6 +131,28 @@ def test_regrouping_effects_leads_to_collections_while_no_request_arrives(rings,
     assert alive() == 0
 
 
+def test_new_objects_do_not_pile_up_for_the_collection_before_a_fork(
+    rings, slow_clock, monkeypatch
+):
+    monkeypatch.setattr(process, "COLLECT_EVERY_OBJECTS", 1_000)
+    gc.freeze()
+    kept = []
+    for number in range(2, 102):
+        kept += [[] for _ in range(100)]
+        run(rings, touch(number))
+
+        assert len(gc.get_objects(1)) < 2_000
+
+
+def test_a_search_for_dropped_cycles_goes_on_while_no_request_arrives(rings):
+    rings.logic.builds.preparer.on_dropped_cycles()
+    assert rings.logic.more
+    while rings.logic.work():
+        pass
+
+    assert not rings.logic.more and not alive()
+
+
 @pytest.mark.sampled(but_first=True)
 @pytest.mark.parametrize("fork", ["snapshot", "digest"])
 def test_a_fork_freezes_no_garbage(rings, monkeypatch, fork):

@@ -1,0 +1,234 @@
+/* Finds the objects of graphs that no actor leads to any more, in slices between which commands run.
+ *
+ * A *search* first marks all that the actors reach, and then sweeps the marks of owners.h for the rest. It frees nothing: it
+ * puts those objects into the garbage collector's youngest generation, and the collector decides. So a wrong guess only costs
+ * time. Between slices it holds no references.
+ *
+ * A *step* reads one reference or a few marks. A slice does not stop inside of a container, or of what one unreached object
+ * leads to.
+ */
+#include "graph.h"
+
+enum { MARKS_PER_STEP = 8, WAITING_FIRST = 1024 };
+
+int is_marking;
+
+/* The addresses of the reached objects whose parts are yet to be visited. They may have been freed since. */
+static struct {
+    uintptr_t *all;
+    size_t count, capacity;
+} waiting;
+
+static struct {
+    struct region *region; /* NULL: the sweep has ended */
+    size_t grain;
+} cursor;
+
+static uint8_t *mark_of(const void *object) { return &regions[region_of(object)]->marks[grain_of(object)]; }
+
+static int is_listed(PyObject *object) { return is_actors(owner_number(object)) && *mark_of(object) & LISTED; }
+
+/* Whether this search has neither reached nor tried the object. */
+static int is_unseen(uint8_t mark) { return mark & LISTED && (mark & PARITY) != search_parity; }
+
+static void set_seen(uint8_t *mark, uint8_t how) { *mark = (uint8_t)((*mark & (LISTED | UPPER_HALF)) | search_parity | how); }
+
+/* The listed object in the grain of this address. */
+static PyObject *object_near(uintptr_t address)
+{
+    uintptr_t start = address >> GRAIN_BITS << GRAIN_BITS;
+    return (PyObject *)(*mark_of((void *)address) & UPPER_HALF ? start + HALF_GRAIN_BYTES : start);
+}
+
+/* A part of a graph without a number, through which a cycle may lead. Such a dict is a __dict__, or the order of a set. */
+static int is_link(PyObject *value)
+{
+    int may_be = PyTuple_Check(value) || PyDict_Check(value) || PyFrozenSet_Check(value) || bound_object(value);
+    return may_be && !owner_number(value) && PyObject_GC_IsTracked(value);
+}
+
+/* Marking */
+
+void note_reached(PyObject *object)
+{
+    if (!is_listed(object) || !is_unseen(*mark_of(object)))
+        return;
+    if (waiting.count == waiting.capacity) {
+        size_t capacity = waiting.capacity ? 2 * waiting.capacity : WAITING_FIRST;
+        uintptr_t *all = realloc(waiting.all, capacity * sizeof *all);
+        if (!all)
+            return;
+        waiting.all = all;
+        waiting.capacity = capacity;
+    }
+    set_seen(mark_of(object), 0);
+    waiting.all[waiting.count++] = (uintptr_t)object;
+}
+
+struct marking {
+    Py_ssize_t steps;
+    size_t depth; /* of links */
+};
+
+/* A `visitproc`. */
+static int reach_part(PyObject *part, void *context)
+{
+    struct marking *self = context;
+    self->steps--;
+    if (owner_number(part)) {
+        note_reached(part);
+    } else if (is_link(part) && self->depth <= (PyDict_Check(part) ? 0 : NESTING_MAX)) {
+        self->depth++;
+        Py_TYPE(part)->tp_traverse(part, reach_part, self);
+        self->depth--;
+    }
+    return 0;
+}
+
+static PyObject *begin_search(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    search_parity ^= PARITY;
+    is_marking = 1;
+    Py_RETURN_NONE;
+}
+
+/* It goes backward, since a Table that closes its gaps moves its records toward the start. */
+static PyObject *mark_actors(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *instances;
+    Py_ssize_t end, steps;
+    if (!PyArg_ParseTuple(arguments, "O!nn", table_type, &instances, &end, &steps))
+        return NULL;
+    const struct hash_table *items = items_of(instances);
+    for (end = Py_MIN(end, (Py_ssize_t)items->end); end > (Py_ssize_t)items->first && steps > 0; steps--) {
+        PyObject *instance = object_in(items->records[--end].value);
+        if (instance)
+            note_reached(instance);
+    }
+    return PyLong_FromSsize_t(end > (Py_ssize_t)items->first ? end : 0);
+}
+
+static PyObject *follow_reached(PyObject *Py_UNUSED(module), PyObject *steps)
+{
+    struct marking self = {.steps = PyLong_AsSsize_t(steps)};
+    for (; waiting.count && self.steps > 0; self.steps--) {
+        uintptr_t address = waiting.all[--waiting.count];
+        if (*mark_of((void *)address) & LISTED) {
+            PyObject *object = object_near(address);
+            Py_TYPE(object)->tp_traverse(object, reach_part, &self);
+        }
+    }
+    return PyErr_Occurred() ? NULL : PyBool_FromLong(waiting.count > 0);
+}
+
+/* Making objects young */
+
+struct batch {
+    struct object_map objects;
+    size_t young;   /* how many of them are young already */
+    size_t most;    /* it takes no more */
+    size_t retried; /* how many have survived an earlier batch of this search */
+    Py_ssize_t steps;
+    int is_of_search;
+};
+
+/* A `visitproc`. */
+static int add_to_batch(PyObject *object, void *context)
+{
+    struct batch *self = context;
+    self->steps--;
+    int has_mark = is_listed(object);
+    if ((!has_mark && !is_link(object)) || self->objects.count == self->most || find_object(&self->objects, object, 0, NULL))
+        return 0;
+    if (has_mark && self->is_of_search) {
+        uint8_t *mark = mark_of(object);
+        if (!is_unseen(*mark) && !(*mark & TRIED))
+            return 0;
+        self->retried += !is_unseen(*mark);
+        set_seen(mark, TRIED);
+    }
+    return map_object(&self->objects, object, 0, NULL) ? 0 : -1;
+}
+
+/* Tracking an object anew puts it into the youngest generation. */
+static int make_young_from(struct batch *self, PyObject *first)
+{
+    int done = add_to_batch(first, self) == 0;
+    while (done && self->young < self->objects.count) {
+        PyObject *object = self->objects.all[self->young++].object;
+        if (PyObject_GC_IsTracked(object)) {
+            PyObject_GC_UnTrack(object);
+            PyObject_GC_Track(object);
+        }
+        if (PyDict_Check(object)) /* the collector would take its references for ones from outside */
+            forget_key_order(object);
+        done = Py_TYPE(object)->tp_traverse(object, add_to_batch, self) == 0;
+    }
+    return done;
+}
+
+static PyObject *make_young(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    PyObject *instance;
+    Py_ssize_t most;
+    if (!PyArg_ParseTuple(arguments, "On", &instance, &most))
+        return NULL;
+    struct batch self = {.most = (size_t)most};
+    int done = make_young_from(&self, instance);
+    free_objects(&self.objects);
+    return done ? PyLong_FromSize_t(self.young) : NULL;
+}
+
+/* Sweeping */
+
+static PyObject *begin_sweep(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+{
+    is_marking = 0;
+    free(waiting.all);
+    memset(&waiting, 0, sizeof waiting);
+    cursor.region = newest_region;
+    cursor.grain = 0;
+    Py_RETURN_NONE;
+}
+
+static int sweep_step(struct batch *self)
+{
+    struct region *region = cursor.region;
+    int is_used = region->are_used[cursor.grain / BLOCK_GRAINS], done = 1;
+    for (size_t at = cursor.grain; done && is_used && at < cursor.grain + MARKS_PER_STEP; at++)
+        if (is_unseen(region->marks[at]))
+            done = make_young_from(self, object_near(region->start + (at << GRAIN_BITS)));
+    self->steps--;
+    cursor.grain += is_used ? MARKS_PER_STEP : BLOCK_GRAINS;
+    if (cursor.grain == REGION_GRAINS) {
+        cursor.region = region->older;
+        cursor.grain = 0;
+    }
+    return done;
+}
+
+/* Garbage survives while other garbage refers to it, and is then tried again with that. A batch takes at least as many new
+ * objects as such ones, so a chain of cycles takes linear time in any order. */
+static PyObject *sweep_unreached(PyObject *Py_UNUSED(module), PyObject *steps)
+{
+    struct batch self = {.most = SIZE_MAX, .steps = PyLong_AsSsize_t(steps), .is_of_search = 1};
+    int done = !PyErr_Occurred();
+    while (done && cursor.region && (self.steps > 0 || 2 * self.retried > self.young))
+        done = sweep_step(&self);
+    free_objects(&self.objects);
+    return done ? PyBool_FromLong(cursor.region != NULL) : NULL;
+}
+
+int add_unreached(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"begin_search", begin_search, METH_NOARGS, "From now on, no object of a graph counts as reached, except for new ones."},
+        {"mark_actors", mark_actors, METH_VARARGS, "(actors by key, end, steps): reach some before this position. Returns the next end, or 0."},
+        {"follow_reached", follow_reached, METH_O, "(steps): reach the parts of reached objects. Returns whether any are left."},
+        {"begin_sweep", begin_sweep, METH_NOARGS, "All actors were reached and followed."},
+        {"sweep_unreached", sweep_unreached, METH_O, "(steps): make some unreached objects young. Returns whether any may be left."},
+        {"make_young", make_young, METH_VARARGS, "(actor, most): do that to at most so many of its objects. Returns their number; 0 for a tree."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}
