@@ -3,7 +3,7 @@
 
 #include "table.h"
 
-enum { CAPACITY_FIRST = 32 };
+enum { CAPACITY_FIRST = 32, NEIGHBORHOOD_BYTES = 4096 };
 
 struct region **regions, *newest_region;
 uint8_t search_parity;
@@ -157,10 +157,12 @@ static struct object_map spare;
 
 static size_t buckets_count(const struct object_map *map) { return 2 * map->capacity; }
 
+/* Neighbors in memory get buckets near each other, since a walk tends to meet them together. */
 static uint32_t hash_of(PyObject *object, owner_id owner)
 {
-    uint64_t mixed = ((uint64_t)(uintptr_t)object + owner) * UINT64_C(0x9e3779b97f4a7c15);
-    return (uint32_t)(mixed >> 32);
+    uint64_t address = (uintptr_t)object;
+    uint64_t mixed = (address / NEIGHBORHOOD_BYTES + ((uint64_t)owner << 32)) * UINT64_C(0x9e3779b97f4a7c15);
+    return (uint32_t)(mixed >> 32) + (uint32_t)(address % NEIGHBORHOOD_BYTES / HALF_GRAIN_BYTES);
 }
 
 /* The bucket that has this entry, or else the free one that would get it. */
