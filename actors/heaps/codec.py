@@ -19,6 +19,7 @@ from ..table import Table
 from ..transaction.conversion import creation
 from ..transaction.shapes import Shapes
 from ..versions import Versions
+from . import plain_heaps
 from .heap_format import BYTES_BEFORE_DATA, EXTENSION_HEAD, FORMAT, HEAD, HEAP, Forms, Layout
 from .loading import Loading, Reading, Unreadable
 from .plain_fields import PlainFields, field_decoder, plain_bodies
@@ -177,10 +178,28 @@ class Heaps:
     ) -> tuple[Any, Loading]:
         """Convert an actor of another build, which stays as it is. `repair` gets the result if a value
         does not fit its place. Raises Unreadable or UpcastFailed."""
-        instance, loading = self._load(former.write(actor), former._versions.current, former, actor)
+        body = former.write(actor)
+        instance, loading = self._load(body, former._versions.current, former, actor)
+        if self._is_large_and_plain(body, loading) and self._has_sound_border(instance):
+            self._shape.adopt_loaded(instance)
+            return instance, loading
         if repair is not None and not self._fits(instance, loading):
             repair(instance, self.shapes)
         return self._adopted(instance, loading), loading
+
+    def _is_large_and_plain(self, body: bytes, loading: Loading) -> bool:
+        is_adapted = not loading.is_reusable or bool(loading.upcast_classes)
+        if is_adapted or len(body) < plain_heaps.LARGE_BYTES_MIN:
+            return False
+        readings = map(loading.reading_of, _decode_layouts(_split(body)[0]))
+        return plain_heaps.is_plain(readings, self.shapes, self._cls)
+
+    def _has_sound_border(self, instance: object) -> bool:
+        creator, creation.actor = creation.actor, self._cls
+        try:
+            return _native.has_sound_border(self._shape, instance)
+        finally:
+            creation.actor = creator
 
     def _load(
         self, body: Bytes, version: int, former: Heaps | None = None, actor: object = None

@@ -329,6 +329,8 @@ static int check_with_identity(struct check *check, const struct shape *shape, P
     struct graph_check *graph = check->graph;
     if (!check->is_whole && is_actors(owner_number(value)) && (shape->kind == OBJECT || has_shape(shape, value)))
         return 1;
+    if (graph->stops_at_border && shape->traits & IS_UNDECLARED)
+        return 1;
     size_t count = graph->seen.count, nesting = graph->nesting, nested = graph->nested;
     if (!map_object(&graph->seen, value, 0, shape))
         return 0;

@@ -47,6 +47,7 @@ struct graph_check {
     size_t levels;          /* how many objects with identity have been entered */
     size_t nesting;         /* how many undeclared ones without, since the last of those */
     size_t nested;          /* how many have been met inside the outermost of these */
+    int stops_at_border;    /* it enters no undeclared object or container (heaps/plain_heaps.py) */
 };
 
 /* open_values.c */

@@ -6,13 +6,14 @@
  * - a __dict__ that has a place of its own, or belongs to two objects
  * - a key whose hash has changed
  *
- * One walk serves three purposes. A *glance* enters only what a command has brought into an actor. It misses no conflict, but
+ * One walk serves four purposes. A *glance* enters only what a command has brought into an actor. It misses no conflict, but
  * may suspect one where an object has only moved. The *verdict* then enters everything in the touched actors, in an order that
- * depends only on them. A *survey* tells whether one actor is a tree.
+ * depends only on them. A *survey* tells whether one actor is a tree. A walk along the *border* enters nothing undeclared, and
+ * suspects whatever might give such a value a declared place too.
  */
 #include "graph.h"
 
-enum purpose { GLANCE, VERDICT, SURVEY };
+enum purpose { GLANCE, VERDICT, SURVEY, BORDER };
 enum conflict { TWO_ACTORS, TWO_TYPES, PAST_HOOK, SHARED_DICT, REHASHED, CHANGED_CONSTANT }; /* as in conflicts.py */
 /* A place without any of these flags needs no visit. */
 enum { MAY_CONFLICT = IS_MUTABLE | IS_RECURSIVE | HAS_UNDECLARED };
@@ -33,7 +34,7 @@ struct step {
 struct placement {
     enum purpose purpose;
     int has_several_actors;
-    int has_found; /* a glance or a survey has its answer */
+    int has_found; /* any walk but a verdict has its answer */
     struct step here;
     struct step *steps;
     size_t count, capacity, taken;
@@ -131,7 +132,10 @@ static int place_object(struct placement *self, const struct shape *shape, PyObj
         int is_same_type = object == value && (shape->kind == OBJECT || has_shape(shape, object));
         return is_same_type && !self->here.is_guarded ? 1 : conflict(self, TWO_TYPES, object, NULL);
     }
-    if (self->purpose == SURVEY && !self->here.may_repeat && Py_REFCNT(object) <= 2) /* from its place, and from this walk */
+    int has_one_place = Py_REFCNT(object) <= 2; /* from its place, and from this walk */
+    if (self->purpose == BORDER)
+        return has_one_place ? add_step(self, shape, value) : conflict(self, TWO_TYPES, object, NULL);
+    if (self->purpose == SURVEY && !self->here.may_repeat && has_one_place)
         return add_step(self, shape, value);
     const struct mapped *entry = find_object(&self->seen, object, self->here.owner, NULL);
     if (entry)
@@ -165,6 +169,8 @@ static int place_value(struct placement *self, const struct shape *place, PyObje
     const struct shape *shape = shape_for(place, value);
     if (self->purpose == SURVEY && (place->open_shapes || (shape && !is_declared_in(place, shape))))
         return conflict(self, TWO_TYPES, value, NULL);
+    if (self->purpose == BORDER && shape && shape->traits & IS_UNDECLARED)
+        return !self->here.is_guarded || conflict(self, PAST_HOOK, value, NULL);
     if (shape)
         return place_shaped(self, shape, value, value);
     int has_parts = place->open_shapes ? has_stand_in(value) : is_mutable_container(value) || PyTuple_Check(value) || PyFrozenSet_Check(value);
@@ -308,6 +314,25 @@ int needs_heap(const struct shape *shape, PyObject *instance)
 
 /* For Python */
 
+/* The actor has just been read, so each of its tuples has one place. */
+static PyObject *has_sound_border(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    struct shape *shape;
+    PyObject *instance;
+    if (!PyArg_ParseTuple(arguments, "O!O", shape_type, &shape, &instance))
+        return NULL;
+    if (shape->kind != OBJECT || Py_TYPE(instance) != shape->type)
+        return PyErr_Format(PyExc_TypeError, "an object of another class");
+    struct graph_check graph = {.stops_at_border = 1};
+    struct check check = {.is_whole = 1, .graph = &graph};
+    int is_sound = check_object(&check, shape, instance, 0);
+    free_objects(&graph.seen);
+    struct placement self = {.purpose = BORDER};
+    is_sound = is_sound && place_actor(&self, NULL, shape, instance, 1);
+    end_placement(&self);
+    return PyErr_Occurred() && !ignore_wrong_value() ? NULL : PyBool_FromLong(is_sound);
+}
+
 static PyObject *describe_conflicts_with(PyObject *Py_UNUSED(module), PyObject *function)
 {
     Py_XSETREF(describe_conflict, Py_NewRef(function));
@@ -318,6 +343,7 @@ int add_placement(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"describe_conflicts_with", describe_conflicts_with, METH_O, "(function of a conflict, its object and two places): it makes the error."},
+        {"has_sound_border", has_sound_border, METH_VARARGS, "(shape, actor): whether its declared places surely have no wrong value and no conflict."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;
