@@ -116,7 +116,10 @@ def test_three_machines_by_the_manual(wheels: Path | None, world: Machines, tmp_
             lines = [line for line in lines if "venv" not in line]
             lines.insert(0, f"mkdir -p /opt/bank; ln -s {sys.prefix} /opt/bank/venv")
         else:
+            prefix = Path(sys.base_prefix)
+            mounts |= {str(prefix / part): prefix / part for part in ("bin", "lib")}
             mounts["/copied/dist"] = wheels
+            lines = [line.replace("python3.15 ", f"{prefix}/bin/python3.15 ") for line in lines]
         machine = world.boot(name, mounts, {"/mnt/backups": backups})
         type_in(
             machine,
