@@ -268,7 +268,8 @@ def restore(site: Site, *, in_first: str, list_workers: str, save_log: list[str]
 
 @pytest.fixture(scope="class")
 def kubernetes(rig: Rig, project: Path) -> Iterator[Site]:
-    if shutil.which("node") is None:
+    node = shutil.which("node")  # The rig's PATH may lead to an older one.
+    if node is None:
         pytest.skip("this test needs Node.js")
     start_kubernetes(rig)
     rig.shell("\n".join(runbook("Kubernetes")))
@@ -278,7 +279,7 @@ def kubernetes(rig: Rig, project: Path) -> Iterator[Site]:
     clients = {
         "client": f"python {PROJECT}/count.py client {replicas}",
         "http": f"python {PROJECT}/count.py http http://{WEB}",
-        "page": f"node {PROJECT}/page.mjs {script} ws://{WEB}/leftfold",
+        "page": f"{node} {PROJECT}/page.mjs {script} ws://{WEB}/leftfold",
     }
     yield Site("Kubernetes", rig, Load(rig, clients))
     logs = "kubectl logs --prefix --tail -1 -l app.kubernetes.io/name"

@@ -46,6 +46,7 @@ def add_compiler(rig: Rig, wheels: Path) -> None:
     """Let python:3.15 build leftfold from its sources, with these wheels as its index."""
     root = rig.directory / "image"
     rig.shell(f"cp -a {COMPILER}/. {root}; cp -r {wheels} {root}/wheels")
+    rig.shell(f"ln -s gcc {root}/usr/bin/cc")  # Debian makes this link only as it installs gcc.
     download_wheels(root / "wheels", ["setuptools"])
     _import(rig, "python:3.15", "PIP_NO_INDEX=1 PIP_FIND_LINKS=/wheels")
 
