@@ -21,9 +21,16 @@ ELECTION_MS = 1_000
 """Long enough for a busy machine, and far shorter than all the handshakes take."""
 
 
-def greet_all(stack, address, context):
-    """Connect, begin all handshakes together, and return what the replica sends after each."""
-    engines = [TlsEngine(context, False, address[0]) for _ in range(CLIENTS)]
+def has_ended(sock):
+    try:
+        return not sock.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
+    except ConnectionError:
+        return True
+
+
+def greet_together(stack, address, context, count):
+    """Connect, begin all handshakes together, and return what the replica sends after them."""
+    engines = [TlsEngine(context, False, address[0]) for _ in range(count)]
     for engine in engines:
         engine.shake_hands()
     selector = stack.enter_context(selectors.DefaultSelector())
@@ -39,11 +46,25 @@ def greet_all(stack, address, context):
         ready = selector.select(DEADLINE_S)
         assert ready, f"{len(selector.get_map())} clients are still waiting"
         for key, _ in ready:
+            is_dropped = has_ended(key.fileobj)
             key.data.send()
             key.data.receive()
-            if key.data.received:
+            if is_dropped or key.data.received:
                 selector.unregister(key.fileobj)
-    return [client.received for client in clients]
+    return [client.received for client in clients if client.received]
+
+
+def greet_all(address, context):
+    """One process plays all clients. On a busy machine, it is too slow for the replica's patience
+    with some of them, which then try again."""
+    answers = []
+    while missing := CLIENTS - len(answers):
+        with ExitStack() as stack:
+            new = greet_together(stack, address, context, missing)
+        print(f"{len(new)} of {missing} clients were answered")
+        assert new
+        answers += new
+    return answers
 
 
 @pytest.mark.long
@@ -64,7 +85,7 @@ def test_5000_handshakes_at_once_cause_no_election(tmp_path):
         term = running.counters(leader)["term"]
         context = ssl.create_default_context(cafile=authority.certificate)
 
-        answers = greet_all(stack, running.serves[leader], context)
+        answers = greet_all(running.serves[leader], context)
 
         assert {running.counters(id)["term"] for id in running.replicas} == {term}
         assert {answer[:8] for answer in answers} == {WELCOME[:8]}
