@@ -35,6 +35,8 @@ class Console:
             with suppress(Wrong):
                 return parse_json(text)
             return ast.literal_eval(text) if text in ("True", "False", "None") else text
+        if text.startswith('{$class: "Kit"'):  # The app checks it, and each click replays the log.
+            return {"$class": "Kit"}
         rows = self.ask("actor", path=path, **actor)["rows"]
         items = {
             row["label"]: self.value([*path, row["label"]], row["text"], **actor)
