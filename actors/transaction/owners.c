@@ -81,7 +81,9 @@ void forget_object(PyObject *object)
 
 void forget_when_freed(PyTypeObject *class)
 {
-    if (class->tp_free == PyObject_GC_Del && class->tp_flags & Py_TPFLAGS_HEAPTYPE)
+    /* Of Python's own classes, the containers stay as they are. That leaves SimpleNamespace. */
+    int is_built_in_container = !(class->tp_flags & Py_TPFLAGS_HEAPTYPE) && class->tp_iter;
+    if (class->tp_free == PyObject_GC_Del && !is_built_in_container)
         class->tp_free = free_collected;
 }
 

@@ -43,11 +43,13 @@ extern uint8_t search_parity;
 static inline size_t region_of(const void *object) { return (uint64_t)(uintptr_t)object % (UINT64_C(1) << ADDRESS_BITS) >> REGION_BITS; }
 static inline size_t grain_of(const void *object) { return (uintptr_t)object % (1 << REGION_BITS) >> GRAIN_BITS; }
 
-/* 0: it has none. */
+/* 0: it has none. Only objects with the garbage collector's header have one, and no two of those begin in one grain. Any other,
+ * such as a float, may begin in the grain of its neighbor. */
 static inline owner_id owner_number(const void *object)
 {
     const struct region *region = regions ? regions[region_of(object)] : NULL;
-    return region ? region->owners[grain_of(object)] : 0;
+    owner_id owner = region ? region->owners[grain_of(object)] : 0;
+    return owner && PyType_IS_GC(Py_TYPE((PyObject *)object)) ? owner : 0;
 }
 
 static inline int is_actors(owner_id owner) { return owner && owner < CONSTANT; }

@@ -4,6 +4,7 @@ import gc
 import random
 from collections import OrderedDict, deque
 from dataclasses import dataclass
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -104,6 +105,7 @@ WRAPS = {
     "deque": deque,
     "ordered": OrderedDict.fromkeys,
     "method": lambda things: things[0].note,
+    "namespace": lambda things: SimpleNamespace(first=things[0]),
     "record": lambda things: Entry(things[0]),
 }
 
@@ -127,6 +129,36 @@ def test_a_cycle_through_the_keys_of_a_dict_that_has_lost_one_is_freed(searcher)
     searcher.store(list)
     searcher.search()
 
+    assert _native.count_owned() == searcher.owned
+
+
+def test_a_freed_namespace_leaves_no_owner_for_the_next_at_its_address(searcher):
+    searcher.store(lambda: [SimpleNamespace() for _ in range(1_000)])
+    searcher.store(list)
+
+    assert _native.count_owned() == searcher.owned
+    assert not any(map(_native.has_owner, [SimpleNamespace() for _ in range(1_000)]))
+
+
+class Pending:
+    """No object with an owner is smaller, so it is the nearest to its neighbors in memory."""
+
+    __slots__ = ()
+
+
+def test_a_number_beside_an_object_is_not_taken_for_it(searcher):
+    def fill_gaps(shelf):
+        for number, thing in enumerate(shelf.content):
+            thing.price = number + 0.5
+
+    searcher.store(lambda: [ring(lambda own: [*own, Pending(), Pending()]) for _ in range(2_000)])
+    searcher.run(lambda shelf: [thing.all.pop() for thing in shelf.content])
+    searcher.run(fill_gaps)
+    prices = [thing.price for thing in searcher.fold.actor(Shelf, 0).content]
+    assert not any(map(_native.has_owner, prices))
+
+    searcher.store(list)
+    searcher.search()
     assert _native.count_owned() == searcher.owned
 
 
