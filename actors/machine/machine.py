@@ -277,6 +277,8 @@ class Machine:
         is_skipped = (self.state.index, 0) in self._cursor.skips
         former_app = self.app
         activation.change_build(self, kind, body, is_skipped=is_skipped)
+        # Queries come next, and a refused build has left its own rules in place.
+        self._executor.begin_entry(self.state.index, self.state.time_ns)
         if self.active_rules.withdrawn_methods_refused and self.state.wills.by_owner:
             cancel_withdrawn_wills(self.state.wills, former_app, self.app, self.active_rules)
         if not self.active_rules.uuids_secret:  # An older snapshot has no place for the key.

@@ -29,6 +29,7 @@ from ..protocol.build_bodies import BuildBody
 from ..protocol.build_record import (
     BuildRecord,
 )
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import FIRST, NEWEST, Rules
 from ..protocol.slot_layout import EntryKind
 from ..snapshot.jobs import check_jobs_can_continue
@@ -271,6 +272,8 @@ class Activation:
             self._check_datetimes(app)
             return
 
+        old_build = self.old_state.build
+        RUNNING_ENTRY.zone_files = build_change.conversion_zone_files(old_build, request.build)
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
         try_upcasters(self.old_app, numbered, request.rules)
         self.transfer = _transfer(

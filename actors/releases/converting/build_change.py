@@ -115,8 +115,7 @@ def take_over(
         state = _without_unused_host(old, new, state)
     if state.quarantined or not rules.transactions:
         old_indexes = None
-    old_files, new_files = (zone_files_of(each, rules_of(each)) for each in (state.build, build))
-    RUNNING_ENTRY.zone_files = old_files or new_files  # See new_zone_rules.py.
+    RUNNING_ENTRY.zone_files = conversion_zone_files(state.build, build)
     moved = _without_encoding(old, new, state, build, old_indexes, prepared)
     converted = _through_snapshot(old, new, state, limits, seed, build, ids, moved, compares_types)
     if files := changed_zone_files(state.build, build):
@@ -124,7 +123,7 @@ def take_over(
             if instances := renewed(actor, converted.actors.get(id, {}), *files):
                 converted.actors[id] = instances
                 moved[id] = Actors(instances, {}, untracked=instances)
-    RUNNING_ENTRY.zone_files = new_files
+    RUNNING_ENTRY.zone_files = zone_files_of(build, rules)
     filled = {id: actors.indexes for id, actors in moved.items()}
     new_indexes = _indexed(new, converted, rules, filled, checks=True)
     if old_indexes is None:
@@ -286,6 +285,13 @@ def rules_of(build: bytes) -> Rules:
     """The rules in a build record, which may be empty."""
     record = BuildRecord.read(build)
     return Rules(FIRST if record is None else record.rules)
+
+
+def conversion_zone_files(old_build: bytes, build: bytes) -> ZoneFiles | None:
+    """Those for upcasters and hooks: the old build's, as new_zone_rules.py explains. If that has
+    none, the new one's, since the system's differ between replicas."""
+    old, new = (zone_files_of(each, rules_of(each)) for each in (old_build, build))
+    return old or new
 
 
 def changed_zone_files(old_build: bytes, build: bytes) -> tuple[ZoneFiles, ZoneFiles] | None:

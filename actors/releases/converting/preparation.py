@@ -26,8 +26,10 @@ from ...limits import Limits
 from ...machine import adoption
 from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
+from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.failure import describe_error
 from ...protocol.rules import Rules
+from ...protocol.zone_files import ZoneFiles
 from ...schema.routes import ActorType
 from ...snapshot import reader, writer
 from ...table import Table
@@ -336,12 +338,16 @@ class Preparation:
     def _rules(self) -> Rules:
         return build_change.rules_of(self.build)
 
+    def _zone_files_for(self, build: bytes) -> ZoneFiles | None:
+        return build_change.conversion_zone_files(self.state.build, build)
+
     def is_for(self, app: App, build: bytes) -> bool:
         """Whether it serves an entry with this record, which the leader has packed itself. Call it
         with that build loaded: the record may give it another `decimal` context."""
         return (
             app.written is self.new.written
             and build_change.rules_of(build) == self._rules
+            and self._zone_files_for(build) == self._zone_files_for(self.build)
             and _settings(decimal.getcontext()) == _settings(self._decimal_context)
         )
 
@@ -477,12 +483,15 @@ class Preparation:
         active = BuildRecord.read(self.state.build)
         record = BuildRecord.read(self.build)
         assert active is not None and record is not None
+        active_zone_files = RUNNING_ENTRY.zone_files
         try:
             self.load(record)
+            RUNNING_ENTRY.zone_files = self._zone_files_for(self.build)
             # How often an upcaster runs must leave no trace in it.
             with decimal.localcontext(self._decimal_context):
                 yield
         finally:
+            RUNNING_ENTRY.zone_files = active_zone_files
             self.load(active)
 
     def _converting(self) -> AbstractContextManager[None]:

@@ -217,6 +217,14 @@ def test_a_build_that_lacks_a_stored_zone_is_refused():
     assert meeting.found_at(NOON.replace(hour=7)) == (1, "blue")
 
 
+def test_a_query_right_after_a_refusal_has_the_old_rules():
+    activate(fold := Folded(app), {NAME: 5})
+    fold.at(Diary, "a").plan()
+    activate(fold, {NAME: 6})
+    assert fold.machine.refused_build
+    assert fold.machine.read(lambda: NOON.astimezone(AT_IMPORT).hour) == 17
+
+
 def test_rules_that_make_two_keys_equal_are_refused_until_one_is_gone():
     activate(fold := Folded(app), {NAME: 5})
     fold.at(Diary, "a").plan()
@@ -300,6 +308,47 @@ def test_each_way_of_converting_gives_the_same_actors_and_verdicts(release, has_
     (actor,) = next(iter(fold.machine.state.actors.values())).values()
     assert type(actor) is after and Slot(NOON.replace(hour=11)) in actor.weeks[0][1]
     assert not has_upcaster or actor.hour == 17
+
+
+def clock(is_new):
+    class Clock(Actor[str], version=int(is_new)):
+        hour: int = 0
+
+        if is_new:
+
+            @upcast(from_version=0)
+            @staticmethod
+            def set_hour(fields):
+                return {"hour": NOON.astimezone(AT_IMPORT).hour}
+
+        @command
+        def wind(self) -> None:
+            self.hour = 1
+
+    return Clock, App(actors=[Clock])
+
+
+def test_the_first_release_with_recorded_rules_converts_by_those(release):
+    (before, old), (after, new) = clock(False), clock(True)
+    fold = Folded(old, rules=ZONES_KEPT - 1)
+    fold.at(before, "a").wind()
+    assert not release(fold, {NAME: 9}, new)
+    (actor,) = next(iter(fold.machine.state.actors.values())).values()
+    assert type(actor) is after and actor.hour == 21
+
+
+def test_a_preparation_with_other_first_rules_does_not_count(monkeypatch):
+    monkeypatch.setattr(activation, "is_worthwhile", lambda *_: True)
+    (before, old), (after, new) = clock(False), clock(True)
+    fold = Folded(old, rules=ZONES_KEPT - 1)
+    fold.at(before, "a").wind()
+    own_record = record_with({NAME: 8})
+    fold.machine.load = lambda each: new if each == own_record else old
+    assert fold.machine.begin_preparing(own_record.encode())
+    fold.machine.prepare_slice(10)
+    activate(fold, {NAME: 9}, new)
+    (actor,) = next(iter(fold.machine.state.actors.values())).values()
+    assert type(actor) is after and actor.hour == 21
 
 
 def test_a_zone_is_missed_although_no_datetime_has_it(release):
