@@ -84,11 +84,23 @@ def _check_steps(world, console, last):
         with world.checking():
             console.ask("explain", step=row["step"])
             if row.get("via") != "returned_post":
-                test = console.ask("pytest", step=row["step"])["source"]
-                # It sets up no diary, whose entries would have other readings and draws.
-                has_diary = any(actor.diary for actor in world.model.actors)
-                if "does not reproduce" in test and not has_diary:
-                    raise Wrong("the exported test does not reproduce its step", test)
+                _check_exported_test(world, console, row["step"])
+
+
+def _check_exported_test(world, console, step):
+    """The console writes none for an actor that holds undeclared objects."""
+    actors = world.model.actors
+    has_diary = any(actor.diary for actor in actors)
+    parts = (part for actor in actors for field in actor.fields for part in field.type.walk())
+    try:
+        test = console.ask("pytest", step=step)["source"]
+    except Wrong as error:
+        may_hold_objects = has_diary or any(part.is_open for part in parts)
+        if may_hold_objects and "shared or undeclared objects" in error.detail:
+            return
+        raise
+    if "does not reproduce" in test and not has_diary:  # Its entries have other readings and draws.
+        raise Wrong("the exported test does not reproduce its step", test)
 
 
 def _check_actor(world, console, last, name):
