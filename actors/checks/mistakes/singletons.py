@@ -54,7 +54,7 @@ def _may_keep(function: FunctionType, code: AppCode) -> bool:
     if function in code.handlers:
         return False
     names, variables = function.__code__.co_names, function.__globals__
-    has_registry = any(isinstance(variables.get(name), dict) for name in names)
+    has_registry = any(issubclass(type(variables.get(name)), dict) for name in names)
     is_of_class = function.__name__ == "__new__" or "cls" in function.__code__.co_varnames
     return has_registry or is_of_class or _owner_name(function) in names
 
