@@ -107,7 +107,7 @@ def test_a_migration_runs_once_in_the_entry_that_activates_its_build(build, rule
         ("raise Rejected('not yet')", "then failed: Rejected: not yet"),
         ("User.at('ann').runs = 'x'", "split or then failed: WrongValue"),
         ("Address.at('ann').city = 'Rome'", "failed: Rejected: another Address has this city"),
-        ("import time; getattr(time, 'ti' + 'me')()", "then failed: RefusedCall"),
+        ("import time; getattr(time, 'perf_' + 'counter')()", "then failed: RefusedCall"),
     ],
 )
 def test_after_a_failure_the_old_build_continues_with_its_state(build, rules, second, reason):

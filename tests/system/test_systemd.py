@@ -173,6 +173,7 @@ def test_the_runbook_of_a_release_and_its_rollback(replicas):
 def test_the_runbook_of_an_outage(replicas):
     first, *others = replicas
     operate(first, "leftfold snapshot", BACKUP)
+    wait_until(lambda: "backups: last" in operate(first, "leftfold status"), "the first backup")
     assert_sample(first, "Reading the status")
     assert_sample(first, "Effects do not run")
 

@@ -292,7 +292,8 @@ def test_replicas_started_with_old_or_new_code_agree_through_an_upgrade(
                 machine.apply(index, 0, kind, body, outputs=outputs)
                 if kind == EntryKind.UPGRADE:
                     assert not machine.refused_build
-                    machine.check_earlier_build(BuildRecord.read(machine.state.previous_build))
+                    if body:  # A rollback leaves no previous build.
+                        machine.check_earlier_build(BuildRecord.read(machine.state.previous_build))
                     assert machine.build is not None and loader.load(machine.build) is machine.app
                     chunks = list(machine.snapshot())
                     machine = Machine.restore(loader.app, None, 0, chunks, load=loader.load)

@@ -1,6 +1,7 @@
 """Runs visitors.mjs on a machine of its own, and reads what it has seen."""
 
 import json
+import shutil
 from collections import defaultdict
 from pathlib import Path
 
@@ -72,10 +73,11 @@ class Visitors:
         records = world.directory / "visits.jsonl"
         records.touch()
         readable = {"/script": FOLDER, "/visitors.mjs": PROGRAM, "/ca.pem": authority}
+        readable["/node"] = Path(shutil.which("node"))  # The system's own may be older.
         node = [
             "env",
             "NODE_EXTRA_CA_CERTS=/ca.pem",
-            "node",
+            "/node",
             "--no-warnings",
         ]
         command = [

@@ -366,7 +366,8 @@ def test_a_series_expires_is_listed_and_restores_to_a_time(
         newest["cluster"][:8],
     )
     assert 1 < restored["index"] <= created[0]["last"] < created[1]["last"]
-    assert digest_log(tmp_path / "then") == digest_log(running.directory, restored["index"])
+    index = restored["index"]  # The entry after it marks the restore.
+    assert digest_log(tmp_path / "then", index) == digest_log(running.directory, index)
 
 
 @pytest.mark.campaign

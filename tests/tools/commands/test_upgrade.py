@@ -54,7 +54,7 @@ if "_worker" in " ".join(sys.orig_argv):
     from leftfold.tools.history.comparing import actor_digests
 
     count(fold, "restore_nearest")
-    count(actor_digests, "encode")
+    count(actor_digests, "encode_unfolded")
     count(machine.Machine, "describe")
     count(machine.Machine, "state_digest")
     count(machine.TransactionExecutor, "migrate")
@@ -642,7 +642,7 @@ def test_only_the_actors_that_a_command_or_a_migration_changes_are_compared(tmp_
     report, work = _check_and_count(new, directory)
 
     assert [row["key"] for row in report["state"]["differences"]] == [0, 1]
-    assert work["encode"] == 4
+    assert work["encode_unfolded"] == 4
 
 
 def test_back_and_now_are_mutually_exclusive(tmp_path: Path) -> None:
@@ -732,7 +732,7 @@ def test_a_diff_of_two_positions_reads_only_the_actors_that_have_changed(tmp_pat
     output, work = _run_and_count(tmp_path / "old", directory, "diff", directory, "--from", 3)
 
     assert re.search(r"Till +c +cents +1 +2", output)
-    assert (work["encode"], work["state_digest"]) == (2, 0)
+    assert (work["encode_unfolded"], work["state_digest"]) == (2, 0)
 
 
 def test_a_refused_build_is_not_called_a_rollback() -> None:

@@ -216,7 +216,9 @@ def test_a_restart_imports_little_and_nothing_costly_twice(tmp_path):
         counts = Counter(Path("imports").read_text().split())
 
     own = [name for name in counts.elements() if name.startswith("leftfold")]
-    assert len(own) - len({*own}) <= 11
+    # The supervisor and the template import the runtime's modules side by side, after the fork.
+    assert len(own) - len({*own}) <= 50
+    assert all(counts[name] == 1 for name in own if name.startswith("leftfold.actors"))
     assert [counts[name] for name in ("shop", "attr", "msgspec", "cyclopts")] == [1] * 4
     unneeded = ("ssl", "asyncio", "rich", "tomllib", "cyclopts.completion")
     assert counts.keys().isdisjoint((*unneeded, "leftfold.runtime.client"))

@@ -21,7 +21,7 @@ from leftfold.tools.cli import call
 
 PACKAGES = (
     *("vite@8.4.6", "typescript@7.1.2", "react@19.3.1", "react-dom@19.3.1"),
-    *("@types/react@19.3.5", "@types/react-dom@19.3.0"),
+    *("@types/react@19.3.5", "@types/react-dom@19.3.0", "esbuild@0.28.2"),
 )
 MAIN = """
 import { StrictMode, useState } from "react";

@@ -308,7 +308,7 @@ def test_the_commands_that_will_fail_for_a_wrong_value_are_shown(release, tmp_pa
 
     (shown,) = [line for line in lines if "Account.bill" in line]
     assert "would be FAILED" in shown and "wrong value" in shown, lines
-    assert any("The cluster is at version 10." in line for line in lines)
+    assert any("The cluster is at version 10," in line for line in lines)
 
 
 @pytest.mark.sampled
