@@ -14,6 +14,7 @@ from .. import _native
 from ..codec.integers import array_head, encode
 from ..errors import UnreadableVersion
 from ..fields.hooks import DataOrigin, Decoding
+from ..graphs.names import Names
 from ..protocol.plain_text import shown
 from ..table import Table
 from ..transaction.conversion import creation
@@ -145,8 +146,8 @@ class Heaps:
 
     # Reading
 
-    def read(self, body: Bytes, version: int | None = None) -> Any:
-        """The actor, ready for transactions."""
+    def read(self, body: Bytes, version: int | None = None, names: Names | None = None) -> Any:
+        """The actor, ready for transactions. `names`: those of another build that has written it."""
         if (
             version in (None, self._versions.current)
             and Decoding.source is not DataOrigin.OTHER_BUILD
@@ -156,7 +157,7 @@ class Heaps:
                 self._shape.adopt_loaded(instance)
                 return instance
         stored_version = self._versions.current if version is None else version
-        return self._adopted(*self._load(body, stored_version))
+        return self._adopted(*self._load(body, stored_version, names=names))
 
     def read_untracked(self, body: Bytes) -> tuple[Any, Loading | None]:
         """The actor as the same build wrote it, and its loading if that has had to adapt anything."""
@@ -202,7 +203,12 @@ class Heaps:
             creation.actor = creator
 
     def _load(
-        self, body: Bytes, version: int, former: Heaps | None = None, actor: object = None
+        self,
+        body: Bytes,
+        version: int,
+        former: Heaps | None = None,
+        actor: object = None,
+        names: Names | None = None,
     ) -> tuple[Any, Loading]:
         """What another build may have written, after the upcasters."""
         versions = self._versions
@@ -210,8 +216,9 @@ class Heaps:
             raise UnreadableVersion(versions.refusal(version))
         steps = range(version, versions.current)
         upcast = tuple(versions.class_upcast_from(step) or self._cls for step in steps)
+        names = former.shapes.names if former else names
         loading = Loading(
-            self.shapes, self._cls, former and former.shapes, former and former._cls, upcast
+            self.shapes, self._cls, former and former.shapes, former and former._cls, upcast, names
         )
         layouts, count, entries = _split(body)
         readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))

@@ -29,7 +29,7 @@ from ..fields.hooks import hook_of
 from ..graphs import kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import leaf_of
-from ..graphs.names import CODE, MISSING, SENTINELS
+from ..graphs.names import CODE, MISSING, SENTINELS, Names
 from ..graphs.stand_ins import FieldDefaults, Gone
 from ..table import Table
 from ..transaction import definitions
@@ -214,6 +214,8 @@ class Loading:
     """Those of the build that wrote it, if that is another one and is known."""
     former_actor: type | None = None
     upcast_classes: tuple[type, ...] = ()
+    former_names: Names | None = None
+    """Those of the build that wrote the heap, if it is known."""
     adaptations: list[Adaptation] = Factory(list[Adaptation])
     gone: dict[str, None] = Factory(dict[str, None])
     """What the build lacks, in order. That is no fault if nothing holds it in the end."""
@@ -252,7 +254,7 @@ class Loading:
         return kind, cls, len(layout.attributes), shape, setter
 
     def _heir(self, name: str) -> Any:
-        found = self.shapes.names.heir_of(name, self.former and self.former.names)
+        found = self.shapes.names.heir_of(name, self.former_names)
         return found if isinstance(found, type) else self._stand_in(name)
 
     def _stand_in(self, name: str) -> type:
@@ -263,7 +265,7 @@ class Loading:
 
     def _named(self, parts: Any) -> object:
         if type(parts) is str:
-            found = self.shapes.names.heir_of(parts, self.former and self.former.names)
+            found = self.shapes.names.heir_of(parts, self.former_names)
             is_constant = type(found) in SENTINELS or id(found) in self.shapes.names.constants
             return (
                 found

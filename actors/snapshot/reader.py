@@ -57,6 +57,7 @@ def read(
     *,
     is_digested: bool = False,
     compares_types: bool = True,
+    former: App | None = None,
 ) -> tuple[App, State]:
     """The state, and the App that reads it: that of the active build if the snapshot names one
     and `load` is given, else `app`.
@@ -68,6 +69,8 @@ def read(
     so each record's CRC and their number suffice here.
 
     Without `compares_types`, the caller has made sure that each stored value keeps its meaning.
+
+    `former`: the App that wrote the chunks, whose modules the process may still be able to import.
     """
     collecting = gc.isenabled()
     gc.disable()
@@ -75,7 +78,7 @@ def read(
         RUNNING_ENTRY.rules = Rules(FIRST)
         RUNNING_ENTRY.makes_utc = False
         divert_zones()
-        reader = Reader(app, seed, empty(limits), warn, load, is_upgrade, compares_types)
+        reader = Reader(app, seed, empty(limits), warn, load, is_upgrade, compares_types, former)
         with more_depth(), reader.stack:
             reader.read(chunks, is_digested)
         return reader.app, reader.state
@@ -111,6 +114,7 @@ class Reader:
     load: LoadBuild | None = None
     is_upgrade: bool = False
     compares_types: bool = True
+    former: App | None = None
     stack: ExitStack = Factory(ExitStack)
     # The rules of the snapshot's active build.
     _rules: Rules = Factory(lambda: Rules(FIRST))
@@ -283,9 +287,10 @@ class Reader:
         self, actor: ActorType, version: int, keys: list[bytes], payload: memoryview
     ) -> list[Any]:
         states: list[Any] = []
+        names = self.former.shapes.names if self.former else None
         for key, body in zip(keys, heaps_in(payload), strict=True):
             try:
-                states.append(actor.heaps.read(body, version))
+                states.append(actor.heaps.read(body, version, names))
             except MemoryError:
                 raise
             except Exception as error:

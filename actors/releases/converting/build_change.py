@@ -191,7 +191,7 @@ def _through_snapshot(
     heir = heir_of(new, state, build)
     chunks = writer.write(old, rest, seed, chunk_bytes=chunk_bytes, verify=False, heir=heir)
     _, converted = reader.read(
-        new, limits, seed, chunks, is_upgrade=True, compares_types=compares_types
+        new, limits, seed, chunks, is_upgrade=True, compares_types=compares_types, former=old
     )
     adoption.adopt_upgraded(new, converted)
     for name in (*SHARED_PARTS, "actors_count", "writer_python"):

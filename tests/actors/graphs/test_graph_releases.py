@@ -11,6 +11,7 @@ from samples.object_worlds import restart
 
 from leftfold import Folded
 from leftfold.actors.heaps import plain_fields
+from leftfold.actors.releases.converting.build_change import convert
 from leftfold.testing import UpgradeRefused
 
 ORDER = """
@@ -257,6 +258,15 @@ def test_a_class_moves_although_leftfold_has_one_of_its_name(build):
     fold, new = filled(build(order="Index")), build(order="Index", name="moved")
     fold.upgrade(new.app)
     assert type(fold.actor(new.Market, "m").book.queue[0]) is new.Index
+
+
+def test_a_tool_takes_the_classes_of_a_renamed_module_although_the_old_one_is_there(build):
+    """As `upgrade --check` converts the state, without a judge."""
+    old, new = build(), build(name="moved")
+    machine = filled(old).machine
+    state = convert(machine.app, new.app, machine.state, machine.limits, machine.seed)
+    (markets,) = state.actors.values()
+    assert {type(market.book.queue[0]) for market in markets.values()} == {new.Order}
 
 
 @pytest.mark.parametrize("value", ["pytest.ExitCode.OK", "pytest.ExitCode"])
