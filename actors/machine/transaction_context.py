@@ -52,7 +52,7 @@ from ..plain.missing_actor import MissingActor
 from ..plain.unsent import unsent_error
 from ..protocol.client_errors import Forbidden
 from ..protocol.entry_rules import RUNNING_ENTRY
-from ..protocol.error_texts import is_nested_too_deeply
+from ..protocol.error_texts import is_nested_too_deeply, is_undecided_guard
 from ..protocol.failure import Undecodable, WrongReply, WrongValue, supply_reason
 from ..protocol.plain_text import shown
 from ..schema.declared_values import may_gain_fields
@@ -310,7 +310,9 @@ class TransactionContext(Context):
         instances = self._state.actors[route.actor.id]
         if not self._without_checks(admits, route, instances, key, self.caller, self._read_time):
             reason = not_allowed_to_call(route, self._read_time)
-            raise Forbidden(f"{reason}; {remedy}" if remedy else reason)
+            # Clients and web servers know a missing verdict by the end of its text.
+            has_remedy = remedy and not is_undecided_guard(reason)
+            raise Forbidden(f"{reason}; {remedy}" if has_remedy else reason)
 
     def _without_checks(self, function: Callable[..., T], *arguments: object) -> T:
         checks_queries, self._checks_queries = self._checks_queries, False
