@@ -51,6 +51,17 @@ def test_seeded_histories_agree_with_the_model_of_access():
     run_seeds(range(rounds(240)), *RARE_SEEDS)
 
 
+@pytest.mark.parametrize(
+    "seed",
+    [
+        pytest.param(166189717, id="a nested guard reads the time on a full disk"),
+        pytest.param(166189842, id="a class that borrows a listed event loses its guard"),
+    ],
+)
+def test_a_history_that_has_found_a_bug_agrees_with_the_model(seed):
+    run_history(seed)
+
+
 @pytest.mark.long
 @pytest.mark.timeout(3_600)
 def test_fresh_histories_agree_with_the_model_of_access():

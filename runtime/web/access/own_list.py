@@ -33,7 +33,8 @@ def with_own_list(exposure: Exposure, own: AccessRules, active: AccessRules) -> 
             continue
         own_rule, active_rule = own.readers(actor_type, id), active.readers(actor_type, id)
         if _has_lost_guard(own_rule, active_rule):
-            unguarded.add(id)
+            if id in exposure.app.actor_types[actor_type].named_events.values():
+                unguarded.add(id)  # A class that only borrows it is left to `unguarded_emitters`.
         elif id in event_guards.get(actor_type, ()):
             event_guards[actor_type][id] = _stricter(own_rule, active_rule)
         else:
@@ -46,6 +47,19 @@ def with_own_list(exposure: Exposure, own: AccessRules, active: AccessRules) -> 
         exposed=[*active.exposed, *(added - unguarded)],
         need_key=[*active.need_key, *added.intersection(own.need_key)],
     )
+
+
+def unguarded_emitters(
+    exposure: Exposure, own: AccessRules, active: AccessRules
+) -> set[tuple[int, int]]:
+    """The actor type and the id of each event that only the list exposes, where it has lost its guard."""
+    added = exposure.app.listed_web_ids.difference(active.exposed)
+    return {
+        (actor_type, id)
+        for actor_type, id in exposure.events.values()
+        if id in added
+        and _has_lost_guard(own.readers(actor_type, id), active.readers(actor_type, id))
+    }
 
 
 def stamps_for_own_list(exposure: Exposure, own: AccessRules) -> dict[int, int]:

@@ -25,7 +25,7 @@ from ....actors.protocol.slot_layout import Status
 from ....actors.system_messages.access_requests import AccessRules
 from ...protocol.client_frames import EventFrame
 from ..messages.exposure import Exposure
-from .own_list import stamps_for_own_list, with_own_list
+from .own_list import stamps_for_own_list, unguarded_emitters, with_own_list
 from .principal import Principal
 
 READ_ONLY = "this token has the role read, so it may send no commands"
@@ -86,7 +86,9 @@ class Policy:
         # This web server's code may have messages and classes that the active build lacks.
         active = evolve(active, calls=own.calls | active.calls, events=own.events | active.events)
         stamps = dict.fromkeys(own.calls, active.stamp)
+        unguarded: set[tuple[int, int]] = set()
         if has_own_list:
+            unguarded = unguarded_emitters(exposure, own, active)
             active = with_own_list(exposure, own, active)
             stamps |= stamps_for_own_list(exposure, own)
         calls = active.calls
@@ -96,7 +98,7 @@ class Policy:
             (actor_type, id): id in active.need_key
             or active.readers(actor_type, id) is Admits.CURRENT
             for actor_type, id in exposure.events.values()
-            if id in exposed
+            if id in exposed and (actor_type, id) not in unguarded
         }
         return cls(
             exposure,
