@@ -1,6 +1,7 @@
 """The checks report every pair of builds in which the model of access admits someone new."""
 
 import json
+import re
 from itertools import permutations, product
 
 import pytest
@@ -59,6 +60,11 @@ def is_named(name, report, rules):
     return any(each in " ".join(report) for each in names)
 
 
+def is_blamed(cls, report):
+    """A class that borrows another's event is named when that event's own guard widens."""
+    return cls in re.sub(rf"the event (?!{cls}Said)\w+ of {cls}", "", " ".join(report))
+
+
 def freeze(earlier, app):
     return json.loads(json.dumps(to_freeze(earlier, app)))
 
@@ -80,7 +86,7 @@ def check_releases(seeds):
 
             assert all(is_named(name, report, releases[new]) for name in expected), seed
             for cls in CLASSES:
-                assert releases[old][cls] != releases[new][cls] or cls not in " ".join(report), seed
+                assert releases[old][cls] != releases[new][cls] or not is_blamed(cls, report), seed
             if first == old:
                 assert report == widenings_between(apps[old], app, state), seed
                 widened += bool(expected)
@@ -90,6 +96,11 @@ def check_releases(seeds):
 @pytest.mark.campaign
 def test_the_releases_of_the_model_are_reported():
     check_releases(range(rounds(4)))
+
+
+@pytest.mark.campaign
+def test_an_unchanged_class_may_borrow_an_event_that_widens():
+    check_releases([189990342])
 
 
 @pytest.mark.long
