@@ -82,6 +82,12 @@ def test_clients_outlast_their_sessions(seed):
     passed(seed, "quiet")
 
 
+@pytest.mark.sampled
+def test_a_member_recovers_beside_backups_after_damage_to_its_only_batch():
+    outcome = run_seed(662182048, fault="bad_block")
+    assert outcome.error is None
+
+
 @pytest.mark.long
 @pytest.mark.timeout(3600)
 def test_fresh_seeds_find_nothing_with_silences():

@@ -21,8 +21,14 @@ TAKEN = datetime(2026, 1, 1, tzinfo=UTC)
 
 def check_deployed_restart(config):
     """Fail unless a member that has served would go on to its recovery, whatever its log holds."""
+    objection = deployed_objection(config)
+    assert not objection, objection
+
+
+def deployed_objection(config):
+    """Why the member may not found a cluster, or "". Fails unless it starts as a member."""
     if not any((config.directory / "journal").glob("*.log")):
-        return  # Without any log, it may join again under a new id.
+        return ""  # Without any log, it may join again under a new id.
     config = evolve(config, objection_to_founding="")  # An earlier start may have had one.
     identity = load_identity(config.directory)
     cluster = identity.cluster_id.hex()
@@ -30,5 +36,5 @@ def check_deployed_restart(config):
     with tempfile.TemporaryDirectory() as backups:
         (Path(backups) / StoredBackup(TAKEN, TAKEN, 1, cluster, 1).name).touch()
         objection = guard_founding(config, backups, cluster).objection_to_founding
-    assert not objection, objection
     bootstrap_cluster(config, cluster, None, identity.founders)
+    return objection

@@ -10,7 +10,7 @@ import shutil
 import socket
 
 from attrs import evolve
-from processes.deployed_start import check_deployed_restart
+from processes.deployed_start import deployed_objection
 
 from leftfold.runtime.errors import CorruptJournal, JournalFailed, OperatorError
 from leftfold.runtime.journal import dropped_batch
@@ -149,12 +149,19 @@ class Replica:
             (self.directory / FRESH_NAME).touch()
             (self.directory / IDENTITY_NAME).write_bytes(self.identity.to_json())
         elif self.is_established and self.config.peer_address:
-            check_deployed_restart(self.config)
+            self._restart_as_deployed()
         self.cluster.network.dark.discard(self.id)
         self.cluster.network.release()
         self.state, self.failure = "starting", ""
         self.cluster.checks.starting(self)
         self.generation = Generation(self)
+
+    def _restart_as_deployed(self):
+        """A log whose only batch is damaged looks like one whose first write was torn. Such a member
+        founds no cluster beside backups, and must still recover from its peers."""
+        if objection := deployed_objection(self.config):
+            assert self.is_in_doubt, objection
+            self.config = evolve(self.config, objection_to_founding=objection)
 
     def stop(self):
         """Begin a graceful stop, as SIGTERM does."""
