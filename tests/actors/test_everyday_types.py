@@ -316,12 +316,13 @@ console.log(JSON.stringify([hex(out.done()), got.at, got.payment.$type, hex(key)
 def test_the_browser_client_reads_and_writes_these_types(at: datetime, tmp_path: Path) -> None:
     script = tmp_path / "values.mjs"
     script.write_bytes((FOLDER / "leftfold-values.js").read_bytes())
+    at = at.astimezone(UTC)  # `encode` marks a local time as in a request, which no page gets.
     receipt = Receipt(Split([Cash(1), Voucher({"a"}, NOON)]), at, frozenset("ab"))
     arguments = script, json.dumps(web_schema.web_schema(app)), app.encode(receipt)[1].hex(), KEY
     node = ["node", "--input-type=module", "-e", ECHO, *map(str, arguments)]
     body, *seen = json.loads(subprocess.check_output(node))
     assert app.decode(2, bytes.fromhex(body)) == Pay(*attrs.astuple(receipt, recurse=False))
-    text = at.astimezone(UTC).isoformat().replace("+00:00", "Z")
+    text = at.isoformat().replace("+00:00", "Z")
     assert seen == [text, "Split", KEY.hex, str(KEY)]
 
 
@@ -350,7 +351,7 @@ def test_plain_actors_support_these_types() -> None:
     fold.check_replay()
 
 
-@pytest.mark.sampled
+@pytest.mark.campaign
 def test_simulation_generates_these_types() -> None:
     seen: set[type] = set()
 
