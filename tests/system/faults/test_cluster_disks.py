@@ -127,7 +127,10 @@ def test_a_power_cut_of_all_three_replicas_loses_no_acknowledged_command(tmp_pat
     ("injection", "pattern"),
     [
         ("fdatasync:error=EIO:when=1", r"Cannot sync .*Input/output error"),
-        ("pwritev2:error=ENOSPC:when=1+", r"The disk is full: cannot write to .*start the replica"),
+        (
+            "pwritev,pwritev2:error=ENOSPC:when=1+",
+            r"The disk is full: cannot write to .*start the replica",
+        ),
     ],
     ids=["a sync fails", "the disk is full"],
 )

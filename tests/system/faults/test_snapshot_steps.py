@@ -60,6 +60,7 @@ SYSCALL_NUMBERS = {
     "rename": 82,
     "fsync": 74,
     "unlink": 87,
+    "pwritev": 296,
     "pwritev2": 328,
     "ftruncate": 77,
     "fallocate": 285,
@@ -83,12 +84,12 @@ DEATHS = [(step, victim) for step in STEPS for victim in ("logic", "journal", "s
     (step, "child") for step in WITH_CHILD
 ]
 ROLL = {
-    "its head and first batch are written": ("pwritev2", 1),
+    "its head and first batch are written": ("pwritev", 1),
     "they are synced": ("fdatasync", 1),
     "it is renamed": ("rename", 1),
     "the rename is durable": ("fsync", 1),
     "the previous one is truncated": ("ftruncate", 1),
-    "the second batch is written": ("pwritev2", 2),
+    "the second batch is written": ("pwritev2", 1),  # C writes it.
     "the second batch is synced": ("fdatasync", 2),
     "the next spare is allocated": ("fallocate", 1),
 }
