@@ -30,7 +30,7 @@ from leftfold.tools.history.log_reader import open_history
 
 CALLS = (
     *("mkdir", "rmdir", "rename", "unlink", "unlinkat", "fsync", "fdatasync", "fallocate"),
-    *("ftruncate", "pwritev", "write"),
+    *("ftruncate", "pwritev", "pwritev2", "write"),
 )
 """The steps: system calls that change a file, its name, or its durability."""
 
