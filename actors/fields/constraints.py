@@ -298,7 +298,8 @@ def _by_member(choices: list[Member], checks: list[Check | None]) -> Check:
         if isinstance(info, inspect.LiteralType):
             literals.append((info.values, check))
             continue
-        cls = get_origin(class_of_values(info)) or class_of_values(info)
+        declared = class_of_values(info)
+        cls = get_origin(declared) or declared
         by_class[cls] = by_tag[tag_of(cls)] = check
         by_group["map" if cls is Table else BY_INFO[type(info)].group] = check
 

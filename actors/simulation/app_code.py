@@ -131,7 +131,7 @@ class Code:
         found += (value for each in self._reachable for value in times_written_in(*each))
         self.durations = sorted({value for value in found if type(value) is timedelta})
         """The app's constant durations, and those that it writes in place."""
-        self.moments = sorted({_moment(at) for at in found if type(at) in (date, datetime)})
+        self.moments = sorted({as_moment(at) for at in found if type(at) in (date, datetime)})
         """The app's constant dates and times, and those that it writes in place."""
 
     @classmethod
@@ -238,7 +238,8 @@ class Code:
         )
 
 
-def _moment(value: date) -> datetime:
+def as_moment(value: date) -> datetime:
+    """One without a zone counts as UTC, which is what a handler's naive clock shows."""
     moment = value if isinstance(value, datetime) else datetime.combine(value, time())
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 

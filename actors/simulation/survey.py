@@ -7,7 +7,7 @@ search tells states apart only by their facts. Nothing here depends on the hash 
 from bisect import bisect
 from collections import deque
 from collections.abc import Hashable, Mapping, Sequence
-from datetime import UTC, date, datetime, timedelta
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from enum import Enum
 from itertools import islice
@@ -17,7 +17,7 @@ from uuid import UUID
 from attrs import define
 
 from ..codec.unfolding import encode_unfolded
-from .app_code import Code
+from .app_code import Code, as_moment
 from .source import fields_of, is_record
 
 ITEMS_MAX = 12
@@ -172,9 +172,9 @@ class Surveyor:
     def _visit_moment(
         self, moment: date, path: str, into: Description, outline: dict[str, None]
     ) -> None:
-        if isinstance(moment, datetime) and moment.tzinfo is None:
-            moment = moment.replace(tzinfo=UTC)  # That is what a handler's naive clock shows.
-        now: Any = self._now if isinstance(moment, datetime) else self._now.date()
+        now: Any = self._now.date()
+        if isinstance(moment, datetime):
+            moment, now = as_moment(moment), self._now
         distance = bisect(self._durations, abs(cast(timedelta, moment - now)))
         outline[f"{path}: {'future' if moment > now else 'reached'}"] = None
         into.details[f"{path}: {moment > now, moment < now, distance}"] = None

@@ -62,7 +62,8 @@ void note_reached(PyObject *object)
         waiting.capacity = capacity;
     }
     set_seen(mark_of(object), 0);
-    waiting.all[waiting.count++] = (uintptr_t)object;
+    waiting.all[waiting.count] = (uintptr_t)object;
+    waiting.count++;
 }
 
 struct marking {
@@ -101,7 +102,8 @@ static PyObject *mark_actors(PyObject *Py_UNUSED(module), PyObject *arguments)
         return NULL;
     const struct hash_table *items = items_of(instances);
     for (end = Py_MIN(end, (Py_ssize_t)items->end); end > (Py_ssize_t)items->first && steps > 0; steps--) {
-        PyObject *instance = object_in(items->records[--end].value);
+        end--;
+        PyObject *instance = object_in(items->records[end].value);
         if (instance)
             note_reached(instance);
     }
@@ -112,7 +114,8 @@ static PyObject *follow_reached(PyObject *Py_UNUSED(module), PyObject *steps)
 {
     struct marking self = {.steps = PyLong_AsSsize_t(steps)};
     for (; waiting.count && self.steps > 0; self.steps--) {
-        uintptr_t address = waiting.all[--waiting.count];
+        waiting.count--;
+        uintptr_t address = waiting.all[waiting.count];
         if (*mark_of((void *)address) & LISTED) {
             PyObject *object = object_near(address);
             Py_TYPE(object)->tp_traverse(object, reach_part, &self);
@@ -155,7 +158,8 @@ static int make_young_from(struct batch *self, PyObject *first)
 {
     int done = add_to_batch(first, self) == 0;
     while (done && self->young < self->objects.count) {
-        PyObject *object = self->objects.all[self->young++].object;
+        PyObject *object = self->objects.all[self->young].object;
+        self->young++;
         if (PyObject_GC_IsTracked(object)) {
             PyObject_GC_UnTrack(object);
             PyObject_GC_Track(object);

@@ -66,7 +66,8 @@ class AssignedTypes(DeclaredTypes):
         for node in nodes_in(definition):
             match node:
                 case ast.AnnAssign(target, _, ast.expr() as given) if value := self.of(given):
-                    yield from [value.hint] if self._is_attribute(target, name) else ()
+                    if self._is_attribute(target, name):
+                        yield value.hint
                 case _:
                     pass
         for write in writes_in(definition):

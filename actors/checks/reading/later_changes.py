@@ -27,8 +27,10 @@ def _only_prepares(
     function: FunctionType, cls: type, code: AppCode, makers: Collection[FunctionType]
 ) -> bool:
     """Whether it is one of the makers, or only they and the class's constructors lead to it."""
-    if function in makers or function.__name__.startswith("__") or function in code.handlers:
-        return function in makers
+    if function in makers:
+        return True
+    if function.__name__.startswith("__") or function in code.handlers:
+        return False
     callers = (each for each, _ in code.functions_naming(function.__name__) if each in code.called)
     return all(
         (each.__name__ in CONSTRUCTORS and code.owners.get(each) in cls.__mro__)

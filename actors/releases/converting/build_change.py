@@ -287,16 +287,19 @@ def rules_of(build: bytes) -> Rules:
     return Rules(FIRST if record is None else record.rules)
 
 
+def _recorded_zone_files(build: bytes) -> ZoneFiles | None:
+    return zone_files_of(build, rules_of(build))
+
+
 def conversion_zone_files(old_build: bytes, build: bytes) -> ZoneFiles | None:
     """Those for upcasters and hooks: the old build's, as new_zone_rules.py explains. If that has
     none, the new one's, since the system's differ between replicas."""
-    old, new = (zone_files_of(each, rules_of(each)) for each in (old_build, build))
-    return old or new
+    return _recorded_zone_files(old_build) or _recorded_zone_files(build)
 
 
 def changed_zone_files(old_build: bytes, build: bytes) -> tuple[ZoneFiles, ZoneFiles] | None:
     """The files of both builds, if a stored datetime may mean another instant under the second."""
-    old, new = (zone_files_of(each, rules_of(each)) for each in (old_build, build))
+    old, new = _recorded_zone_files(old_build), _recorded_zone_files(build)
     return (old, new) if old and new and old != new else None
 
 

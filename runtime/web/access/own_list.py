@@ -15,9 +15,11 @@ from ....actors.system_messages.access_requests import AccessRules
 from ..messages.exposure import Exposure
 
 
-def with_own_list(exposure: Exposure, own: AccessRules, active: AccessRules) -> AccessRules:
+def with_own_list(
+    exposure: Exposure, own: AccessRules, active: AccessRules, withheld: set[tuple[int, int]]
+) -> AccessRules:
     """The cluster's rules, extended by the listed messages that are still safe to expose.
-    `active` must have a rule for everything in `own`."""
+    `active` must have a rule for everything in `own`. `withheld` is from `unguarded_emitters`."""
     calls = dict(active.calls)
     readers = dict(active.events)
     event_guards = {actor_type: dict(rules) for actor_type, rules in active.event_guards.items()}
@@ -32,9 +34,10 @@ def with_own_list(exposure: Exposure, own: AccessRules, active: AccessRules) -> 
         if id not in added:
             continue
         own_rule, active_rule = own.readers(actor_type, id), active.readers(actor_type, id)
-        if _has_lost_guard(own_rule, active_rule):
+        if (actor_type, id) in withheld:
+            # If this class only borrows the event, the other classes keep it.
             if id in exposure.app.actor_types[actor_type].named_events.values():
-                unguarded.add(id)  # A class that only borrows it is left to `unguarded_emitters`.
+                unguarded.add(id)
         elif id in event_guards.get(actor_type, ()):
             event_guards[actor_type][id] = _stricter(own_rule, active_rule)
         else:

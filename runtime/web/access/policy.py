@@ -89,7 +89,7 @@ class Policy:
         unguarded: set[tuple[int, int]] = set()
         if has_own_list:
             unguarded = unguarded_emitters(exposure, own, active)
-            active = with_own_list(exposure, own, active)
+            active = with_own_list(exposure, own, active, unguarded)
             stamps |= stamps_for_own_list(exposure, own)
         calls = active.calls
         readers = active.events
