@@ -215,15 +215,19 @@ def test_sigint_and_sighup_let_the_replica_answer_accepted_commands_and_stop(
 
 
 @pytest.mark.campaign
-def test_a_closed_terminal_stops_the_replica_cleanly(directory: Path) -> None:
-    """The kernel sends SIGHUP then, and every write to the terminal fails."""
+@pytest.mark.parametrize("hears_of_it", [True, False])
+def test_a_closed_terminal_stops_the_replica_cleanly(directory: Path, hears_of_it: bool) -> None:
+    """Every write to the terminal fails then, also before the kernel's SIGHUP has arrived."""
     config = RunningReplica.configured(directory, "counting:app")
     pid, terminal = pty.fork()
     if pid == 0:
+        signal.signal(signal.SIGHUP, signal.SIG_DFL if hears_of_it else signal.SIG_IGN)
         os.execv(sys.executable, [sys.executable, "-c", RUNNER, config.to_json()])
     record = directory / "replica.json"
     wait_until(lambda: record.exists() and '"ready"' in record.read_text(), "it is ready")
     os.close(terminal)
+    if not hears_of_it:
+        os.kill(pid, signal.SIGTERM)
     assert os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]) == 0
     assert json.loads(record.read_text())["state"] == "stopped"
 
