@@ -146,8 +146,7 @@ def pauses(orders: int, actors: int, *, is_declared: bool) -> dict[str, int]:
             run.send(market.fill(count), range(actors))
         with AdminClient(address) as client:
             wait_out_snapshot(client)
-        answered = len(run.answers)
-        run.until(lambda: len(run.answers) > answered)  # The wait for the last fill must not count.
+        run.settle()  # The waits for the last fill must not count.
         # Its pause is at its start. Writing it takes long, since that gives way to all other work.
         run.measure("snapshot", run.snapshot)
         run.measure("release", lambda: run.switch("--now", 1))

@@ -180,9 +180,13 @@ class Probed:
         """Note the longest time without an answer, until shortly after the action."""
         first = len(self.answers) - 1
         action()
+        self.settle()
+        self.waits_ms[name] = round(1e3 * max(b - a for a, b in pairwise(self.answers[first:])))
+
+    def settle(self) -> None:
+        """Wait for the work that follows an action, such as collecting its garbage."""
         last = len(self.answers) + SETTLE_PROBES
         self.until(lambda: len(self.answers) > last)
-        self.waits_ms[name] = round(1e3 * max(b - a for a, b in pairwise(self.answers[first:])))
 
     def snapshot(self) -> None:
         """The leader takes a snapshot, unless it is writing one anyway."""
