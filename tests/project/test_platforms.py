@@ -193,6 +193,8 @@ def test_a_history_has_the_same_digests_on_arm(arm: OtherPython) -> None:
 
 
 def test_a_replica_on_arm_writes_a_log_that_replays_here(arm: OtherPython, tmp_path: Path) -> None:
+    if "ModuleNotFoundError" in arm.start("-c", "import posix_ipc", cwd=tmp_path).communicate()[0]:
+        pytest.skip("a replica needs posix-ipc, which has no wheel for this Python on ARM")
     probe = "from leftfold.shm.doorbell import adopt_orphans; adopt_orphans(True)"
     if "Invalid argument" in arm.start("-c", probe, cwd=tmp_path).communicate()[0]:
         pytest.skip("this qemu refuses PR_SET_CHILD_SUBREAPER, which the supervisor needs")

@@ -72,6 +72,12 @@ def pip_for(action: str, tags: list[str], *arguments: str | Path) -> None:
     wheels.run(sys.executable, "-m", "pip", action, "--only-binary=:all:", *options, *arguments)
 
 
+def portable_dependencies() -> list[str]:
+    """All but those that only a replica needs."""
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    return [line.partition(";")[0] for line in project["dependencies"] if "linux" not in line]
+
+
 def clean_variables() -> dict[str, str]:
     return {
         name: value
@@ -86,8 +92,7 @@ def on_windows(folder: Path) -> Generator[OtherPython]:
     if shutil.which("wine") is None:
         pytest.skip("this needs Wine: apt install wine wine64")
     wheel, python = build_wheel(cross.WINDOWS, folder)
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
-    needed = [line.partition(";")[0] for line in project["dependencies"] if "linux" not in line]
+    needed = portable_dependencies()
     pip_for("download", [cross.WINDOWS.tag], "--dest", folder / "wheels", *needed, *FOR_TESTS)
     variables = clean_variables() | {"WINEPREFIX": str(folder / "wine"), "WINEDEBUG": "-all"}
     # Otherwise the first program would start the server, which would keep that program's pipe open.
@@ -115,7 +120,9 @@ def on_arm(folder: Path) -> OtherPython:
     tags = [cross.LINUX_ARM.tag, "manylinux2014_aarch64"]
     tags += [f"manylinux_2_{minor}_aarch64" for minor in range(17, 35)]
     packages = python / f"lib/python{cross.PYTHON}/site-packages"
-    pip_for("install", tags, "--no-compile", "--target", packages, wheel)
+    # posix-ipc has no wheel for this Python, and cannot be cross-compiled.
+    pip_for("install", tags, "--no-compile", "--target", packages, *portable_dependencies())
+    pip_for("install", tags, "--no-compile", "--target", packages, "--no-deps", wheel)
     script = python / "bin/emulated-python"
     emulator = shlex.join([qemu, "-L", str(ARM_LIBRARIES), "-0", str(script)])
     script.write_text(f'#!/bin/sh\nexec {emulator} "$(dirname "$0")/python{cross.PYTHON}" "$@"\n')
