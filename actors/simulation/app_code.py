@@ -25,7 +25,8 @@ from .written_times import times_written_in
 CONSTANT_LENGTH_MAX = 64
 HANDLER_LINES_MAX = 1_000_000
 LOOPS_IN_C = frozenset(("range", "pow", "factorial", "comb", "perm"))
-LOADS_CONSTANT = ("LOAD_CONST", "LOAD_SMALL_INT")
+LOADS_CONSTANT = ("LOAD_CONST", "LOAD_SMALL_INT", "LOAD_COMMON_CONSTANT")
+"""The operands of the last two, such as 3, -1 and "", are not among a function's `co_consts`."""
 CONSTANT_TYPES = (int, float, Decimal, str, timedelta)
 
 Line = tuple[str, int]
@@ -320,7 +321,7 @@ def callers_named_by(route: Route) -> list[str]:
     if not isinstance(allow, FunctionType):
         return []
     values = _values_in(allow, allow.__globals__, route.actor.cls, set())
-    names = {value for value in values if type(value) is str and value != allow.__doc__}
+    names = {value for value in values if type(value) is str}
     return sorted(name for name in names if len(name) <= CONSTANT_LENGTH_MAX)
 
 
@@ -333,7 +334,8 @@ def _values_in(value: Any, names: dict[str, Any], actor: type, seen: set[Any]) -
     elif isinstance(value, CodeType) and value not in seen:
         seen.add(value)
         named = (names.get(name, vars(actor).get(name)) for name in value.co_names)
-        parts = [*value.co_consts, *named]
+        loads = (at for at in dis.get_instructions(value) if at.opname in LOADS_CONSTANT)
+        parts = [*(at.argval for at in loads), *named]
     elif isinstance(value, tuple | frozenset):
         parts = list(cast(tuple[Any, ...], value))
     elif isinstance(value, list | set | dict):  # Only its words, since a list may hold itself.

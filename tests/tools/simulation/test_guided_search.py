@@ -244,3 +244,10 @@ def test_new_code_runs_with_the_checks_of_strict_mode():
 def test_durations_are_written_in_their_units(duration, text):
     assert FunctionText().of(duration) == text
     assert eval(text) == duration
+
+
+def test_the_smallest_literals_count_among_the_constants():
+    def is_in_range(count):
+        return (count != -1 and 2 < count < 7) or count == 300
+
+    assert Code([is_in_range]).constants[int] == [-1, 2, 7, 300]
