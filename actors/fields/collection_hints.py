@@ -11,8 +11,8 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterable
 from datetime import timedelta
 from decimal import Decimal
-from types import GenericAlias, NoneType
-from typing import Annotated, Any, cast, get_args, get_origin
+from types import GenericAlias, MethodType, NoneType
+from typing import Annotated, Any, NamedTuple, cast, get_args, get_origin
 
 import attrs
 import msgspec
@@ -97,7 +97,31 @@ def collection_hint(
             factory = getattr(default, "default_factory", None) or _empty_value_maker(value)
             body["factory"] = factory and staticmethod(factory)
     body["plain"] = Annotated[plain, msgspec.Meta(**limits)] if limits else plain
-    return cast(Any, type(Collection))(cls.__name__, (Collection,), body)
+    return _new_collection(body)
+
+
+def _new_collection(body: dict[str, Any]) -> type[Collection]:
+    return cast(Any, type(Collection))(body["cls"].__name__, (Collection,), body)
+
+
+class EmptyCollection(NamedTuple):
+    """What the factory of a declared defaultdict of collections makes. That factory has no name, so a
+    heap stores this instead."""
+
+    cls: type
+    maxlen: int | None
+    factory: Any
+
+    @classmethod
+    def made_by(cls, factory: object) -> EmptyCollection | None:
+        """None for any other factory."""
+        hint: Any = factory.__self__ if type(factory) is MethodType else None
+        return cls(hint.cls, hint.maxlen, hint.factory) if is_collection(hint) else None
+
+    def maker(self) -> Callable[[], object]:
+        """A factory like the one that this describes."""
+        factory = self.factory and staticmethod(self.factory)
+        return _new_collection({"cls": self.cls, "maxlen": self.maxlen, "factory": factory}).build
 
 
 def _empty_value_maker(hint: Any) -> Callable[[], object] | None:

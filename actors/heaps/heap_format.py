@@ -24,6 +24,7 @@ from types import BuiltinFunctionType, MethodType
 from typing import Any, NamedTuple
 from zlib import crc32
 
+from ..fields.collection_hints import EmptyCollection
 from ..graphs import kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import base_of, has_own_row, leaf_of
@@ -40,7 +41,8 @@ EXTENSION_HEAD, BYTES_BEFORE_DATA = 0xC9, 6
 
 ACTOR = "actor"
 NAMED = "named"
-"""A leaf: the name of a class, a function or a constant. For a bound method, its object and its name."""
+"""A leaf: the name of a class, a function or a constant. For a bound method, its object and its name.
+For a factory that follows from a declared type, the fields of its `EmptyCollection`."""
 TABLE = "Table"
 FIELD_DEFAULTS = "defaultdict"
 """One whose factory is that of its field."""
@@ -132,6 +134,8 @@ class Forms(dict[type | None, Form]):
         return " ".join((self._names.name_of(cls), *getattr(cls, "_fields", ())))
 
     def _name_or_method(self, value: Any) -> object:
+        if empty := EmptyCollection.made_by(value):
+            return tuple(empty)
         owner = (
             getattr(value, "__self__", None)
             if type(value) in (MethodType, BuiltinFunctionType)

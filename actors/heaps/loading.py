@@ -25,6 +25,7 @@ from attrs import Factory, define
 from .. import _native
 from ..codec.former_names import former_names_of
 from ..determinism.handler_calls import is_nondeterministic
+from ..fields.collection_hints import EmptyCollection
 from ..fields.hooks import hook_of
 from ..graphs import kinds
 from ..graphs.kinds import Kind
@@ -272,6 +273,8 @@ class Loading:
                 if found is not MISSING and (is_constant or isinstance(found, CODE))
                 else self._stand_in(parts)()
             )
+        if len(parts) == len(EmptyCollection._fields):
+            return EmptyCollection(*parts).maker()
         owner, name = parts
         method = bound(owner, name)
         if method is None or (isinstance(owner, Gone) and type(method) is not MethodType):

@@ -23,6 +23,7 @@ from .._native import Shape
 from ..codec import member_order
 from ..codec.message_codec import KINDS, MOMENT
 from ..determinism.logged_sources import SEEDED
+from ..fields.collection_hints import EmptyCollection
 from ..graphs import kinds
 from ..graphs.leaves import has_own_row, leaf_of
 from ..graphs.names import CODE, SENTINELS, Names
@@ -194,6 +195,8 @@ class OpenShapes(dict[type, Shape | None]):
 
     def _check_factory(self, mapping: defaultdict[Any, Any]) -> None:
         factory: Any = mapping.default_factory
+        while empty := EmptyCollection.made_by(factory):
+            factory = empty.factory
         if factory is None:
             return
         is_bound = type(factory) is BuiltinFunctionType and not inspect.ismodule(factory.__self__)
