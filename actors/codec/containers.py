@@ -10,6 +10,7 @@ whatever reads types needs a case for one only where it differs.
 """
 
 from collections import Counter, defaultdict, deque
+from types import FunctionType
 from typing import Any, ClassVar, cast, get_origin
 from zoneinfo import ZoneInfo
 
@@ -20,6 +21,8 @@ from .model_texts import is_model_text
 from .records import GIVEN
 
 COLLECTIONS = (deque, defaultdict, Counter)
+FACTORY_LEVELS_MAX = 8
+"""How far two factories are compared. That of a tree makes defaultdicts without end."""
 
 
 class _AcceptsValues(type):
@@ -63,13 +66,30 @@ class Collection(metaclass=_AcceptsValues):
             )
 
 
-def _is_alike(given: Any, declared: Any) -> bool:
+def _is_alike(given: Any, declared: Any, levels: int = FACTORY_LEVELS_MAX) -> bool:
     if given is declared or given is None or declared is None:
         return given is declared
     if getattr(given, "__closure__", None):
         return given.__code__ is getattr(declared, "__code__", None)
+    looks_inside = RUNNING_ENTRY.rules.inner_factories_compared
+    if looks_inside and _is_same_function(given, declared):
+        return True
     made, expected = given(), declared()
+    if looks_inside and type(made) is type(expected) is defaultdict:
+        inner = made.default_factory, expected.default_factory
+        has_same_items = repr({**made}) == repr({**expected})
+        return has_same_items and (not levels or _is_alike(*inner, levels - 1))
     return type(made) is type(expected) and repr(made) == repr(expected)
+
+
+def _is_same_function(given: Any, declared: Any) -> bool:
+    """Each run of a `lambda` expression makes another object, and so does a restore."""
+    return (
+        type(given) is type(declared) is FunctionType
+        and given.__code__ == declared.__code__
+        and given.__globals__ is declared.__globals__
+        and not (given.__defaults__ or given.__kwdefaults__)
+    )
 
 
 def is_collection(hint: object) -> bool:

@@ -578,6 +578,10 @@ class Rules:
     models_sent = Rule(17)
     """A message may hold pydantic's models (fields/models.py) and `Any` (fields/untyped_values.py). Before,
     their secrets and URLs could not be encoded, and the extensions of codec/extensions.py were unknown."""
+    inner_factories_compared = Rule(17)
+    """A defaultdict fits its field if its factory has the same code, or if the defaultdicts that both
+    make have like factories in turn (codec/containers.py). Before, the `repr` of those counted, which
+    has a lambda's address, and lacks the type that an inferred factory makes."""
 
     graphs_kept = Rule(17)
     """An object may have several places in an actor, at any depth, and an assignment to its `__class__`
