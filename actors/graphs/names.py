@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Iterator
 from functools import cached_property, partial
 from itertools import count
 from random import Random
-from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType
+from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType, NoneType
 from typing import Any
 
 from ..codec.records import field_names, is_record
@@ -45,7 +45,8 @@ class Names:
         """Those at the top of the modules or of their classes, and those that the state declares."""
         self._names: dict[int, tuple[str, object]] = {}
         """By `id`, with the object, which keeps the id in use."""
-        self._found: dict[str, object] = {}
+        self._found: dict[str, object] = {written_name(NoneType): NoneType}
+        """That class is the inferred factory of a defaultdict, and its module lacks its name."""
         self._instances: list[tuple[str, object]] = []
         self._listed: list[tuple[str, object]] = []
         """Like `_instances`, but inside a container."""

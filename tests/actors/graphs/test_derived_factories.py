@@ -12,6 +12,7 @@ from leftfold import Actor, App, Folded, command, query
 type Tallies = defaultdict[str, Counter[str]]
 type Recent = defaultdict[str, Annotated[deque[int], MaxLen(2)]]
 type Cube = defaultdict[str, defaultdict[str, defaultdict[str, int]]]
+type Optionals = defaultdict[str, int | None]
 
 
 def make_app():
@@ -52,4 +53,25 @@ def test_its_factory_outlasts_a_restart_and_a_release(is_released):
     archive = fold.at(cls, "k")
     used = Counter(x=2), deque([2, 3], maxlen=2), defaultdict(int, c=1)
     assert (archive.use(), archive.show()) == (repr(used), shown)
+    fold.check_replay()
+
+
+class Memo(Actor[str]):
+    kept: Any = None
+
+    @command
+    def keep(self, flat: Optionals, nested: defaultdict[str, Optionals]) -> None:
+        self.kept = flat, nested
+
+    @command
+    def use(self) -> tuple[int | None, int | None]:
+        flat, nested = self.kept
+        return flat["a"], nested["a"]["b"]
+
+
+def test_one_of_optional_values_makes_none():
+    fold = Folded(App(actors=[Memo]))
+    fold.at(Memo, "m").keep(defaultdict(), defaultdict())
+    restart(fold)
+    assert fold.at(Memo, "m").use() == (None, None)
     fold.check_replay()
