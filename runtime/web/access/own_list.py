@@ -34,14 +34,16 @@ def with_own_list(
         if id not in added:
             continue
         own_rule, active_rule = own.readers(actor_type, id), active.readers(actor_type, id)
+        is_borrowed = id not in exposure.app.actor_types[actor_type].named_events.values()
         if (actor_type, id) in withheld:
-            # If this class only borrows the event, the other classes keep it.
-            if id in exposure.app.actor_types[actor_type].named_events.values():
+            if not is_borrowed:  # Otherwise the other classes keep it.
                 unguarded.add(id)
         elif id in event_guards.get(actor_type, ()):
             event_guards[actor_type][id] = _stricter(own_rule, active_rule)
-        else:
+        elif not is_borrowed:
             readers[actor_type] = _stricter(own_rule, readers[actor_type])
+        elif (rule := _stricter(own_rule, active_rule)) is not active_rule:
+            event_guards.setdefault(actor_type, {})[id] = rule  # The class's own events stay open.
     return evolve(
         active,
         calls=calls,
