@@ -12,6 +12,7 @@ from samples.object_worlds import restart
 from leftfold import DefinitionError, Folded
 
 MODEL = """
+from copy import copy, deepcopy
 from functools import cache, lru_cache
 from heapq import heappush
 from typing import Any, NamedTuple
@@ -80,6 +81,17 @@ GETTER = """@classmethod
 CACHED = (
     "@cache\n    def doubled(self): return 2 * self.read()\n    def read(self): return self.percent"
 )
+TARIFF = """
+class Tariff:
+    def __init__(self):
+        self.percent, self.tags = 5, []
+    def tag(self):
+        other = Tariff()
+        other.tags.append("own")
+        return other
+@cache
+def usual(): return Tariff()
+"""
 
 
 def rate(member="", bases=""):
@@ -101,6 +113,18 @@ REFUSED = {
     "flyweight": (raising(rate(FLYWEIGHT), "Rate('a')"), ONE_RATE),
     "metaclass": (raising(ONCE + rate(bases="(metaclass=Once)"), "Rate()"), ONE_RATE),
     "class method": (raising(rate(GETTER), "Rate.get()"), ONE_RATE),
+    "a new one that is the old one": (
+        model(NEW, step="rate = Rate()\nrate.percent += 1\nreturn Rate().percent"),
+        ONE_RATE,
+    ),
+    "a part of a shallow copy": (
+        model(TARIFF, step="own = copy(usual())\nown.tags += [1]\nreturn usual().tags"),
+        "gives all callers one Tariff",
+    ),
+    "a variable for either": (
+        model(TARIFF, step="own = Tariff()\nown = usual()\nown.percent += 1\nreturn own.percent"),
+        "gives all callers one Tariff",
+    ),
     "cached maker": (raising(rate() + "\n@cache\ndef get(): return Rate()", "get()"), ONE_RATE),
     "identity of a singleton": (
         model(NEW, "self.rate = Rate()", "return self.rate is Rate()"),
@@ -152,6 +176,13 @@ ACCEPTED = {
     "a singleton that is only read": model(rate(GETTER), step="return Rate.get().percent"),
     "one that only counts": model(
         rate(GETTER), step="Rate.get().uses += 1\nreturn Rate.get().percent"
+    ),
+    "a new object of its class": model(TARIFF, step="return usual().tag().tags, usual().tags"),
+    "a copy of it": model(
+        TARIFF, step="own = copy(usual())\nown.percent = usual().percent + 1\nreturn own.percent"
+    ),
+    "a deep copy of it": model(
+        TARIFF, step="own = deepcopy(usual())\nown.tags.append(1)\nreturn own.tags, usual().tags"
     ),
     "one that starts afresh": model(NEW, step="return Rate().measure('ab')"),
     "another class's attribute": model(
