@@ -28,7 +28,6 @@ import subprocess
 import termios
 import time
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -133,7 +132,6 @@ class Supervisor:
 
     def __attrs_post_init__(self) -> None:
         directory = self.config.directory
-        self.observer = partial(_tell, self.observer)
         self.slow_log = SlowLog(directory, slow_ms_of(self.config), self._show_slow)
         self.status = StatusRecord(
             directory, self.config.app, self._describe_processes, self._is_displaced, self._warn
@@ -591,16 +589,6 @@ def _create_counters(path: Path) -> None:
             raise
         path.unlink(missing_ok=True)
         Counters.create(path, metrics.schema())
-
-
-def _tell(observer: Observer, event: str, fields: dict[str, Any]) -> None:
-    """A terminal closes before SIGHUP says so, and that signal may be ignored."""
-    try:
-        observer(event, fields)
-    except OSError as error:
-        if error.errno != errno.EIO:
-            raise
-        _leave_closed_terminal()
 
 
 def _leave_closed_terminal() -> None:

@@ -26,7 +26,6 @@ from counting import Add, Read
 from processes.pauses import pause
 from processes.replica import (
     DEADLINE_S,
-    RUNNER,
     RunningReplica,
     read_metric,
     refusal,
@@ -218,11 +217,11 @@ def test_sigint_and_sighup_let_the_replica_answer_accepted_commands_and_stop(
 @pytest.mark.parametrize("hears_of_it", [True, False])
 def test_a_closed_terminal_stops_the_replica_cleanly(directory: Path, hears_of_it: bool) -> None:
     """Every write to the terminal fails then, also before the kernel's SIGHUP has arrived."""
-    config = RunningReplica.configured(directory, "counting:app")
+    run = ["-m", "leftfold.tools", "run", "leftfold.actors.ledger:app", "--port=0", "--dir"]
     pid, terminal = pty.fork()
     if pid == 0:
         signal.signal(signal.SIGHUP, signal.SIG_DFL if hears_of_it else signal.SIG_IGN)
-        os.execv(sys.executable, [sys.executable, "-c", RUNNER, config.to_json()])
+        os.execv(sys.executable, [sys.executable, *run, str(directory)])
     record = directory / "replica.json"
     wait_until(lambda: record.exists() and '"ready"' in record.read_text(), "it is ready")
     os.close(terminal)
