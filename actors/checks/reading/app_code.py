@@ -147,11 +147,16 @@ class AppCode:
         return {cls for cls in self.classes if issubclass(cls, enum.Enum)}
 
     @cached_property
+    def field_classes(self) -> list[type]:
+        """The undeclared classes that the fields name."""
+        hints = (hint for cls in self._declared for hint in hints_of(cls).values())
+        return [cls for hint in hints for cls in _classes_in(hint) if self._is_model(cls)]
+
+    @cached_property
     def stored_models(self) -> set[type]:
         """The undeclared classes that the fields name or are given, their subclasses, and what their
         code leads to."""
-        hints = (hint for cls in self._declared for hint in hints_of(cls).values())
-        named = [cls for hint in hints for cls in _classes_in(hint) if self._is_model(cls)]
+        named = [*self.field_classes]
         named += self._models_given_to_fields() if self._has_open_places else ()
         heirs = [cls for cls in self.classes if any(base in named for base in cls.__mro__[1:])]
         return {*filter(self._is_model, reached_from((*named, *heirs)))}

@@ -92,6 +92,37 @@ class Tariff:
 @cache
 def usual(): return Tariff()
 """
+MONEY = """
+class Money:
+    def __init__(self, cents):
+        self.cents = cents
+    def take(self, other):
+        self.cents -= other.cents
+@cache
+def fee(): return Money(5)
+"""
+MENU = """
+class Menu:
+    def __init__(self):
+        self.prices, self.is_loaded = {}, False
+        self.vat = 20
+    def add(self, name, cents):
+        self.prices[name] = cents
+    def price(self, name):
+        if not self.is_loaded:
+            self.load()
+            self.is_loaded = True
+        return self.prices[name]
+    def load(self):
+        self.prices["tea"] = 3
+    @property
+    def vat(self): return self._vat
+    @vat.setter
+    def vat(self, percent): self._vat = percent
+@cache
+def menu(): return Menu()
+menu().add("cake", 4)
+"""
 
 
 def rate(member="", bases=""):
@@ -125,6 +156,15 @@ REFUSED = {
         model(TARIFF, step="own = Tariff()\nown = usual()\nown.percent += 1\nreturn own.percent"),
         "gives all callers one Tariff",
     ),
+    "one of a class with other objects": (
+        model(MONEY, "self.own = Money(9)", "fee().cents += 1\nreturn fee().cents"),
+        "gives all callers one Money",
+    ),
+    "a method with the name of a set's": (
+        model(MENU, step="menu().add('pie', 5)\nreturn menu().prices"),
+        "gives all callers one Menu",
+    ),
+    "a setter": (model(MENU, step="menu().vat += 1\nreturn menu().vat"), "one Menu"),
     "cached maker": (raising(rate() + "\n@cache\ndef get(): return Rate()", "get()"), ONE_RATE),
     "identity of a singleton": (
         model(NEW, "self.rate = Rate()", "return self.rate is Rate()"),
@@ -184,6 +224,16 @@ ACCEPTED = {
     "a deep copy of it": model(
         TARIFF, step="own = deepcopy(usual())\nown.tags.append(1)\nreturn own.tags, usual().tags"
     ),
+    "a stored object of its class": model(
+        MONEY,
+        "self.own = Money(99)",
+        "self.own.take(fee())\nself.own.cents -= 1\nreturn self.own.cents",
+    ),
+    "a method that only the import calls": model(
+        MENU, "self.seen = set()", "self.seen.add(1)\nreturn menu().prices['cake']"
+    ),
+    "one that loads itself once": model(MENU, step="return menu().price('tea')"),
+    "a setter that only its constructor uses": model(MENU, step="return menu().vat"),
     "one that starts afresh": model(NEW, step="return Rate().measure('ab')"),
     "another class's attribute": model(
         rate(GETTER), "self.percent = 1", "self.percent += Rate.get().percent\nreturn self.percent"
