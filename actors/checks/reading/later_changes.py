@@ -58,19 +58,26 @@ def _is_given(changed: ast.expr, function: FunctionType) -> bool:
 
 
 def _only_prepares(
-    function: FunctionType, cls: type, code: AppCode, makers: Collection[FunctionType]
+    function: FunctionType,
+    cls: type,
+    code: AppCode,
+    makers: Collection[FunctionType],
+    callees: Collection[FunctionType] = (),
 ) -> bool:
-    """Whether it is one of the makers, or only they and the class's constructors lead to it."""
-    if function in makers:
+    """Whether it is one of the makers, or only they and the class's constructors lead to it.
+
+    Only a singleton gets the benefit of the doubt. Commands are there to change a stored object."""
+    if function in makers or function in callees:
         return True
     if function.__name__.startswith("__") or function in code.handlers:
         return False
-    if _runs_once(function):
+    is_singleton = bool(makers)
+    if is_singleton and _runs_once(function):
         return True
     return all(
         (each.__name__ in CONSTRUCTORS and code.owners.get(each) in cls.__mro__)
-        or _only_prepares(each, cls, code, [*makers, function])
-        for each in _callers_of(function, cls, code)
+        or _only_prepares(each, cls, code, makers, [*callees, function])
+        for each in _callers_of(function, cls, code, is_singleton)
     )
 
 
@@ -89,15 +96,17 @@ def _runs_once(function: FunctionType) -> bool:
     return False
 
 
-def _callers_of(function: FunctionType, cls: type, code: AppCode) -> Iterator[FunctionType]:
-    """A name alone is too little for a setter, and for a method that containers have too."""
+def _callers_of(
+    function: FunctionType, cls: type, code: AppCode, is_singleton: bool
+) -> Iterator[FunctionType]:
+    """A name alone is too little for a setter, and for a singleton's method that containers have too."""
     name = function.__name__
     member = getattr_static(cls, name, None)
     is_setter = type(member) is property and member.fset is function
     for caller, definition in code.functions_naming(name):
         if is_setter:
             may_call = any(name_of(write.target) == name for write in writes_in(definition))
-        elif member is function and name in MUTATORS:
+        elif is_singleton and member is function and name in MUTATORS:
             references = References(caller, definition, code)
             receivers = (write.target for write in writes_in(definition) if write.method == name)
             may_call = any(_may_be_of(cls, each, references) for each in receivers)
