@@ -7,7 +7,15 @@
 
 #include <datetime.h>
 
-int is_outside_utc(PyObject *value) { return PyDateTime_Check(value) && PyDateTime_DATE_GET_TZINFO(value) != PyDateTime_TimeZone_UTC; }
+int is_datetime(PyObject *value) { return PyDateTime_CheckExact(value); }
+
+int is_time_of_day(PyObject *value) { return PyTime_CheckExact(value); }
+
+int is_in_utc(PyObject *value) { return PyDateTime_Check(value) && PyDateTime_DATE_GET_TZINFO(value) == PyDateTime_TimeZone_UTC; }
+
+int has_fold(PyObject *moment) { return PyDateTime_DATE_GET_FOLD(moment); }
+
+int is_outside_utc(PyObject *value) { return PyDateTime_Check(value) && !is_in_utc(value); }
 
 /* A cycle ends here too. */
 enum { DEPTH_MAX = 64 };

@@ -74,9 +74,6 @@ extern PyTypeObject *message_codec_type;
 extern PyType_Spec message_codec_spec;
 
 int prepare_typed_values(void);
-/* Of a datetime. Sets no exception. */
-int is_in_utc(PyObject *moment);
-int has_fold(PyObject *moment);
 
 /* The message with this body; NULL: it is left to msgspec, or an exception is set. */
 PyObject *codec_decode(const struct message_codec *codec, const uint8_t *body, size_t length);

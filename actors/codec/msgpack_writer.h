@@ -116,11 +116,15 @@ static inline int write_of_kind(uint8_t **at, const uint8_t *end, PyObject *valu
 {
     switch (kind) {
     case HOLDS_INT: {
+        if (PyUnstable_Long_IsCompact((PyLongObject *)value))
+            return write_int(at, end, PyUnstable_Long_CompactValue((PyLongObject *)value));
         int overflow;
         int64_t number = PyLong_AsLongLongAndOverflow(value, &overflow);
         return !overflow && write_int(at, end, number);
     }
     case HOLDS_STR: {
+        if (PyUnicode_IS_COMPACT_ASCII(value))
+            return write_str(at, end, PyUnicode_DATA(value), (size_t)PyUnicode_GET_LENGTH(value));
         Py_ssize_t length;
         const char *text = PyUnicode_AsUTF8AndSize(value, &length);
         if (!text)

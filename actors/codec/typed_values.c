@@ -3,16 +3,16 @@
  * Only an instance of exactly the declared class is written, and only the form that msgspec writes is read. No code of
  * the app runs here, so whatever is declined can go to msgspec afterwards as if nothing had happened.
  */
+#include "local_times.h"
 #include "msgpack_reader.h"
 #include "msgpack_writer.h"
 #include "shape.h"
 
 #include <stdio.h>
 
-static PyObject *utc, *name_tzinfo, *name_fold, *name_value;
+static PyObject *name_value;
 
-/* The last datetime that was written, and its bytes. It is in UTC and has no fold. It is usually `context.now`, which all
- * commands of an entry share. */
+/* The last datetime that was written, and its bytes. It is usually `context.now`, which all commands of an entry share. */
 static PyObject *last_moment, *last_timestamp;
 
 /* Recent decimals and their text, by address. A price that a command brings is often in its event and its reply too,
@@ -23,38 +23,7 @@ static struct numeral {
     uint8_t length, text[NUMERAL_BYTES_MAX];
 } numerals[NUMERALS];
 
-int prepare_typed_values(void)
-{
-    PyObject *new_module = PyImport_ImportModule("datetime");
-    utc = new_module ? PyObject_GetAttrString(new_module, "UTC") : NULL;
-    Py_XDECREF(new_module);
-    return utc && (name_tzinfo = PyUnicode_InternFromString("tzinfo")) && (name_fold = PyUnicode_InternFromString("fold")) &&
-           (name_value = PyUnicode_InternFromString("_value_"));
-}
-
-int is_in_utc(PyObject *moment)
-{
-    if (moment == last_moment)
-        return 1;
-    PyObject *new_zone = PyObject_GetAttr(moment, name_tzinfo);
-    if (!new_zone)
-        PyErr_Clear();
-    int is_utc = new_zone == utc;
-    Py_XDECREF(new_zone);
-    return is_utc;
-}
-
-int has_fold(PyObject *moment)
-{
-    if (moment == last_moment)
-        return 0;
-    PyObject *new_fold = PyObject_GetAttr(moment, name_fold);
-    if (!new_fold)
-        PyErr_Clear();
-    int is_set = !new_fold || PyObject_IsTrue(new_fold);
-    Py_XDECREF(new_fold);
-    return is_set;
-}
+int prepare_typed_values(void) { return (name_value = PyUnicode_InternFromString("_value_")) != NULL; }
 
 /* Decimals */
 
@@ -223,12 +192,14 @@ static int write_record(uint8_t **at, const uint8_t *end, const struct message_c
                         enum integers integers)
 {
     int done = write_number(at, end, (uint8_t)(0x80 | codec->count), 0, 0);
+    PyObject *new_fields = NULL;
     for (size_t number = 0; done && number < codec->count; number++) {
         const struct codec_field *field = &codec->fields[number];
         PyObject *value = field->offset ? *field_address(record, field)
-                                        : get_dict_field(record, codec->typed[number].name, (Py_ssize_t)number + 1);
+                                        : next_dict_field(record, codec->typed[number].name, (Py_ssize_t)number + 1, &new_fields);
         done = write_name(at, end, field) && write_field_value(at, end, codec, number, value, integers);
     }
+    Py_XDECREF(new_fields);
     return done;
 }
 
@@ -241,7 +212,7 @@ int write_list(uint8_t **at, const uint8_t *end, const struct message_codec *cod
     int done = count <= end - *at && write_array_head(at, end, (size_t)count);
     Py_INCREF(list); /* an allocation may run finalizers, which may replace or shorten it */
     for (Py_ssize_t item = 0; done && item < count; item++)
-        done = item < Py_SIZE(list) && write_nested(at, end, codec, number, PyList_GetItem(list, item), lists - 1, integers);
+        done = item < Py_SIZE(list) && write_nested(at, end, codec, number, PyList_GET_ITEM(list, item), lists - 1, integers);
     Py_DECREF(list);
     return done;
 }
@@ -324,7 +295,7 @@ static PyObject *timestamp_of(PyObject *moment, PyObject *write)
     if (moment == last_moment)
         return Py_NewRef(last_timestamp);
     PyObject *new_timestamp = is_in_utc(moment) ? PyObject_Vectorcall(write, &moment, 1, NULL) : NULL;
-    if (new_timestamp && !has_fold(moment)) {
+    if (new_timestamp) {
         PyObject *former_moment = last_moment, *former_timestamp = last_timestamp;
         last_moment = Py_NewRef(moment);
         last_timestamp = Py_NewRef(new_timestamp);

@@ -7,6 +7,7 @@ of the annotation. So classes without such unions pay no extra cost.
 
 from collections.abc import Callable
 from datetime import date, datetime
+from functools import lru_cache
 from typing import Any, ClassVar, cast, get_origin
 
 import msgspec.inspect
@@ -21,6 +22,7 @@ DATES: dict[type, msgspec.inspect.Type] = {
     datetime: msgspec.inspect.DateTimeType(tz=True),
 }
 UNTOUCHED = frozenset((int, str, bytes, bool, float, type(None)))
+_written_names = lru_cache(4096)(written_names)
 
 
 class _AcceptsMembers(type):
@@ -101,7 +103,7 @@ def _tagged(value: Any, above: set[int], is_member: bool = True) -> Any:
         holding = vars(cls).get("__union_fields__", ())
         if tag or holding:
             result = {TAG: tag} if tag else {}
-            for name in written_names(cls):
+            for name in _written_names(cls):
                 field = getattr(value, name)
                 result[name] = _tagged(field, above) if name in holding else field
     above.remove(identity)

@@ -549,15 +549,14 @@ def _reply_encoder(app: App, context: Context) -> Callable[[object], bytes]:
     if not (ids or filters) or not context._checks_outgoing:
         return encode_reply
 
-    def encode(reply: object) -> bytes:
+    def encode_unboxed(reply: object) -> bytes:
         cls = type(reply)
-        if cls in ids:
-            body = context._encode_readable(reply, ids[cls], WrongReply)
-        else:
-            body = encode_reply(reply)
+        body = context._encode_readable(reply, ids[cls], WrongReply)
         return filters[cls].filtered(reply, body) if cls in filters else body
 
-    return encode
+    encoders = {cls: each.encoder(encode_reply) for cls, each in filters.items() if cls not in ids}
+    encoder_of = (encoders | dict.fromkeys(ids, encode_unboxed)).get
+    return lambda reply: encoder_of(type(reply), encode_reply)(reply)
 
 
 CODES: dict[type[BaseException], Code] = {

@@ -55,12 +55,12 @@ class HandlerEncoders:
         return encoders.pop() if len(encoders) == 1 else self.for_all()
 
     def _encoder(self, cls: type) -> Encode:
-        encode = encoder(cls, self._form_of)
+        encode = unchecked = encoder(cls, self._form_of)
         if "__record_types__" in vars(cls):
             encode = partial(_encode_passed if cls in self._passed else _encode_reduced, encode)
         # A boxed reply was checked when its method returned.
         if self._refuses_mistaken and not is_boxed(cls) and may_be_mistaken(cls):
-            return unless_exact(cls, partial(_encode_unmistaken, encode))
+            return unless_exact(cls, unchecked, partial(_encode_unmistaken, encode))
         return encode
 
 

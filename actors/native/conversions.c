@@ -111,15 +111,24 @@ PyObject *pack_arguments(PyObject *first, PyObject *const *arguments, Py_ssize_t
     return new_arguments;
 }
 
-PyObject *get_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank)
+PyObject *next_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank, PyObject **new_fields)
 {
-    PyObject *new_fields = PyObject_GenericGetDict(object, NULL), *key, *value = NULL;
+    if (!*new_fields)
+        *new_fields = PyObject_GenericGetDict(object, NULL);
+    PyObject *key, *value = NULL;
     Py_ssize_t position = rank - 1;
-    if (new_fields && !(rank && PyDict_Next(new_fields, &position, &key, &value) && key == name))
-        value = PyDict_GetItemWithError(new_fields, name);
-    Py_XDECREF(new_fields);
+    if (*new_fields && !(rank && PyDict_Next(*new_fields, &position, &key, &value) && key == name))
+        value = PyDict_GetItemWithError(*new_fields, name);
     if (!value && PyErr_Occurred())
         PyErr_Clear();
+    return value;
+}
+
+PyObject *get_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank)
+{
+    PyObject *new_fields = NULL;
+    PyObject *value = next_dict_field(object, name, rank, &new_fields);
+    Py_XDECREF(new_fields);
     return value;
 }
 

@@ -46,6 +46,8 @@ void end_instance(PyObject *self);
 /* A field in an object's __dict__, borrowed; NULL, without an exception: it is not set. `rank` is a guess at its place
  * there, from 1, or 0 for none. Fields are usually set in their declared order, and a right guess saves the lookup. */
 PyObject *get_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank);
+/* The same in a loop over the fields, which keeps the dict in `*new_fields`. That starts as NULL. */
+PyObject *next_dict_field(PyObject *object, PyObject *name, Py_ssize_t rank, PyObject **new_fields);
 /* Where a class keeps the value of a field; 0 with ValueError: it has no such slot. */
 size_t slot_offset(PyTypeObject *type, const char *name);
 /* The same for a member of another kind, such as T_INT. */

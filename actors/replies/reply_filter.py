@@ -19,16 +19,18 @@ from msgspec.msgpack import Ext, decode, encode
 from ..codec.extensions import Given
 from ..codec.field_types import has_only_scalars
 from ..codec.former_names import former_names_of
-from ..codec.integers import map_head
+from ..codec.integers import Encode, encode_zoneless, map_head
 from ..codec.json_input import alternatives, type_info
 from ..codec.message_codec import CLASSES_MAX
 from ..codec.object_keys import ARRAY_STARTS, MAP_STARTS, head_of, split_array, split_map
 from ..codec.records import GIVEN, has_other_slots, is_open
 from ..codec.unions import TAG
+from ..transaction.definitions import OTHER_ATTRIBUTE, OTHER_RECORD
 from ..transaction.shapes import message_shape
 
 ENCODED_TAG = encode(TAG)
 ENCODED_GIVEN = encode(GIVEN)
+MAY_HAVE_OTHER_FIELDS = OTHER_RECORD | OTHER_ATTRIBUTE
 
 Fields = dict[bytes, "_Place | None"]
 """The places of a record's fields, under each of their encoded names."""
@@ -59,9 +61,22 @@ class ReplyFilter:
         has_shortcut = self.is_needed and not any(map(has_other_slots, open_classes))
         self._shape = message_shape(message) if has_shortcut else None
 
+    def encoder(self, encode_any: Encode) -> Encode:
+        """Encodes and filters valid messages. Most need neither `encode_any`'s searches nor the filter."""
+        if self._shape is None:
+            return lambda message: self.filtered(message, encode_any(message))
+        deviations_of = self._shape.deviations_of_checked
+
+        def encode_message(message: object) -> bytes:
+            if deviations_of(message):
+                return self.filtered(message, encode_any(message))
+            return encode_zoneless(message)
+
+        return encode_message
+
     def filtered(self, message: object, body: bytes) -> bytes:
         """The body of a valid message, without undeclared fields."""
-        if self._shape is not None and self._shape.has_exact_records(message):
+        if self._shape and not self._shape.deviations_of_checked(message) & MAY_HAVE_OTHER_FIELDS:
             return body
         out = bytearray()
         waiting: list[Iterator[Part]] = [iter([(body, self._root)])]

@@ -1,6 +1,7 @@
 /* See in_place.h. */
 #include "in_place.h"
 
+#include "local_times.h"
 #include "msgpack_writer.h"
 #include "shape.h"
 

@@ -16,6 +16,7 @@ shapes.py          an app's declared types, for C; shape.c is their class
 definitions.py     the kinds, flags and traits of a shape
 check_value.c      whether a snapshot can hold a written value
 conversion.py      gives a value its declared type, unless a later command could tell
+deviations.c       how a message differs from its declared classes
 sent_values.py     refuses a message whose receiver would take an enum or a record for another
 shared_objects.c   finds a mutable object in two places of an actor
 used_items.c       the items that a command has used, which guide that search

@@ -4,6 +4,7 @@
  * is deterministic. A tracked container of the right shape is not looked into: its writes were logged.
  */
 #include "graph.h"
+#include "local_times.h"
 
 #include <math.h>
 
@@ -17,14 +18,17 @@ static int is_settled_moment(const struct shape *declared, PyObject *value)
 /* Anything deeper is left to a decoder. */
 enum { FITTING_DEPTH_MAX = 16 };
 
-static int place_fits(const struct shape *declared, PyObject *value, size_t depth)
+static int unsettled_fits(const struct shape *declared, PyObject *value, size_t depth)
 {
-    if (is_settled(declared, value))
-        return 1;
     if (declared->constraint || declared->kind != PLACE || depth == FITTING_DEPTH_MAX)
         return 0;
     const struct shape *shape = shape_for(declared, value);
     return shape ? shape->kind == LEAF || fits_throughout(shape, value, depth + 1) : is_settled_moment(declared, value);
+}
+
+static inline int place_fits(const struct shape *declared, PyObject *value, size_t depth)
+{
+    return is_settled(declared, value) || unsettled_fits(declared, value, depth);
 }
 
 int fits_exactly(const struct shape *declared, PyObject *value) { return place_fits(declared, value, 0); }
@@ -69,84 +73,14 @@ int fits_throughout(const struct shape *shape, PyObject *value, size_t depth)
     if (shape->kind != OBJECT)
         return items_fit(shape, value, depth);
     int fits = 1;
+    PyObject *new_fields = NULL;
     for (Py_ssize_t at = 0; fits && at < shape->count; at++) {
-        PyObject *new_field = Py_XNewRef(get_field(value, &shape->parts[at]));
+        PyObject *new_field = Py_XNewRef(next_field(value, &shape->parts[at], &new_fields));
         fits = new_field && place_fits(shape->parts[at].shape, new_field, depth);
         Py_XDECREF(new_field);
     }
+    Py_XDECREF(new_fields);
     return fits;
-}
-
-static int is_exact_in(const struct shape *declared, PyObject *value, size_t depth)
-{
-    if (!(declared->flags & HAS_RECORDS))
-        return declared->kind != ANYTHING; /* the place of a key that a TypedDict lacks */
-    if (!value || depth == DEPTH_MAX)
-        return 0;
-    const struct shape *shape = shape_for(declared, value);
-    if (!shape)
-        return kind_of(value) || Py_TYPE(value) == declared->type;
-    Py_INCREF(value); /* an allocation may run finalizers, which may change its place */
-    int is_exact = !(shape->flags & HAS_RECORDS) || has_exact_records(shape, value, depth + 1);
-    Py_DECREF(value);
-    return is_exact;
-}
-
-static int has_exact_entries(const struct shape *shape, PyObject *dict, size_t depth)
-{
-    int is_exact = 1;
-    PyObject *key, *value;
-    for (Py_ssize_t at = 0; is_exact && PyDict_Next(dict, &at, &key, &value);) {
-        const struct shape *declared = value_place(shape, key);
-        Py_INCREF(value);
-        is_exact = is_exact_in(shape->parts[0].shape, key, depth) && is_exact_in(declared, value, depth);
-        Py_DECREF(value);
-    }
-    return is_exact;
-}
-
-static int has_exact_items(const struct shape *shape, PyObject *container, size_t depth)
-{
-    if (shape->kind == TABLE || (shape->kind == TUPLE && Py_SIZE(container) != shape->count))
-        return 0;
-    PyObject *new_iterator = PyObject_GetIter(container);
-    int is_exact = new_iterator != NULL;
-    for (Py_ssize_t at = 0; is_exact && (shape->kind != TUPLE || at < shape->count); at++) {
-        PyObject *new_item = PyIter_Next(new_iterator);
-        if (!new_item)
-            break;
-        is_exact = is_exact_in(shape->parts[shape->kind == TUPLE ? at : 0].shape, new_item, depth);
-        Py_DECREF(new_item);
-    }
-    Py_XDECREF(new_iterator);
-    return is_exact && !PyErr_Occurred();
-}
-
-static int has_only_fields(const struct shape *shape, PyObject *object)
-{
-    PyObject *new_attributes = PyObject_GenericGetDict(object, NULL);
-    if (!new_attributes)
-        return 0;
-    Py_ssize_t others = PyDict_Size(new_attributes);
-    for (Py_ssize_t at = 0; at < shape->count; at++)
-        if (!shape->parts[at].offset && PyDict_GetItem(new_attributes, shape->parts[at].name))
-            others--;
-    Py_DECREF(new_attributes);
-    return !others;
-}
-
-int has_exact_records(const struct shape *shape, PyObject *value, size_t depth)
-{
-    if (shape->kind == DICT)
-        return has_exact_entries(shape, value, depth);
-    if (shape->kind != OBJECT)
-        return has_exact_items(shape, value, depth);
-    for (Py_ssize_t at = 0; at < shape->count; at++) {
-        const struct part *field = &shape->parts[at];
-        if (field->shape->flags & HAS_RECORDS && !is_exact_in(field->shape, get_field(value, field), depth))
-            return 0;
-    }
-    return !(shape->flags & HAS_OPEN_DICT) || has_only_fields(shape, value);
 }
 
 PyObject *convert_value(const struct shape *declared, PyObject *value)

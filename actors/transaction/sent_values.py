@@ -20,6 +20,7 @@ from ..codec.subclasses import refuse_subclasses
 from ..fields.constraints import all_members
 from ..protocol.plain_text import shown
 from .conversion import changes, mistake_of
+from .definitions import LOCAL_TIME, OTHER_VALUE
 from .shapes import message_shape
 
 _shape_of = lru_cache(CLASSES_MAX)(message_shape)
@@ -37,32 +38,46 @@ def may_be_mistaken(cls: type) -> bool:
 
 def encode_request(message: object) -> bytes:
     """Encode a client's command or query. Raises TypeError if an argument would not stay itself."""
+    return request_encoder(type(message))(message)
+
+
+@lru_cache(CLASSES_MAX)
+def request_encoder(cls: type) -> Encode:
+    """`encode_request` for the messages of one class."""
+    if "__record_types__" in vars(cls) or may_be_mistaken(cls):
+        return unless_exact(cls, sender_encoder(cls), _encode_checked_request)
+    return sender_encoder(cls)
+
+
+def _encode_checked_request(message: object) -> bytes:
     refuse_subclasses(message)
     body = sender_encoder(type(message))(message)
     refuse_mistaken(message, body)
     return body
 
 
-def request_encoder(cls: type) -> Encode:
-    """`encode_request` for the messages of one class."""
-    if "__record_types__" in vars(cls) or may_be_mistaken(cls):
-        return unless_exact(cls, encode_request)
-    return sender_encoder(cls)
-
-
-def unless_exact(cls: type, encode_checked: Encode) -> Encode:
-    """Most messages fit their shape. They hold only the declared classes and no local datetime, which
-    spares them all searches."""
+def unless_exact(cls: type, encode_unchecked: Encode, encode_checked: Encode) -> Encode:
+    """Most messages hold only the declared classes, which spares them the checks. Most have no local
+    datetime either, which spares them the search for one."""
     if not (shape := _shape_of(cls)):
         return encode_checked
-    fits = shape.fits
-    return lambda message: encode_zoneless(message) if fits(message) else encode_checked(message)
+    deviations_of = shape.deviations
+
+    def encode_message(message: object) -> bytes:
+        deviations = deviations_of(message)
+        if deviations & OTHER_VALUE:
+            return encode_checked(message)
+        return encode_unchecked(message) if deviations & LOCAL_TIME else encode_zoneless(message)
+
+    return encode_message
 
 
 def refuse_mistaken(message: object, body: bytes, error: type[TypeError] = TypeError) -> None:
     """Raise if decoding the message's `body` would turn a value into an unrelated one."""
     cls = type(message)
-    if not may_be_mistaken(cls) or ((shape := _shape_of(cls)) and shape.fits(message)):
+    if not may_be_mistaken(cls):
+        return
+    if (shape := _shape_of(cls)) and not shape.deviations(message) & OTHER_VALUE:
         return
     try:
         decoded: object = _decoder_of(cls)(body)

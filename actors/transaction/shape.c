@@ -264,11 +264,17 @@ static PyObject *shape_fits(PyObject *object, PyObject *instance)
     return PyErr_Occurred() ? NULL : PyBool_FromLong(fits);
 }
 
-static PyObject *shape_has_exact_records(PyObject *object, PyObject *instance)
+static PyObject *deviations_in(PyObject *object, PyObject *message, unsigned int flags)
 {
-    struct shape *self = (struct shape *)object;
-    int is_exact = self->kind == OBJECT && Py_TYPE(instance) == self->type && has_exact_records(self, instance, 0);
-    return PyErr_Occurred() ? NULL : PyBool_FromLong(is_exact);
+    unsigned int found = deviations_of((struct shape *)object, message, flags);
+    return PyErr_Occurred() ? NULL : PyLong_FromUnsignedLong(found);
+}
+
+static PyObject *shape_deviations(PyObject *object, PyObject *message) { return deviations_in(object, message, 0); }
+
+static PyObject *shape_deviations_of_checked(PyObject *object, PyObject *message)
+{
+    return deviations_in(object, message, HAS_RECORDS | HAS_DATETIMES);
 }
 
 static int adopt_actor(const struct shape *shape, PyObject *instance, int is_graph)
@@ -436,7 +442,9 @@ static PyMethodDef methods[] = {
     {"adopt_anew", shape_adopt_anew, METH_O, "(actor): the same, with copies of what anything else may refer to."},
     {"check", shape_check, METH_VARARGS, "(value[, list for the path]): its height; raises if no snapshot can hold it."},
     {"fits", shape_fits, METH_O, "Whether this object can surely be decoded; False if only decoding it can tell."},
-    {"has_exact_records", shape_has_exact_records, METH_O, "Whether all records in this object surely have their declared classes."},
+    {"deviations", shape_deviations, METH_O, "How a message may deviate from its declared types, as a bit set."},
+    {"deviations_of_checked", shape_deviations_of_checked, METH_O,
+     "The same for one that can be decoded, so only the places of its records and datetimes count."},
     {"adopt", shape_adopt, METH_O, "Adopt the fields of an actor."},
     {"adopt_all", shape_adopt_all, METH_O, "(actors by key): check and adopt each; the keys of the wrong ones."},
     {"track", shape_track, METH_VARARGS, "(actors by key, whether): track their containers as they are, or stop."},

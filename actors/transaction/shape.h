@@ -30,6 +30,7 @@ enum {
     IS_FROZEN = 32,     /* it is an object whose own fields cannot change */
     HAS_UNDECLARED = 64, /* it or something inside may be of a class that its place does not name */
     NEEDS_OWNER = 128,   /* an actor that holds it is always a graph (graph.h) */
+    HAS_DATETIMES = 256, /* it or something inside is declared as one */
     /* Each class of objects has one of the higher bits, which it may share with others: it or something inside is one. */
 };
 
@@ -125,6 +126,9 @@ static inline int is_limited(const struct shape *shape)
 /* The place of the value under this key. A TypedDict has a named part for each key, after the two of every dict. */
 static inline const struct shape *value_place(const struct shape *shape, PyObject *key)
 {
+    for (Py_ssize_t at = 2; at < shape->count; at++)
+        if (shape->parts[at].name == key) /* most keys are interned */
+            return shape->parts[at].shape;
     for (Py_ssize_t at = 2; at < shape->count && PyUnicode_Check(key); at++)
         if (PyUnicode_Compare(shape->parts[at].name, key) == 0)
             return shape->parts[at].shape;
@@ -177,6 +181,12 @@ static inline PyObject *get_field(PyObject *object, const struct part *field)
     return field->offset ? *(PyObject **)((char *)object + field->offset) : get_dict_field(object, field->name, field->rank);
 }
 
+/* The same in a loop over the fields; see next_dict_field. */
+static inline PyObject *next_field(PyObject *object, const struct part *field, PyObject **new_fields)
+{
+    return field->offset ? get_field(object, field) : next_dict_field(object, field->name, field->rank, new_fields);
+}
+
 int set_dict_field(PyObject *object, PyObject *name, PyObject *new_value);
 
 /* Steals the reference. */
@@ -190,6 +200,19 @@ static inline int set_field(PyObject *object, const struct part *field, PyObject
     return 1;
 }
 
+/* deviations.c */
+
+enum {
+    OTHER_VALUE = 1,     /* a value that is not plain may have a class that its place does not declare, and hide anything */
+    OTHER_RECORD = 2,    /* one such value may stand for a record or a TypedDict. The search ends there */
+    OTHER_ATTRIBUTE = 4, /* an encoder would write more than the fields of a record */
+    LOCAL_TIME = 8,      /* a datetime is not in UTC */
+};
+
+/* A set of the above, for the places of a message that have one of these flags; 0 stands for all places. It may leave an
+ * exception set. */
+unsigned int deviations_of(const struct shape *shape, PyObject *message, unsigned int flags);
+
 /* check_value.c */
 
 int check_value(struct check *check, const struct shape *declared, PyObject *value, size_t depth);
@@ -198,8 +221,6 @@ int fits_exactly(const struct shape *declared, PyObject *value);
 /* Whether everything in this object or container has exactly its declared type, so that it can surely be decoded. It runs
  * no code of the app, and returns 0 wherever only that or a conversion could tell. */
 int fits_throughout(const struct shape *shape, PyObject *value, size_t depth);
-/* Whether each record or TypedDict in this object or container surely has its declared class, and only its fields. */
-int has_exact_records(const struct shape *shape, PyObject *value, size_t depth);
 /* What concerns a container as a whole, such as its length. */
 int check_container(const struct check *check, const struct shape *shape, PyObject *container);
 /* The same as `check_object`, or as `check_value` for a PLACE, for what may be a whole graph. */

@@ -50,6 +50,7 @@ from .conversion import converter, has_own_behavior, takes_moments, zones_needed
 from .definitions import (
     CONTAINERS,
     HAS_CONTAINERS,
+    HAS_DATETIMES,
     HAS_OPEN_DICT,
     HAS_RECORDS,
     HAS_UNDECLARED,
@@ -69,7 +70,7 @@ from .shallow_conversion import shallow_first, target_for
 
 Reads = IntEnum("Reads", "NEVER ALWAYS WITH_HOOK_RUNS", start=0)
 """When the reads of a field are logged; see tracked_fields.c."""
-CLASS_FLAGS = [1 << bit for bit in range(8, 32)]
+CLASS_FLAGS = [1 << bit for bit in range(9, 32)]
 
 
 class Shapes:
@@ -281,6 +282,8 @@ class Shapes:
             )
             convert = shallow_first(convert, [*filter(None, found)], self._keeps_graphs)
         self._define(declared, Kind.PLACE, moment, parts, holds, convert)
+        if any(isinstance(choice.info, inspect.DateTimeType) for choice in choices):
+            self._flags[declared] |= HAS_DATETIMES
         if subclasses:
             declared.extend(declared_count=len(values))
             self._flags[declared] |= HAS_UNDECLARED | NEEDS_OWNER
@@ -405,7 +408,7 @@ class Shapes:
             self._define(Shape(), Kind.ANYTHING, None),
         )
         parts: list[Part] = [(key, "", None), (other, "", None)]
-        parts += [(self._declared(field.type), field.name, None) for field in info.fields]
+        parts += [(self._declared(field.type), intern(field.name), None) for field in info.fields]
         lengths = len(required), None
         self._define(shape, Kind.DICT, dict, parts, function=check_keys, lengths=lengths)
         self._flags[shape] |= HAS_RECORDS
@@ -475,7 +478,7 @@ class Shapes:
 
 @lru_cache(CLASSES_MAX)
 def message_shape(cls: type) -> Shape | None:
-    """For `Shape.fits`, which saves decoding most messages of this class to check them."""
+    """For `Shape.fits` and `Shape.deviations`, which spare most messages the checks in Python."""
     if holds_models(cls) or holds_any(cls):
         return None
     try:

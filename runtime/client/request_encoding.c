@@ -10,6 +10,9 @@
 
 enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, ENCODE_KEY, NAME, DEFAULTS, ROUTE_FIELDS };
 
+/* A body of the usual limit fits. A larger one is left to msgspec. */
+enum { BODY_BYTES_MAX = 64 << 10 };
+
 struct call {
     PyObject *key, *message;
     PyObject *caller; /* None: the session's */
@@ -31,12 +34,12 @@ static struct span key_span(PyObject *key, int64_t *number)
 }
 
 /* The bytes are in `buffer`. None if the codec in C cannot encode the message. */
-static struct span body_span(PyObject *route, PyObject *message, uint8_t buffer[CODEC_TEXT_BYTES])
+static struct span body_span(PyObject *route, PyObject *message, uint8_t buffer[BODY_BYTES_MAX])
 {
     PyObject *codec = PyTuple_GetItem(route, CODEC);
     if (!Py_IS_TYPE(codec, message_codec_type) || !Py_IS_TYPE(message, ((struct message_codec *)codec)->type))
         return (struct span){0};
-    size_t length = codec_encode((struct message_codec *)codec, message, buffer, AS_GIVEN);
+    size_t length = codec_encode_within((struct message_codec *)codec, message, buffer, BODY_BYTES_MAX, AS_GIVEN);
     return (struct span){length ? buffer : NULL, (Py_ssize_t)length};
 }
 
@@ -117,7 +120,7 @@ static PyObject *new_routed(PyObject *route, const struct call *call)
         key = encode_in_python(call, PyTuple_GetItem(route, ENCODE_KEY), call->key, &new_key);
     struct request *request = NULL;
     if (key.bytes) {
-        uint8_t buffer[CODEC_TEXT_BYTES];
+        uint8_t buffer[BODY_BYTES_MAX];
         struct span body = body_span(route, call->message, buffer);
         if (!body.bytes)
             body = encode_in_python(call, PyTuple_GetItem(route, ENCODE), call->message, &new_body);

@@ -1,0 +1,163 @@
+/* Finds how a message deviates from its declared types, so that its encoder runs only the searches that it needs.
+ *
+ * Only classes count here: no validator, constraint or other code of the app runs. The answer may name a deviation that
+ * the message lacks, which only costs time, but it never omits one in the places that were asked for.
+ */
+#include "local_times.h"
+#include "shape.h"
+
+struct search {
+    unsigned int flags; /* it enters the places that have one of these, or all places if there are none */
+    unsigned int found;
+};
+
+static void search_inside(struct search *search, const struct shape *shape, PyObject *value, size_t depth);
+
+static unsigned int deviations_of_stranger(const struct shape *declared)
+{
+    /* ANYTHING is the place of a key that a TypedDict lacks. */
+    int may_be_record = declared->flags & HAS_RECORDS || declared->kind == ANYTHING;
+    return OTHER_VALUE | (may_be_record ? OTHER_RECORD : 0);
+}
+
+static int is_array(enum shape_kind kind)
+{
+    return kind == LIST || kind == SET || kind == FROZENSET || kind == TUPLE || kind == SEQUENCE || kind == DEQUE;
+}
+
+/* The only container of a place, if this one is written like it, as a tuple is like a list. Otherwise NULL. */
+static const struct shape *container_like(const struct shape *declared, PyObject *value)
+{
+    if (declared->count != 1)
+        return NULL;
+    const struct shape *shape = declared->parts[0].shape;
+    if (PyList_CheckExact(value) || PyTuple_CheckExact(value) || PyAnySet_CheckExact(value))
+        return is_array(shape->kind) ? shape : NULL;
+    return PyDict_Check(value) && shape->kind == DICT ? shape : NULL;
+}
+
+/* A right value for which no place has a shape: a time of day, or one such as a member of a StrEnum that stands for its text. */
+static int is_shapeless(const struct shape *declared, PyObject *value)
+{
+    return is_time_of_day(value) || (!declared->count && (PyUnicode_Check(value) || PyLong_Check(value)));
+}
+
+static void search_value(struct search *search, const struct shape *declared, PyObject *value, size_t depth)
+{
+    const struct shape *shape = shape_for(declared, value);
+    if (!shape && is_datetime(value)) {
+        search->found |= is_in_utc(value) ? 0 : LOCAL_TIME;
+        return;
+    }
+    if (shape ? shape->kind == LEAF : is_shapeless(declared, value))
+        return;
+    if (!shape)
+        shape = container_like(declared, value);
+    if (!shape || depth == DEPTH_MAX) {
+        search->found |= deviations_of_stranger(declared);
+        return;
+    }
+    Py_INCREF(value); /* an allocation may run finalizers, which may change its place */
+    search_inside(search, shape, value, depth + 1);
+    Py_DECREF(value);
+}
+
+static inline int is_sought(const struct search *search, const struct shape *declared)
+{
+    return !search->flags || declared->flags & search->flags;
+}
+
+/* `value` is NULL for a field that is not set. */
+static inline void search_place(struct search *search, const struct shape *declared, PyObject *value, size_t depth)
+{
+    if (!value || declared->kind == ANYTHING)
+        search->found |= deviations_of_stranger(declared);
+    else if (!kind_of(value) && is_sought(search, declared))
+        search_value(search, declared, value, depth);
+}
+
+static void search_entries(struct search *search, const struct shape *shape, PyObject *dict, size_t depth)
+{
+    PyObject *key, *value;
+    for (Py_ssize_t at = 0; !(search->found & OTHER_RECORD) && PyDict_Next(dict, &at, &key, &value);) {
+        const struct shape *declared = value_place(shape, key);
+        Py_INCREF(value);
+        search_place(search, shape->parts[0].shape, key, depth);
+        search_place(search, declared, value, depth);
+        Py_DECREF(value);
+    }
+}
+
+static void search_sequence(struct search *search, const struct shape *shape, PyObject *sequence, size_t depth)
+{
+    for (Py_ssize_t at = 0; !(search->found & OTHER_RECORD) && at < Py_SIZE(sequence); at++) {
+        if (shape->kind == TUPLE && at == shape->count) {
+            search->found |= deviations_of_stranger(shape);
+            return;
+        }
+        search_place(search, shape->parts[shape->kind == TUPLE ? at : 0].shape, PySequence_Fast_GET_ITEM(sequence, at), depth);
+    }
+}
+
+static void search_collection(struct search *search, const struct shape *shape, PyObject *collection, size_t depth)
+{
+    PyObject *new_iterator = PyObject_GetIter(collection), *new_item;
+    while (new_iterator && !(search->found & OTHER_RECORD) && (new_item = PyIter_Next(new_iterator))) {
+        search_place(search, shape->parts[0].shape, new_item, depth);
+        Py_DECREF(new_item);
+    }
+    Py_XDECREF(new_iterator);
+    if (PyErr_Occurred())
+        search->found |= OTHER_VALUE | OTHER_RECORD;
+}
+
+static int has_only_fields(const struct shape *shape, PyObject *object)
+{
+    PyObject *new_attributes = PyObject_GenericGetDict(object, NULL);
+    if (!new_attributes)
+        return 0;
+    Py_ssize_t others = PyDict_Size(new_attributes);
+    for (Py_ssize_t at = 0; at < shape->count; at++)
+        if (!shape->parts[at].offset && PyDict_GetItem(new_attributes, shape->parts[at].name))
+            others--;
+    Py_DECREF(new_attributes);
+    return !others;
+}
+
+static void search_fields(struct search *search, const struct shape *shape, PyObject *object, size_t depth)
+{
+    PyObject *new_fields = NULL;
+    for (Py_ssize_t at = 0; !(search->found & OTHER_RECORD) && at < shape->count; at++) {
+        const struct part *field = &shape->parts[at];
+        if (is_sought(search, field->shape))
+            search_place(search, field->shape, next_field(object, field, &new_fields), depth);
+    }
+    Py_XDECREF(new_fields);
+    if (shape->flags & HAS_OPEN_DICT && !has_only_fields(shape, object))
+        search->found |= OTHER_ATTRIBUTE;
+}
+
+static void search_inside(struct search *search, const struct shape *shape, PyObject *value, size_t depth)
+{
+    if (!is_sought(search, shape))
+        return;
+    if (shape->kind == OBJECT)
+        search_fields(search, shape, value, depth);
+    else if (shape->kind == DICT)
+        search_entries(search, shape, value, depth);
+    else if (PyList_Check(value) || PyTuple_Check(value))
+        search_sequence(search, shape, value, depth);
+    else if (shape->kind == TABLE || shape->kind == TUPLE)
+        search->found |= deviations_of_stranger(shape);
+    else
+        search_collection(search, shape, value, depth);
+}
+
+unsigned int deviations_of(const struct shape *shape, PyObject *message, unsigned int flags)
+{
+    if (shape->kind != OBJECT || Py_TYPE(message) != shape->type)
+        return OTHER_VALUE | OTHER_RECORD;
+    struct search search = {.flags = flags};
+    search_fields(&search, shape, message, 0);
+    return search.found;
+}
