@@ -951,12 +951,16 @@ class Context:
 
     def _encode_decoded(self, message: object) -> bytes:
         """Decoding has run the hooks, which may have added fields or other attributes."""
+        is_open = may_hold_open_records(type(message))
+        shape = self._message_shapes.get(type(message))
+        if shape is not None and not is_open and not shape.deviations(message):
+            return encode_zoneless(message)
         try:
             message = as_declared(message, type(message))
         except (TypeError, AttributeError) as error:
             name = type(message).__qualname__
             raise Undecodable(f"{name} has a wrong value from a hook or a default") from error
-        if may_hold_open_records(type(message)):
+        if is_open:
             return encode_only_fields(message, self._form_of)
         return self._encode_body(message)
 

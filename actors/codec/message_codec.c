@@ -48,8 +48,10 @@ static PyObject *read_nested(const struct message_codec *codec, const struct cod
         return NULL;
     PyObject *list = PyList_New((Py_ssize_t)count);
     for (uint64_t at = 0; list && at < count; at++) {
-        PyObject *item = read_nested(codec, field, reader, lists - 1);
-        if (!item || PyList_SetItem(list, (Py_ssize_t)at, item) < 0)
+        PyObject *item = lists == 1 && !field->form ? read_value(reader, field->holds) : read_nested(codec, field, reader, lists - 1);
+        if (item)
+            PyList_SET_ITEM(list, (Py_ssize_t)at, item);
+        else
             Py_CLEAR(list);
     }
     return list;

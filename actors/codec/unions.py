@@ -89,8 +89,8 @@ def tagged(value: Any) -> Any:
 
 def _tagged(value: Any, above: set[int], is_member: bool = True) -> Any:
     """`above`: the ids of the value's containers. A cycle is left for the encoder to refuse."""
-    cls, identity = cast(type[Any], type(value)), id(value)
-    if cls in UNTOUCHED or identity in above:
+    cls = cast("type[Any]", type(value))  # Quoted, as subscripting is slow.
+    if cls in UNTOUCHED or (identity := id(value)) in above:
         return value
     above.add(identity)
     result: Any = value
@@ -99,8 +99,9 @@ def _tagged(value: Any, above: set[int], is_member: bool = True) -> Any:
     elif issubclass(cls, dict | Table):
         result = {key: _tagged(item, above) for key, item in value.items()}
     else:
-        tag = tag_of(cls) if is_member else None
-        holding = vars(cls).get("__union_fields__", ())
+        notes = vars(cls)
+        tag = notes.get("__union_tag__") if is_member else None
+        holding = notes.get("__union_fields__", ())
         if tag or holding:
             result = {TAG: tag} if tag else {}
             for name in _written_names(cls):

@@ -18,7 +18,7 @@ from msgspec import inspect
 from .. import _native
 from ..codec.field_types import has_only_scalars
 from ..codec.former_names import MARKED_NAME_HEAD
-from ..codec.integers import decode_any, decode_untyped, encode, sender_encoder
+from ..codec.integers import decode_any, decode_untyped, encode
 from ..codec.json_input import type_info
 from ..codec.message_codec import CLASSES_MAX
 from ..codec.object_keys import decode_with_object_keys
@@ -68,11 +68,12 @@ def _dropped_fields(message: object, body: bytes) -> Iterator[UnknownField]:
     """The fields that the caller has passed, and that the decoded message lacks."""
     body = bytes(body)  # A memoryview cannot be searched.
     # The search is far slower than these comparisons, which most requests pass.
-    if RUNNING_ENTRY.rules.carried_fields_ignored and _encodes_as(message, body):
+    kept = _encoded_again(message)
+    if RUNNING_ENTRY.rules.carried_fields_ignored and kept == body:
         return
     sent = decode_any(body)
     with suppress(TypeError, ValueError, OverflowError):
-        if decode_any(encode(message)) == sent:
+        if kept is not None and decode_any(kept) == sent:
             return
     if MARK_START in body and RUNNING_ENTRY.rules.carried_fields_ignored:
         unmarked = decode_with_object_keys(body, _decode_unless_marked)
@@ -83,11 +84,11 @@ def _dropped_fields(message: object, body: bytes) -> Iterator[UnknownField]:
     yield from unknown_fields(passed, type(message))
 
 
-def _encodes_as(message: object, body: bytes) -> bool:
+def _encoded_again(message: object) -> bytes | None:
     try:
-        return sender_encoder(type(message))(message) == body
+        return encode(message)
     except TypeError, ValueError, OverflowError:
-        return False
+        return None
 
 
 def _decode_unless_marked(scalar: bytes) -> object:

@@ -66,8 +66,20 @@ static int items_fit(const struct shape *shape, PyObject *container, size_t dept
     return fits && !PyErr_Occurred();
 }
 
+/* Only one with all its keys surely has those that are required. */
+static int typed_dict_fits(const struct shape *shape, PyObject *dict, size_t depth)
+{
+    int fits = PyDict_GET_SIZE(dict) == shape->count - 2;
+    PyObject *key, *value;
+    for (Py_ssize_t at = 0; fits && PyDict_Next(dict, &at, &key, &value);)
+        fits = PyUnicode_CheckExact(key) && place_fits(value_place(shape, key), value, depth);
+    return fits;
+}
+
 int fits_throughout(const struct shape *shape, PyObject *value, size_t depth)
 {
+    if (is_typed_dict(shape) && !shape->constraint)
+        return typed_dict_fits(shape, value, depth);
     if (shape->function || shape->constraint || shape->kind == TABLE || shape->traits & IS_UNDECLARED)
         return 0;
     if (shape->kind != OBJECT)
@@ -113,7 +125,7 @@ int check_container(const struct check *check, const struct shape *shape, PyObje
     if (check->placement)
         return 1;
     /* Only a TypedDict can come to fail its validation while it is in the state. */
-    if (shape->function && (Py_TYPE(container) != shape->tracked || shape->count > 2)) {
+    if (shape->function && (Py_TYPE(container) != shape->tracked || is_typed_dict(shape))) {
         PyObject *new_none = PyObject_Vectorcall(shape->function, &container, 1, NULL);
         if (!new_none)
             return 0;

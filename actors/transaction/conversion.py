@@ -27,6 +27,7 @@ from ..codec.records import field_names, generic_origin, is_record
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown
 from ..table import Table
+from .definitions import OTHER_VALUE
 
 SEQUENCES, SETS, MAPPINGS = (list, tuple, deque), (set, frozenset), (dict, Table)
 PLAIN_CONTAINERS = (list, tuple, *SETS, *MAPPINGS)
@@ -86,10 +87,12 @@ def converter(
     is_field: bool = True,
     makes_floats: bool = False,
     needs_zone: bool = False,
+    place: _native.Shape | None = None,
 ) -> Callable[[Any], Any]:
     """Returns a value as a snapshot would restore it: the value itself, if the two are the same.
     `makes_floats`: the place takes an integer of any size as a float. `needs_zone`: it takes no
-    naive datetime, even in an app that keeps zones."""
+    naive datetime, even in an app that keeps zones. The shape of the `place` spares most values
+    the search for a mistaken one."""
     decode = cache(lambda: decoder(hint))  # Most types never need one.
     moment, is_for_moments = cast(type[datetime], MOMENT), takes_moments(hint)
     integers = _bounded_integers(hint)
@@ -124,21 +127,31 @@ def converter(
         if (type(value) is int and value in integers) or (is_for_moments and is_settled(value)):
             return value
         stored = restored(value)
+        if stored is value:
+            return value
+        may_be_mistaken = place is None or place.deviations(value) & OTHER_VALUE
         # Outside of a command, there is nothing to fail.
-        if stored is not value and (creation.actor or running_handler()):
-            _check_conversion(value, stored, is_state=is_state, is_field=is_field)
+        if (is_state or may_be_mistaken) and (creation.actor or running_handler()):
+            if is_state:
+                _check_stored(value, stored, is_field=is_field)
+            if may_be_mistaken:
+                _refuse_mistaken(value, stored)
         return stored
 
     return convert
 
 
-def _check_conversion(value: Any, stored: Any, *, is_state: bool, is_field: bool) -> None:
-    rules = RUNNING_ENTRY.rules
-    if is_state and rules.values_unchanged:
+def _check_stored(value: Any, stored: Any, *, is_field: bool) -> None:
+    if RUNNING_ENTRY.rules.values_unchanged:
         check_unchanged(value, stored, is_field=is_field)
-    elif is_state and rules.lossy_values_refused:
+    elif RUNNING_ENTRY.rules.lossy_values_refused:
         _check_lossless(value, stored)
-    for before, after in changes(value, stored) if rules.mistaken_values_refused else ():
+
+
+def _refuse_mistaken(value: Any, stored: Any) -> None:
+    if not RUNNING_ENTRY.rules.mistaken_values_refused:
+        return
+    for before, after in changes(value, stored):
         if mistake := mistake_of(before, after):
             raise TypeError(mistake)
 

@@ -33,7 +33,7 @@ static const struct shape *container_like(const struct shape *declared, PyObject
     const struct shape *shape = declared->parts[0].shape;
     if (PyList_CheckExact(value) || PyTuple_CheckExact(value) || PyAnySet_CheckExact(value))
         return is_array(shape->kind) ? shape : NULL;
-    return PyDict_Check(value) && shape->kind == DICT ? shape : NULL;
+    return PyDict_Check(value) && shape->kind == DICT && !is_typed_dict(shape) ? shape : NULL;
 }
 
 /* A right value for which no place has a shape: a time of day, or one such as a member of a StrEnum that stands for its text. */
@@ -53,7 +53,7 @@ static void search_value(struct search *search, const struct shape *declared, Py
         return;
     if (!shape)
         shape = container_like(declared, value);
-    if (!shape || depth == DEPTH_MAX) {
+    if (!shape || shape->traits & IS_UNDECLARED || depth == DEPTH_MAX) {
         search->found |= deviations_of_stranger(declared);
         return;
     }
@@ -153,11 +153,14 @@ static void search_inside(struct search *search, const struct shape *shape, PyOb
         search_collection(search, shape, value, depth);
 }
 
-unsigned int deviations_of(const struct shape *shape, PyObject *message, unsigned int flags)
+unsigned int deviations_of(const struct shape *shape, PyObject *value, unsigned int flags)
 {
-    if (shape->kind != OBJECT || Py_TYPE(message) != shape->type)
-        return OTHER_VALUE | OTHER_RECORD;
     struct search search = {.flags = flags};
-    search_fields(&search, shape, message, 0);
+    if (shape->kind == PLACE)
+        search_place(&search, shape, value, 0);
+    else if (shape->kind == OBJECT && Py_TYPE(value) == shape->type)
+        search_fields(&search, shape, value, 0);
+    else
+        return OTHER_VALUE | OTHER_RECORD;
     return search.found;
 }

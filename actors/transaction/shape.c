@@ -442,7 +442,7 @@ static PyMethodDef methods[] = {
     {"adopt_anew", shape_adopt_anew, METH_O, "(actor): the same, with copies of what anything else may refer to."},
     {"check", shape_check, METH_VARARGS, "(value[, list for the path]): its height; raises if no snapshot can hold it."},
     {"fits", shape_fits, METH_O, "Whether this object can surely be decoded; False if only decoding it can tell."},
-    {"deviations", shape_deviations, METH_O, "How a message may deviate from its declared types, as a bit set."},
+    {"deviations", shape_deviations, METH_O, "How a message, or the value of a place, may deviate from its declared types, as a bit set."},
     {"deviations_of_checked", shape_deviations_of_checked, METH_O,
      "The same for one that can be decoded, so only the places of its records and datetimes count."},
     {"adopt", shape_adopt, METH_O, "Adopt the fields of an actor."},

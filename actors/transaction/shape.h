@@ -123,7 +123,10 @@ static inline int is_limited(const struct shape *shape)
     return shape->length_min || shape->length_max != PY_SSIZE_T_MAX || shape->constraint;
 }
 
-/* The place of the value under this key. A TypedDict has a named part for each key, after the two of every dict. */
+/* A TypedDict has a named part for each key, after the two of every dict. */
+static inline int is_typed_dict(const struct shape *shape) { return shape->kind == DICT && shape->count > 2; }
+
+/* The place of the value under this key. */
 static inline const struct shape *value_place(const struct shape *shape, PyObject *key)
 {
     for (Py_ssize_t at = 2; at < shape->count; at++)
@@ -209,9 +212,9 @@ enum {
     LOCAL_TIME = 8,      /* a datetime is not in UTC */
 };
 
-/* A set of the above, for the places of a message that have one of these flags; 0 stands for all places. It may leave an
- * exception set. */
-unsigned int deviations_of(const struct shape *shape, PyObject *message, unsigned int flags);
+/* A set of the above, for a message or the value of a place. It enters only the places that have one of these flags, or
+ * all if there are none. It may leave an exception set. */
+unsigned int deviations_of(const struct shape *shape, PyObject *value, unsigned int flags);
 
 /* check_value.c */
 

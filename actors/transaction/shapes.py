@@ -274,6 +274,7 @@ class Shapes:
             is_field=is_field,
             makes_floats=bool(takes_floats),
             needs_zone=needs_zone,
+            place=declared,
         )
         if self._names is not None:
             found = (

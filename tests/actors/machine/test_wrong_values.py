@@ -238,7 +238,9 @@ def test_whatever_c_accepts_can_be_decoded(name):
                 assert body == encode(cls(value))
                 decode(body)
             if message_shape(cls).fits(cls(value)):
-                decode(encode(cls(value)))
+                body = encode(cls(value))
+                decoded = decode(body)
+                assert isinstance(value, set | frozenset) or encode(decoded) == body
 
 
 def test_the_failure_names_the_message_and_the_field():
