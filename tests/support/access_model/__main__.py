@@ -2,13 +2,13 @@
 
 import argparse
 import contextlib
-import multiprocessing
 import sys
 import time
 import traceback
 from collections import Counter
 from functools import partial
 
+from forked_runs import run_in_forks
 from simulated_cluster.__main__ import seeds_in
 
 from .histories import run_history
@@ -42,14 +42,13 @@ def main():
     options = parser.parse_args()
     seeds = list(seeds_in(options.seeds))
     failed, verdicts, total_s = 0, Counter(), 0
-    with multiprocessing.get_context("fork").Pool(options.jobs, maxtasksperchild=1) as pool:
-        outcomes = pool.imap(partial(run, options), seeds, SEEDS_PER_FORK)
-        for seed, (failure, seen, cpu_s) in zip(seeds, outcomes, strict=True):
-            verdicts += seen
-            total_s += cpu_s
-            if failure:
-                failed += 1
-                print(f"seed {seed}: {failure}", flush=True)
+    outcomes = run_in_forks(partial(run, options), seeds, options.jobs, SEEDS_PER_FORK)
+    for seed, (failure, seen, cpu_s) in zip(seeds, outcomes, strict=True):
+        verdicts += seen
+        total_s += cpu_s
+        if failure:
+            failed += 1
+            print(f"seed {seed}: {failure}", flush=True)
     print("Checked:", ", ".join(f"{name} {count}" for name, count in sorted(verdicts.items())))
     print(f"{failed} of {len(seeds)} seeds failed, in {total_s:.0f} s of CPU time.")
     return int(bool(failed))

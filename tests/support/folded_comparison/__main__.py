@@ -1,7 +1,6 @@
 """Compares a range of seeds, and exits with code 1 if any disagrees."""
 
 import argparse
-import multiprocessing
 import random
 import sys
 import time
@@ -9,6 +8,7 @@ import traceback
 import warnings
 from collections import Counter
 
+from forked_runs import run_in_forks
 from simulated_cluster.__main__ import seeds_in
 
 from .apps import draw_app
@@ -35,12 +35,12 @@ def main():
     seeds = list(seeds_in(parser.parse_args().seeds))
     warnings.simplefilter("ignore")
     total, failed = Counter(), []
-    with multiprocessing.get_context("fork").Pool(1, maxtasksperchild=SEEDS_PER_FORK) as pool:
-        for seed, (covered, error) in zip(seeds, pool.imap(outcome_of, seeds), strict=True):
-            total.update(covered)
-            if error:
-                failed.append(seed)
-                print(f"Seed {seed} FAILED: {error}", flush=True)
+    outcomes = run_in_forks(outcome_of, seeds, seeds_per_fork=SEEDS_PER_FORK)
+    for seed, (covered, error) in zip(seeds, outcomes, strict=True):
+        total.update(covered)
+        if error:
+            failed.append(seed)
+            print(f"Seed {seed} FAILED: {error}", flush=True)
     if failed == seeds[:1] == seeds:
         print(draw_app(random.Random(f"comparison {seeds[0]}")).text)
     print(", ".join(f"{name} {count:,}" for name, count in total.items()))

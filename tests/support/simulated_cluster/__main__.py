@@ -2,14 +2,13 @@
 
 import argparse
 import contextlib
-import multiprocessing
-import signal
 import sys
 import traceback
 from collections import Counter
 from functools import partial
 
 from attrs import evolve
+from forked_runs import run_in_forks
 
 from .campaign import APPS, RARE_PATHS, run_seed
 from .faults import FAULTS, FAULTS_ON_REQUEST
@@ -34,15 +33,6 @@ def run(options, seed):
     return evolve(outcome, error=text)
 
 
-def outcomes(options, seeds):
-    """Each seed runs in a fork, since the apps that it imports are never freed."""
-    # The pool ends its forks with SIGTERM, and they have directories to remove.
-    on_termination = signal.SIGTERM, lambda *_: sys.exit()
-    forks = multiprocessing.get_context("fork")
-    with forks.Pool(options.jobs, signal.signal, on_termination, maxtasksperchild=1) as pool:
-        yield from pool.imap(partial(run, options), seeds)
-
-
 def main():
     parser = argparse.ArgumentParser(prog="python -m simulated_cluster", description=__doc__)
     parser.add_argument("--seeds", default="0-19", help="such as 17, or 0-99,500")
@@ -56,7 +46,7 @@ def main():
     options = parser.parse_args()
     seeds, failed, reached = list(seeds_in(options.seeds)), [], Counter()
     cpu_s = simulated_s = 0
-    for outcome in outcomes(options, seeds):
+    for outcome in run_in_forks(partial(run, options), seeds, options.jobs):
         reached.update(outcome.reached.keys())
         cpu_s, simulated_s = cpu_s + outcome.cpu_s, simulated_s + outcome.simulated_s
         if options.timeline:
