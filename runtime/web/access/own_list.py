@@ -21,7 +21,6 @@ def with_own_list(
     """The cluster's rules, extended by the listed messages that are still safe to expose.
     `active` must have a rule for everything in `own`. `withheld` is from `unguarded_emitters`."""
     calls = dict(active.calls)
-    readers = dict(active.events)
     event_guards = {actor_type: dict(rules) for actor_type, rules in active.event_guards.items()}
     added = exposure.app.listed_web_ids.difference(active.exposed)
     unguarded: set[int] = set()
@@ -34,20 +33,17 @@ def with_own_list(
         if id not in added:
             continue
         own_rule, active_rule = own.readers(actor_type, id), active.readers(actor_type, id)
-        is_borrowed = id not in exposure.app.actor_types[actor_type].named_events.values()
         if (actor_type, id) in withheld:
-            if not is_borrowed:  # Otherwise the other classes keep it.
+            # If this class only borrows the event, the other classes keep it.
+            if id in exposure.app.actor_types[actor_type].named_events.values():
                 unguarded.add(id)
         elif id in event_guards.get(actor_type, ()):
             event_guards[actor_type][id] = _stricter(own_rule, active_rule)
-        elif not is_borrowed:
-            readers[actor_type] = _stricter(own_rule, readers[actor_type])
         elif (rule := _stricter(own_rule, active_rule)) is not active_rule:
-            event_guards.setdefault(actor_type, {})[id] = rule  # The class's own events stay open.
+            event_guards.setdefault(actor_type, {})[id] = rule  # Its other events stay open.
     return evolve(
         active,
         calls=calls,
-        events=readers,
         event_guards=event_guards,
         exposed=[*active.exposed, *(added - unguarded)],
         need_key=[*active.need_key, *added.intersection(own.need_key)],

@@ -1,4 +1,4 @@
-"""What a web server's own list does to the events of a class that only borrows a listed one."""
+"""What a web server's own list does to the events of a class that emits or borrows a listed one."""
 
 import sys
 from types import ModuleType
@@ -26,7 +26,7 @@ class Till(Actor[str], allow="users", emits=[Paid]):
     @command
     def pay(self) -> None: ...
 
-class Board(Actor[str], allow={readers!r}, emits=[Posted]):
+class Board(Actor[str], allow={readers!r}, emits={emitted}):
     @command
     def post(self) -> None: ...
 
@@ -34,13 +34,14 @@ app = App(actors=[Till, Board], web={listed})
 """
 
 
-@pytest.fixture
-def policy(monkeypatch):
+@pytest.fixture(params=["[Posted]", "[Posted, Paid]"], ids=["borrowed", "named"])
+def policy(request, monkeypatch):
     """A release has opened the boards to guests."""
 
     def app_with(readers, listed):
         monkeypatch.setitem(sys.modules, "boards", module := ModuleType("boards"))
-        exec(SOURCE.format(readers=readers, listed=listed), vars(module))  # noqa: S102
+        source = SOURCE.format(readers=readers, listed=listed, emitted=request.param)
+        exec(source, vars(module))  # noqa: S102
         return Folded(module.app).app
 
     own, active = app_with("users", "[Paid]"), app_with("anyone", "[]")
