@@ -581,7 +581,13 @@ class Rules:
     inner_factories_compared = Rule(17)
     """A defaultdict fits its field if its factory has the same code, or if the defaultdicts that both
     make have like factories in turn (codec/containers.py). Before, the `repr` of those counted, which
-    has a lambda's address, and lacks the type that an inferred factory makes."""
+    has a lambda's address, and lacks the type that an inferred factory makes.
+
+    In a build that was written for this version, inferred factories that make the same are one object
+    (fields/collection_hints.py). Before, each annotation had its own."""
+    collections_stay_bare = Rule(17)
+    """A command fails if it stores a Counter that has an attribute, or deletes the factory of a stored
+    defaultdict (transaction/tracked_collections.py). Before, a restart undid either."""
 
     graphs_kept = Rule(17)
     """An object may have several places in an actor, at any depth, and an assignment to its `__class__`

@@ -171,12 +171,21 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
     return done;
 }
 
+/* `Counter[str]()` leaves its type in the __dict__, which a snapshot does not hold. */
+static void strip_counter(PyObject *counter)
+{
+    PyDict_Clear(attributes_of(counter));
+    keep_bare(counter);
+}
+
 void set_tracked(const struct shape *shape, PyObject *container, int tracks)
 {
     if (shape->kind == TABLE)
         set_table_shape(container, tracks ? (struct shape *)shape : NULL);
     else if (shape->tracked)
         set_class(container, tracks ? shape->tracked : shape->type);
+    if (tracks && shape->traits & IS_UNDECLARED && shape->type->tp_dictoffset)
+        strip_counter(container);
 }
 
 /* Only its place refers to the value. */

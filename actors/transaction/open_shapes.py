@@ -11,7 +11,7 @@ import enum
 import inspect
 import random
 import sys
-from collections import OrderedDict, defaultdict
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import Callable, Mapping
 from functools import partial, wraps
 from itertools import chain
@@ -30,6 +30,7 @@ from ..graphs.names import CODE, SENTINELS, Names
 from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
 from .attributes import check_attributes, is_undeclared
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
+from .tracked_collections import check_counter
 
 READING_METHODS = frozenset(
     (
@@ -67,6 +68,7 @@ class OpenShapes(dict[type, Shape | None]):
         self._bare_leaf = self._new(Kind.LEAF, None, traits=Trait.STAYS_BARE)
         shape_kinds = CONTAINERS | {tuple: Kind.SEQUENCE, frozenset: Kind.FROZENSET}
         checks = {
+            Counter: check_counter,
             defaultdict: self._check_factory,
             set: member_order.ordered,
             frozenset: _check_frozen,

@@ -4,7 +4,7 @@ msgspec defines what a snapshot can hold. A shape lists the values that are know
 unchanged. Any other value is encoded and decoded, which converts it or says what is wrong with it.
 """
 
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Iterable
 from decimal import Decimal
 from enum import IntEnum
@@ -66,6 +66,7 @@ from .definitions import (
 from .hook_runs import is_validated, may_be_validated_by_others, validator
 from .open_shapes import OpenShapes
 from .shallow_conversion import shallow_first, target_for
+from .tracked_collections import NEW_COUNTERS, check_counter
 
 Reads = IntEnum("Reads", "NEVER ALWAYS WITH_HOOK_RUNS", start=0)
 """When the reads of a field are logged; see tracked_fields.c."""
@@ -362,6 +363,8 @@ class Shapes:
             self._converted.add(shape)
         collection = info.collection if isinstance(info, DequeType | MappingType) else None
         check = collection.check if collection and collection.is_state else None
+        if check and cls is Counter:
+            check = check_counter
         return self._define(shape, kind, cls, parts, function=check, lengths=lengths)
 
     def _declare(self, cls: type) -> None:
@@ -499,7 +502,9 @@ def _prepare_graphs() -> None:
     anything: Part = Shape(), "", None
     define(anything[0], Kind.ANYTHING, None, holds=sum(KINDS.values()))
     for cls, kind in CONTAINERS.items():
-        define(shape := Shape(), kind, cls, (anything, anything))
+        provisional = define(shape := Shape(), kind, cls, (anything, anything))
+        if cls is Counter:
+            NEW_COUNTERS.add(provisional)
         _native.set_provisional_shape(shape)
 
 

@@ -8,6 +8,10 @@ from operator import index
 from typing import TYPE_CHECKING, Any, Self, SupportsIndex
 
 from .. import _native
+from ..protocol.entry_rules import RUNNING_ENTRY
+
+NEW_COUNTERS: set[type | None] = {Counter}
+"""The classes of a Counter that no commit has stored yet. shapes.py adds the one of savepoint.c."""
 
 
 def reduced(self: Any, protocol: int) -> Any:
@@ -113,6 +117,13 @@ class DefaultDict(defaultdict[Any, Any]):
 
     __setattr__ = _refuse_attribute
 
+    def __delattr__(self, name: str, /) -> None:
+        if name == "default_factory" and RUNNING_ENTRY.rules.collections_stay_bare:
+            raise AttributeError(
+                "default_factory cannot be deleted in the state: store a plain dict of the items"
+            )
+        object.__delattr__(self, name)
+
     def __missing__(self, key: Any, /) -> Any:
         if self.default_factory is None:
             raise KeyError(key)
@@ -120,6 +131,19 @@ class DefaultDict(defaultdict[Any, Any]):
         if _native.defer_default(self, key, value):
             return value
         return self.setdefault(key, value)
+
+
+def check_counter(counter: Counter[Any]) -> None:
+    """Raise TypeError if a restart would lose an attribute. A stored one is not asked, since only the
+    replicas that have not restarted would have what older rules let in."""
+    if type(counter) not in NEW_COUNTERS or not RUNNING_ENTRY.rules.collections_stay_bare:
+        return
+    for name in vars(counter):
+        if name != "__orig_class__":  # `Counter[str]()` sets it.
+            raise TypeError(
+                f"a Counter is stored without attributes, and this one has `{name}`: keep that in "
+                "another object"
+            )
 
 
 class Counts(Counter[Any]):
