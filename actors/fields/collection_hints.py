@@ -13,12 +13,14 @@ from datetime import timedelta
 from decimal import Decimal
 from types import GenericAlias, MethodType, NoneType
 from typing import Annotated, Any, NamedTuple, cast, get_args, get_origin
+from weakref import WeakValueDictionary
 
 import attrs
 import msgspec
 
 from ..codec.containers import Collection, is_collection
 from ..codec.records import is_record
+from ..protocol.rules import Definitions
 from ..table import Table
 
 Sample = Callable[[], Any]
@@ -38,6 +40,8 @@ WITH_EMPTY_VALUE = (
     frozenset,
     Table,
 )
+_makers = WeakValueDictionary[tuple[type, int | None, int], Callable[[], object]]()
+"""By the fields of an `EmptyCollection`, with the `id` of its factory, which may have no hash."""
 
 
 def default_of(cls: Any, name: str) -> Any:
@@ -119,15 +123,21 @@ class EmptyCollection(NamedTuple):
         return cls(hint.cls, hint.maxlen, hint.factory) if is_collection(hint) else None
 
     def maker(self) -> Callable[[], object]:
-        """A factory like the one that this describes."""
+        """The one factory that this describes, so that `==` and `is` say the same after a restart."""
+        key = self.cls, self.maxlen, id(self.factory)
+        if known := _makers.get(key):
+            return known
         factory = self.factory and staticmethod(self.factory)
-        return _new_collection({"cls": self.cls, "maxlen": self.maxlen, "factory": factory}).build
+        hint = _new_collection({"cls": self.cls, "maxlen": self.maxlen, "factory": factory})
+        return _makers.setdefault(key, hint.build)
 
 
 def _empty_value_maker(hint: Any) -> Callable[[], object] | None:
     while get_origin(hint) is Annotated:
         hint = get_args(hint)[0]
     cls = get_origin(hint) or hint
+    if is_collection(cls) and Definitions.rules.inner_factories_compared:
+        return EmptyCollection(cls.cls, cls.maxlen, cls.factory).maker()
     if is_collection(cls):
         return cls.build
     if NoneType in get_args(hint) and cls not in WITH_EMPTY_VALUE:

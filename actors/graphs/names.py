@@ -12,6 +12,7 @@ import enum
 import importlib
 import sys
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from functools import cached_property, partial
 from itertools import count
 from random import Random
@@ -193,7 +194,19 @@ class Names:
         if len(heirs) != 1:
             return MISSING
         code, module = functions[heirs[0]]
-        return FunctionType(code, vars(self.modules[module]))
+        return self._kept_lambda(heirs[0]) or FunctionType(code, vars(self.modules[module]))
+
+    def _kept_lambda(self, name: str) -> FunctionType | None:
+        """The only one of this name that a module or a class has made, and keeps in a variable. It has
+        to come back as that object, or `is` would tell."""
+        scopes = *self.modules.values(), *self.classes.values()
+        members = (member for scope in scopes for member in vars(scope).values())
+        namesakes: set[FunctionType] = set()
+        for function in filter(_is_outer_lambda, members):
+            with suppress(TypeError):  # It cannot be stored.
+                if self._name_of_inner(function) == name:
+                    namesakes.add(function)
+        return namesakes.pop() if len(namesakes) == 1 else None
 
     # Both ways
 
@@ -294,6 +307,12 @@ class Names:
 def written_name(code: Any) -> str:
     """The name that a class or a function claims."""
     return f"{code.__module__}:{code.__qualname__}"
+
+
+def _is_outer_lambda(value: object) -> bool:
+    if type(value) is not FunctionType:
+        return False
+    return value.__name__ == "<lambda>" and "<locals>" not in value.__qualname__
 
 
 def _equals_only_itself(value: object) -> bool:

@@ -8,6 +8,7 @@ from annotated_types import MaxLen
 from samples.object_worlds import restart
 
 from leftfold import Actor, App, Folded, command, query
+from leftfold.actors.protocol.rules import code_of_a_log
 
 type Tallies = defaultdict[str, Counter[str]]
 type Recent = defaultdict[str, Annotated[deque[int], MaxLen(2)]]
@@ -75,3 +76,58 @@ def test_one_of_optional_values_makes_none():
     restart(fold)
     assert fold.at(Memo, "m").use() == (None, None)
     fold.check_replay()
+
+
+ZERO = lambda: 0
+
+
+class Pairs(Actor[str]):
+    kept: Any = None
+
+    @command
+    def keep(self, tallies: Tallies, others: Tallies, recent: Recent, cube: Cube) -> None:
+        self.kept = [tallies, tallies.copy(), others, recent, cube, cube["a"], cube["b"]]
+
+    @command
+    def compare(self, new: Tallies) -> list[tuple[bool, bool]]:
+        factories = [each.default_factory for each in (*self.kept, new)]
+        return [(one == other, one is other) for one in factories for other in factories]
+
+    @command
+    def keep_named(self) -> None:
+        self.kept = ZERO, defaultdict(ZERO)
+
+    @command
+    def compare_named(self) -> bool:
+        return self.kept[0] is self.kept[1].default_factory is ZERO
+
+
+def test_factories_compare_alike_after_a_restart():
+    fold = Folded(App(actors=[Pairs]), strict=False)
+    pairs = fold.at(Pairs, "p")
+    pairs.keep(defaultdict(), defaultdict(), defaultdict(), defaultdict())
+    before = pairs.compare(defaultdict())
+    restart(fold)
+    assert pairs.compare(defaultdict()) == before
+    assert (before[1], before[3]) == ((True, True), (False, False))
+
+
+@pytest.mark.parametrize(("version", "are_equal"), [(16, False), (17, True)])
+def test_in_an_older_build_each_annotation_has_its_own_factory(version, are_equal):
+    with code_of_a_log(version):
+
+        class Twins(Actor[str]):
+            @command
+            def compare(self, one: Tallies, other: Tallies) -> bool:
+                return one.default_factory == other.default_factory
+
+        app = App(actors=[Twins])
+    twins = Folded(app, rules=version).at(Twins, "t")
+    assert twins.compare(defaultdict(), defaultdict()) == are_equal
+
+
+def test_a_lambda_that_its_module_names_is_itself_after_a_restart():
+    fold = Folded(App(actors=[Pairs]), strict=False)
+    fold.at(Pairs, "p").keep_named()
+    restart(fold)
+    assert fold.at(Pairs, "p").compare_named()
