@@ -197,6 +197,29 @@ static int refuse_merged(PyObject *container)
     return 0;
 }
 
+static int is_inner_function(PyObject *value)
+{
+    if (!PyFunction_Check(value) || PyFunction_GET_CLOSURE(value))
+        return 0;
+    PyObject *name = ((PyFunctionObject *)value)->func_qualname;
+    return PyUnicode_FindChar(name, '<', 0, PY_SSIZE_T_MAX, 1) >= 0;
+}
+
+/* Each run of a `lambda` expression makes another key, but their one name leads to one function. So a repetition is made
+ * anew. Steals the key, which may be NULL after an error. */
+static PyObject *kept_apart(PyObject *container, PyObject *new_key)
+{
+    if (!new_key || !is_inner_function(new_key))
+        return new_key;
+    /* A subclass of dict may have its own `__contains__`. */
+    int is_repeated = PyDict_Check(container) ? PyDict_Contains(container, new_key) : PySequence_Contains(container, new_key);
+    if (!is_repeated)
+        return new_key;
+    PyObject *new_twin = is_repeated > 0 ? PyFunction_New(PyFunction_GET_CODE(new_key), PyFunction_GET_GLOBALS(new_key)) : NULL;
+    Py_DECREF(new_key);
+    return new_twin;
+}
+
 static int read_entries(struct heap *self, PyObject *mapping, size_t count, int may_hash)
 {
     int is_dict = PyDict_Check(mapping), done = 1;
@@ -204,7 +227,7 @@ static int read_entries(struct heap *self, PyObject *mapping, size_t count, int 
         PyDict_Clear(mapping);
     for (size_t at = 0; done && at < count; at++) {
         size_t references = self->references;
-        PyObject *new_key = read_part(self);
+        PyObject *new_key = kept_apart(mapping, read_part(self));
         if (self->references > references && !may_hash)
             self->needs |= KEYS;
         PyObject *new_value = new_key ? read_part(self) : NULL;
@@ -219,9 +242,14 @@ static int read_entries(struct heap *self, PyObject *mapping, size_t count, int 
 
 static int add_members(const struct layout *layout, PyObject *set, PyObject *members)
 {
-    for (Py_ssize_t at = 0; at < Py_SIZE(members); at++)
-        if (PySet_Add(set, PyList_GET_ITEM(members, at)) < 0)
+    for (Py_ssize_t at = 0; at < Py_SIZE(members); at++) {
+        PyObject *new_member = kept_apart(set, Py_NewRef(PyList_GET_ITEM(members, at)));
+        if (!new_member)
             return 0;
+        PyList_SetItem(members, at, new_member);
+        if (PySet_Add(set, new_member) < 0)
+            return 0;
+    }
     if (PySet_GET_SIZE(set) != Py_SIZE(members))
         return refuse_merged(set);
     return !layout->shape || start_order(layout->shape, set, members);
