@@ -9,5 +9,6 @@ assigned_types.py  the same where a domain model declares none
 references.py   which of them refer to something outside the state
 writes.py       what a function changes in place
 later_changes.py  which attributes of a class the handlers change
+fixed_values.py   which attributes `+=` replaces, and cannot change in place
 readers.py      whether the app reads a global or a class attribute
 """

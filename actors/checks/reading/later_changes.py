@@ -6,12 +6,13 @@ import dataclasses
 from collections.abc import Collection, Iterable, Iterator
 from inspect import getattr_static
 from types import FunctionType
-from typing import Any
+from typing import Any, cast
 
 from ...access.function_source import Definition, nodes_in
 from ...codec.records import is_record
 from ...graphs.kinds import attributes_named_by
-from .app_code import CONSTRUCTORS, AppCode, syntax_of
+from .app_code import CONSTRUCTORS, AppCode, cached_among, syntax_of
+from .fixed_values import holds_fixed_value
 from .references import References
 from .resolver import Resolver
 from .writes import MUTATORS, Write, fills_memo, holders_of, mentions, name_of, writes_in
@@ -24,22 +25,23 @@ def changed_among(
 ) -> str | None:
     """The first of these attributes of a class that a function changes, other than to fill a memo.
     With `makers`, only the objects that those hand out matter."""
-    spares_new = bool(makers) and _makes_new_objects(cls)
-    spares_given = spares_new and _has_other_objects(cls, code, makers)
+    spares_given = _spares_new(cls, makers) and _has_other_objects(cls, code, makers)
     for name in sorted(names):
         for function, definition in code.functions_naming(name):
             is_later = function in code.called and not _only_prepares(function, cls, code, makers)
             if not is_later:
                 continue
-            changed = _changed_objects(function, definition, cls, name, code, spares_new)
-            if any(not (spares_given and _is_given(each, function)) for each in changed):
-                return name
+            for changed in _changed_objects(function, definition, cls, name, code, makers):
+                parameter = _parameter_holding(changed, function) if spares_given else ""
+                if not parameter or _gets_singleton(function, parameter, cls, code, makers):
+                    return name
     return None
 
 
-def _makes_new_objects(cls: Any) -> bool:
-    """Whether each call of a class certainly does."""
-    return cls.__new__ is object.__new__ and type(cls).__call__ is type.__call__
+def _spares_new(cls: Any, makers: Collection[FunctionType]) -> bool:
+    """Whether only the makers' objects matter, and each call of the class certainly makes another."""
+    makes_new = cls.__new__ is object.__new__ and type(cls).__call__ is type.__call__
+    return bool(makers) and makes_new
 
 
 def _has_other_objects(cls: type, code: AppCode, makers: Collection[FunctionType]) -> bool:
@@ -50,11 +52,68 @@ def _has_other_objects(cls: type, code: AppCode, makers: Collection[FunctionType
     return is_called or is_record(cls) or cls in code.field_classes
 
 
-def _is_given(changed: ast.expr, function: FunctionType) -> bool:
-    """Whether an object is a parameter or a part of one, so the source does not tell which it is."""
-    *_, root = holders_of(changed)
+def _parameters_of(function: FunctionType) -> tuple[str, ...]:
     code = function.__code__
-    return name_of(root) in code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+    return code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+
+
+def _parameter_holding(node: ast.expr, function: FunctionType) -> str:
+    """The one that an object is, or is a part of; else empty."""
+    *_, root = holders_of(node)
+    return name_of(root) if name_of(root) in _parameters_of(function) else ""
+
+
+def _gets_singleton(
+    function: FunctionType,
+    parameter: str,
+    cls: type,
+    code: AppCode,
+    makers: Collection[FunctionType],
+) -> bool:
+    """Whether a call passes what a maker has returned, directly or through other parameters."""
+    waiting = [(function, parameter)]
+    for callee, name in waiting:  # It grows.
+        owner = code.owners.get(callee)
+        if owner and owner not in cls.__mro__ and name == _parameters_of(callee)[0]:
+            continue  # It is the `self` of another class.
+        for caller, passed in _passed_as(name, callee, code):
+            if isinstance(passed, ast.Call) and _called_by(passed, caller, code) in makers:
+                return True
+            is_parameter = isinstance(passed, ast.Name) and passed.id in _parameters_of(caller)
+            if is_parameter and (caller, name_of(passed)) not in waiting:
+                waiting.append((caller, name_of(passed)))
+    return False
+
+
+def _called_by(call: ast.Call, caller: FunctionType, code: AppCode) -> object:
+    """The function, also behind a cache; None if the source does not tell."""
+    definition = syntax_of(caller)
+    assert definition is not None
+    resolver = Resolver(caller, definition, code.owners.get(caller))
+    member: object = resolver.member_of(call.func)
+    if type(member) in (classmethod, staticmethod):
+        member = cast(Any, member).__func__
+    return next(iter(cached_among([member])), None) or resolver.function_called_by(call)
+
+
+def _passed_as(
+    parameter: str, callee: FunctionType, code: AppCode
+) -> Iterator[tuple[FunctionType, ast.expr]]:
+    """By each call of that name which a handler may reach, with the caller."""
+    for caller, definition in code.functions_naming(callee.__name__):
+        if caller not in code.called:
+            continue
+        references = References(caller, definition, code)
+        for node in nodes_in(definition):
+            if not (isinstance(node, ast.Call) and name_of(node.func) == callee.__name__):
+                continue
+            positional = node.args
+            if isinstance(node.func, ast.Attribute) and not references.namespace(node.func.value):
+                positional = [node.func.value, *positional]
+            arguments = dict(zip(_parameters_of(callee), positional, strict=False))
+            arguments |= {each.arg: each.value for each in node.keywords if each.arg}
+            if parameter in arguments:
+                yield caller, references.origin(arguments[parameter])
 
 
 def _only_prepares(
@@ -128,7 +187,7 @@ def _changed_objects(
     cls: type,
     name: str,
     code: AppCode,
-    spares_new: bool,
+    makers: Collection[FunctionType],
 ) -> Iterator[ast.expr]:
     """An object whose class is unknown counts if no other class has such an attribute."""
     references = References(function, definition, code)
@@ -143,7 +202,9 @@ def _changed_objects(
                 continue
             origin = references.origin(part.value)
             source = resolver.value_of(origin.func) if isinstance(origin, ast.Call) else None
-            if spares_new and _is_on_new_object(write, part, source, cls):
+            if _spares_new(cls, makers) and _is_on_new_object(
+                write, part, source, cls, code, makers
+            ):
                 continue
             holder = references.types.class_of(part.value)
             others = [holder] if holder else _classes_with(name, code)
@@ -151,11 +212,22 @@ def _changed_objects(
                 yield origin
 
 
-def _is_on_new_object(write: Write, attribute: ast.Attribute, source: object, cls: type) -> bool:
+def _is_on_new_object(
+    write: Write,
+    attribute: ast.Attribute,
+    source: object,
+    cls: type,
+    code: AppCode,
+    makers: Collection[FunctionType],
+) -> bool:
     """A call of `source` has given the attribute's object. A shallow copy shares its parts."""
-    is_replaced = write.target is attribute and isinstance(write.node, ast.Assign)
-    sources = (cls, copy.deepcopy, *(SHALLOW_COPIERS if is_replaced else ()))
-    return any(source is each for each in sources)
+    if source is cls or source is copy.deepcopy:
+        return True
+    if write.target is not attribute or not any(source is each for each in SHALLOW_COPIERS):
+        return False
+    if isinstance(write.node, ast.AugAssign):
+        return holds_fixed_value(cls, attribute.attr, code, makers)
+    return isinstance(write.node, ast.Assign)
 
 
 def _classes_with(name: str, code: AppCode) -> list[type]:

@@ -173,6 +173,28 @@ REFUSED = {
         model(MONEY, "self.own = Money(9)", "fee().cents += 1\nreturn fee().cents"),
         "gives all callers one Money",
     ),
+    "a given part of a shallow copy": (
+        model(
+            MONEY.replace("Money(5)", "Money([5])"),
+            step="own, more = copy(fee()), [1]\nown.cents += more\nreturn fee().cents",
+        ),
+        "gives all callers one Money",
+    ),
+    "a repeated part of a shallow copy": (
+        model(TARIFF, step="own = copy(usual())\nown.tags *= 2\nreturn usual().tags"),
+        "gives all callers one Tariff",
+    ),
+    "a method of one of a class with other objects": (
+        model(MONEY, "self.own = Money(9)", "fee().take(self.own)\nreturn fee().cents"),
+        "gives all callers one Money",
+    ),
+    "one of those that is passed on": (
+        model(
+            MONEY + "def pay(cents, purse): purse.take(Money(cents))",
+            step="purse = fee()\npay(1, purse=purse)\nreturn purse.cents",
+        ),
+        "gives all callers one Money",
+    ),
     "a method with the name of a set's": (
         model(MENU, step="menu().add('pie', 5)\nreturn menu().prices"),
         "gives all callers one Menu",
@@ -241,6 +263,28 @@ ACCEPTED = {
     "a new object of its class": model(TARIFF, step="return usual().tag().tags, usual().tags"),
     "a copy of it": model(
         TARIFF, step="own = copy(usual())\nown.percent = usual().percent + 1\nreturn own.percent"
+    ),
+    "a number of a copy": model(
+        TARIFF, step="own = copy(usual())\nown.percent += usual().percent\nreturn own.percent"
+    ),
+    "a given number of a copy": model(
+        MONEY, "self.tip = n", "own = copy(fee())\nown.cents += self.tip\nreturn own.cents"
+    ),
+    "a declared number of a copy": model(
+        "from dataclasses import dataclass, replace\n@dataclass\nclass Fee:\n    cents: int\n"
+        "@cache\ndef fee(n): return Fee(n)",
+        step="own = replace(fee(2))\nown.cents *= 2\nreturn own.cents",
+    ),
+    "a method with the name of another class's": model(
+        MONEY.replace("def take", "def add(self, n): return Money(self.cents + n)\n    def take")
+        + "class Purse:\n    def add(self, n): self.money.cents += n",
+        "self.purse = Purse()\nself.purse.money = Money(9)",
+        "self.purse.add(1)\nreturn fee().add(self.purse.money.cents).cents",
+    ),
+    "a method with the name of its maker": model(
+        MONEY + "class Till:\n    def fee(self): return self.money",
+        "self.till = Till()\nself.till.money = Money(99)",
+        "self.till.fee().take(fee())\nreturn self.till.money.cents",
     ),
     "a deep copy of it": model(
         TARIFF, step="own = deepcopy(usual())\nown.tags.append(1)\nreturn own.tags, usual().tags"
