@@ -33,6 +33,7 @@ addresses.c        keeps `id()` and `hash()` from giving a handler an address
 twin_keys.c        finds the keys that share a hash, and so may become equal
 stored_keys.c      the order of sets, and keys whose hash may change
 deep_hashes.c      finds the keys whose hash reads inside their parts
+cached_results.py, cache_keys.c   drop what a function has cached for an object that can change
 placement.c        finds what could not stay what it is
 adopt_graph.c      makes a value a part of a graph
 graph_commit.c     the steps of a transaction that concern graphs

@@ -169,6 +169,10 @@ extern int is_marking;
 void note_reached(PyObject *object);
 int add_unreached(PyObject *module);
 
+/* cache_keys.c */
+
+int add_cache_keys(PyObject *module);
+
 /* addresses.c */
 
 /* 0: the running code may not call `id()`, and an exception is set. */

@@ -1,0 +1,170 @@
+"""A cached function that is given a stored object answers alike on a warm and on a restarted replica."""
+
+from dataclasses import dataclass
+from functools import cache, lru_cache, wraps
+from typing import Any
+
+import pytest
+
+from leftfold import Actor, App, Folded, Rejected, command, query
+
+
+class Order:
+    size = 1
+
+    def read(self):
+        return self.size
+
+
+class Numbered(Order):
+    def __eq__(self, other):
+        return isinstance(other, Numbered)
+
+    def __hash__(self):
+        return 7
+
+
+@dataclass(eq=False)
+class Line:
+    size: int = 1
+
+
+@dataclass(frozen=True)
+class Ticket:
+    order: Order
+
+
+@dataclass(frozen=True)
+class Money:
+    cents: int
+
+
+def passed_on(function):
+    @wraps(function)
+    def wrapper(value):
+        return function(value)
+
+    return wrapper
+
+
+@cache
+def unbounded(order):
+    return order.size
+
+
+@lru_cache(4)
+def bounded(order):
+    return order.size
+
+
+@passed_on
+@cache
+def decorated(order):
+    return order.size
+
+
+@cache
+def through(read, *arguments):
+    return read(*arguments)
+
+
+@cache
+def of_first(orders):
+    return next(iter(orders)).size
+
+
+@cache
+def of_ticket(ticket):
+    return ticket.order.size
+
+
+@cache
+def remembered(value):
+    return [value]
+
+
+class Pricing:
+    @staticmethod
+    @cache
+    def static(order):
+        return order.size
+
+
+class Settings:
+    pass
+
+
+SETTINGS = Settings()
+CALLS = {
+    "unbounded": lambda desk: unbounded(desk.order),
+    "bounded": lambda desk: bounded(desk.order),
+    "decorated": lambda desk: decorated(desk.order),
+    "static": lambda desk: Pricing.static(desk.order),
+    "by keyword": lambda desk: unbounded(order=desk.order),
+    "in a tuple": lambda desk: of_first((desk.order,)),
+    "in a frozenset": lambda desk: of_first(frozenset([desk.order])),
+    "in a frozen record": lambda desk: of_ticket(Ticket(desk.order)),
+    "its method": lambda desk: through(desk.order.read),
+    "equal to a new one": lambda desk: unbounded(desk.numbered),
+    "a declared record": lambda desk: unbounded(desk.line),
+}
+LASTING = {
+    "a number": lambda _: 1,
+    "a tuple": lambda _: (1, ("a", None)),
+    "a constant": lambda _: SETTINGS,
+    "a class": lambda _: Order,
+    "a stored frozen record": lambda desk: desk.fee,
+}
+
+
+class Desk(Actor[str]):
+    order: Any = None
+    numbered: Any = None
+    fee: Any = None
+    line: Line | None = None
+
+    @command
+    def open(self) -> None:
+        self.order, self.numbered, self.line, self.fee = Order(), Numbered(), Line(), Money(5)
+        unbounded(self.numbered)
+
+    @command
+    def grow(self, call: str, fails: bool = False) -> int:
+        for each in self.order, self.numbered, self.line:
+            each.size += 1
+        size = CALLS[call](self)
+        if fails:
+            raise Rejected("no")
+        return size
+
+    @query
+    def size(self, call: str) -> int:
+        return CALLS[call](self)
+
+    @query
+    def remember(self, value: str) -> None:
+        remembered(LASTING[value](self))
+        remembered(self.order)
+
+
+@pytest.fixture
+def desk():
+    desk = Folded(App(actors=[Desk]), strict=False).at(Desk, "d")
+    desk.open()
+    return desk
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_no_result_outlasts_its_command_or_query(desk, call):
+    assert [desk.grow(call), desk.size(call), desk.grow(call)] == [2, 2, 3]
+    with pytest.raises(Rejected):
+        desk.grow(call, True)
+    assert desk.size(call) == 3
+
+
+@pytest.mark.parametrize("value", LASTING)
+def test_the_results_for_other_values_stay(desk, value):
+    remembered.cache_clear()
+    for _ in range(3):
+        desk.remember(value)
+    assert remembered.cache_info().hits == 2
