@@ -16,6 +16,8 @@ from .values import Values
 from .walk import Choices, Walk
 
 Beginning = Callable[[Walk], Choices]
+CROWD = 3
+"""So many twins at once exceed a small limit, such as the open orders of one customer."""
 
 
 def repeated_items(way: History, values: Values) -> Iterator[Beginning]:
@@ -29,22 +31,28 @@ def repeated_items(way: History, values: Values) -> Iterator[Beginning]:
 
 def repeated_steps(way: History) -> Iterator[Beginning]:
     """For each command of the way: the way with a twin of that command, and of the later steps that
-    use what it has created. Commands that create something come first."""
+    use what it has created. Commands that create something come first, and last again with a crowd."""
     positions = [at for at, step in enumerate(way) if isinstance(step, Ask)]
     for at in sorted(positions, key=lambda at: not way[at].ids):
         yield partial(_side_by_side, way=way, first=at)
         yield partial(_one_after_the_other, way=way, first=at)
+    for at in positions:
+        if way[at].ids:
+            yield partial(_side_by_side, way=way, first=at, count=CROWD)
 
 
-def _side_by_side(walk: Walk, way: History, first: int) -> Choices:
-    twins = _Twins(walk)
-    for at, step in enumerate(follow(walk, way)):
-        yield step
+def _side_by_side(walk: Walk, way: History, first: int, count: int = 1) -> Choices:
+    all_twins = [_Twins(walk) for _ in range(count)]
+    originals = Renaming(walk.run, walk.values)  # `follow` would take a twin's ids for theirs.
+    for at, step in enumerate(way):
+        yield originals.apply(step)
         taken = walk.run.history[-1]
-        if at == first:
-            yield from twins.begin(taken)
-        elif at > first and twins.is_affected(taken):
-            yield from twins.repeat(taken)
+        originals.learn(step, taken)
+        for twins in all_twins:
+            if at == first:
+                yield from twins.begin(taken)
+            elif at > first and twins.is_affected(taken):
+                yield from twins.repeat(taken)
 
 
 def _one_after_the_other(walk: Walk, way: History, first: int) -> Choices:

@@ -73,3 +73,7 @@ def test_a_second_order_is_open_next_to_the_first():
 
 def test_a_second_order_gets_as_far_as_the_first():
     assert is_broken_by_a_repetition(lambda: stages() != ["paid", "paid"])
+
+
+def test_a_crowd_of_orders_goes_along_with_the_first():
+    assert is_broken_by_a_repetition(lambda: stages() != ["paid"] * 4)
