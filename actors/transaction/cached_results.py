@@ -6,9 +6,11 @@ any replica. The results for other arguments stay, except in a cache with a `max
 
 import gc
 from collections.abc import Iterator
+from dataclasses import is_dataclass
+from functools import partial
 from inspect import CO_VARARGS, CO_VARKEYWORDS
 from itertools import islice
-from types import BuiltinFunctionType, FunctionType, MethodType, SimpleNamespace
+from types import BuiltinFunctionType, FunctionType, MethodType, MethodWrapperType, SimpleNamespace
 from typing import Any, cast
 from weakref import WeakValueDictionary
 
@@ -17,6 +19,11 @@ from ..codec.records import is_record
 from ..graphs import kinds
 from ..graphs.leaves import leaf_of
 from ..graphs.names import Names
+
+FIXED = (tuple, frozenset, frozendict, MethodType, BuiltinFunctionType, MethodWrapperType)
+"""Their parts cannot be replaced."""
+HOLDERS = (*FIXED, dict, list, partial, property, staticmethod, classmethod)
+"""A cache is looked for in these, and in the instances of the app's classes."""
 
 _new_key_counts: dict[int, int] = {}
 """See cache_keys.c."""
@@ -74,14 +81,14 @@ class WatchedCache:
 def _fixed_parts_of(value: Any) -> list[object] | None:
     """None unless it is nothing but parts that cannot be replaced."""
     cls = type(cast(object, value))
-    if cls in (MethodType, BuiltinFunctionType):
-        return [value.__self__]
-    for base in cast(tuple[Any, ...], (tuple, frozenset)):
-        if issubclass(cls, base):
-            return [*base.__iter__(value)]
-    if kinds.is_changeless(cls):
-        return [getattr(value, name, None) for name in kinds.stored_fields(cls)]
-    return None
+    if issubclass(cls, FIXED):
+        return gc.get_referents(value)
+    # A plain subclass of a frozen dataclass takes other attributes.
+    is_plain_heir = is_dataclass(cls) and "__dataclass_fields__" not in vars(cls)
+    if is_plain_heir or not kinds.is_changeless(cls):
+        return None
+    fields = [getattr(value, name, None) for name in kinds.stored_fields(cls)]
+    return [*fields, *vars(value).values()] if cls.__dictoffset__ else fields
 
 
 def _sweep_all() -> None:
@@ -96,7 +103,7 @@ SWEEPER = SimpleNamespace(cache_clear=_sweep_all)
 
 
 def watch_caches(names: Names) -> list[WatchedCache]:
-    """Those that the app's modules and classes name, also behind a decorator."""
+    """Those that the app's modules and classes lead to, as through a decorator or a registry."""
     caches = filter(_takes_arguments, _caches_in(names))
     return [_watched.get(id(_entries_of(each))) or WatchedCache(each, names) for each in caches]
 
@@ -114,12 +121,10 @@ def _caches_in(names: Names) -> Iterator[Any]:
             yield value
         elif cls is FunctionType:
             waiting += gc.get_referents(*value.__closure__ or ())  # A cell may be empty.
-        elif cls is staticmethod or cls is classmethod:
-            waiting.append(value.__func__)
-        elif cls is property:
-            waiting.append(value.fget)
-        elif issubclass(cls, type) and names.is_own(value):
-            waiting += (*value.__bases__, *value.__dict__.values())
+        elif issubclass(cls, type):
+            waiting += (*value.__bases__, *value.__dict__.values()) if names.is_own(value) else ()
+        elif issubclass(cls, HOLDERS) or names.is_own(cls):
+            waiting += filter(gc.is_tracked, gc.get_referents(value))
 
 
 def _takes_arguments(cache: object) -> bool:

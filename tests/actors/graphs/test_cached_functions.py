@@ -1,7 +1,7 @@
 """A cached function that is given a stored object answers alike on a warm and on a restarted replica."""
 
 from dataclasses import dataclass
-from functools import cache, lru_cache, wraps
+from functools import cache, cached_property, lru_cache, partial, singledispatch, wraps
 from typing import Any
 
 import pytest
@@ -39,6 +39,27 @@ class Money:
     cents: int
 
 
+class Fee(Money):
+    """It is frozen only in the fields of its base."""
+
+    size = 1
+
+
+@dataclass(frozen=True)
+class Stub:
+    @cached_property
+    def orders(self):
+        return [Order()]
+
+
+class Traced:
+    def __init__(self, function):
+        self.function = function
+
+    def __call__(self, value):
+        return self.function(value)
+
+
 def passed_on(function):
     @wraps(function)
     def wrapper(value):
@@ -63,6 +84,31 @@ def decorated(order):
     return order.size
 
 
+@Traced
+@cache
+def traced(order):
+    return order.size
+
+
+@singledispatch
+def dispatched(_):
+    return 0
+
+
+dispatched.register(Order, cache(lambda order: order.size))
+RULES = {"size": [partial(cache(lambda _, order: order.size), 1)]}
+
+
+@cache
+def of_stub(stub):
+    return stub.orders[0].size
+
+
+@cache
+def of_entry(orders):
+    return orders["first"].size
+
+
 @cache
 def through(read, *arguments):
     return read(*arguments)
@@ -84,6 +130,12 @@ def remembered(value):
 
 
 class Pricing:
+    def __init__(self):
+        self.own = lru_cache(self.uncached)
+
+    def uncached(self, order):
+        return order.size
+
     @staticmethod
     @cache
     def static(order):
@@ -94,16 +146,24 @@ class Settings:
     pass
 
 
-SETTINGS = Settings()
+SETTINGS, PRICING = Settings(), Pricing()
 CALLS = {
     "unbounded": lambda desk: unbounded(desk.order),
     "bounded": lambda desk: bounded(desk.order),
     "decorated": lambda desk: decorated(desk.order),
     "static": lambda desk: Pricing.static(desk.order),
+    "behind an object": lambda desk: traced(desk.order),
+    "dispatched": lambda desk: dispatched(desk.order),
+    "in a registry": lambda desk: RULES["size"][0](desk.order),
+    "of an instance": lambda desk: PRICING.own(desk.order),
     "by keyword": lambda desk: unbounded(order=desk.order),
     "in a tuple": lambda desk: of_first((desk.order,)),
     "in a frozenset": lambda desk: of_first(frozenset([desk.order])),
     "in a frozen record": lambda desk: of_ticket(Ticket(desk.order)),
+    "in a frozendict": lambda desk: of_entry(frozendict(first=desk.order)),
+    "behind a frozen record": lambda desk: of_stub(desk.stub),
+    "derived from a frozen record": lambda desk: unbounded(desk.derived),
+    "its slot wrapper": lambda desk: through(desk.order.__getattribute__, "size"),
     "its method": lambda desk: through(desk.order.read),
     "equal to a new one": lambda desk: unbounded(desk.numbered),
     "a declared record": lambda desk: unbounded(desk.line),
@@ -121,16 +181,19 @@ class Desk(Actor[str]):
     order: Any = None
     numbered: Any = None
     fee: Any = None
+    stub: Any = None
+    derived: Any = None
     line: Line | None = None
 
     @command
     def open(self) -> None:
         self.order, self.numbered, self.line, self.fee = Order(), Numbered(), Line(), Money(5)
+        self.stub, self.derived = Stub(), Fee(5)
         unbounded(self.numbered)
 
     @command
     def grow(self, call: str, fails: bool = False) -> int:
-        for each in self.order, self.numbered, self.line:
+        for each in self.order, self.numbered, self.line, self.derived, *self.stub.orders:
             each.size += 1
         size = CALLS[call](self)
         if fails:
