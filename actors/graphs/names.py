@@ -17,7 +17,7 @@ from functools import cached_property, partial
 from itertools import count
 from random import Random
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType, NoneType
-from typing import Any
+from typing import Any, cast
 
 from ..codec.records import field_names, is_record
 from .kinds import is_compiled, why_not_plain
@@ -193,20 +193,22 @@ class Names:
         heirs = [name] if name in functions else at_home[:1] or heirs
         if len(heirs) != 1:
             return MISSING
+        if len(kept := self._kept_lambdas.get(heirs[0], ())) == 1:
+            return next(iter(kept))
         code, module = functions[heirs[0]]
-        return self._kept_lambda(heirs[0]) or FunctionType(code, vars(self.modules[module]))
+        return FunctionType(code, vars(self.modules[module]))
 
-    def _kept_lambda(self, name: str) -> FunctionType | None:
-        """The only one of this name that a module or a class has made, and keeps in a variable. It has
-        to come back as that object, or `is` would tell."""
+    @cached_property
+    def _kept_lambdas(self) -> dict[str, set[FunctionType]]:
+        """By name, those that a module or a class has made, and keeps in a variable or a registry. One
+        has to come back as that object, or `==` would tell."""
         scopes = *self.modules.values(), *self.classes.values()
-        members = (member for scope in scopes for member in vars(scope).values())
-        namesakes: set[FunctionType] = set()
-        for function in filter(_is_outer_lambda, members):
+        members = [member for scope in scopes for member in vars(scope).values()]
+        found: dict[str, set[Any]] = {}
+        for _, function in items_in(members, _is_outer_lambda):
             with suppress(TypeError):  # It cannot be stored.
-                if self._name_of_inner(function) == name:
-                    namesakes.add(function)
-        return namesakes.pop() if len(namesakes) == 1 else None
+                found.setdefault(self._name_of_inner(cast(Any, function)), set()).add(function)
+        return found
 
     # Both ways
 

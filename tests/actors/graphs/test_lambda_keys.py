@@ -6,6 +6,8 @@ from samples.object_worlds import restart
 
 from leftfold import Actor, App, Folded, command, query
 
+RULES = {"double": lambda n: 2 * n, "others": [lambda n: 3 * n]}
+
 
 class Bus(Actor[str]):
     listeners: Any = None
@@ -33,3 +35,22 @@ def test_they_stay_apart_through_a_restart():
     bus.listen(3)
     assert bus.results() == [1, 1, 1, 2, 4, 6]
     fold.check_replay()
+
+
+class Till(Actor[str]):
+    rules: Any = None
+
+    @command
+    def choose(self) -> None:
+        self.rules = [RULES["double"], *RULES["others"]]
+
+    @query
+    def has_known_rules(self) -> bool:
+        return self.rules == [RULES["double"], *RULES["others"]]
+
+
+def test_one_from_a_registry_comes_back_as_itself():
+    fold = Folded(App(actors=[Till]), strict=False)
+    fold.at(Till, "t").choose()
+    restart(fold)
+    assert fold.at(Till, "t").has_known_rules()
