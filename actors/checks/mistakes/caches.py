@@ -3,6 +3,7 @@
 It would miss changes to the state until a restart, so the replicas would disagree.
 """
 
+from itertools import filterfalse
 from types import FunctionType
 
 from ... import _native
@@ -25,12 +26,15 @@ LOOKUPS = frozenset({"at", "all", "count", "exists", "find"})
 
 def refuse_cached_state(app: DefinedApp, code: AppCode) -> None:
     """That is a method of something mutable, or a function that takes such a thing or looks up actors."""
+    # In an app with open places, cached_results.py drops what a function has cached for a record.
+    records = () if app.shapes.has_open_places else filterfalse(_is_value, app.shapes.classes)
+    stored = [*code.stored_models, *records]
     for function, cached in cached_among(code.reached).items():
         if not code.is_own(function):
             continue
         reads_actor = _takes_actor(function) or looks_up(function)
         reads_object = _is_method_of_state(cached, app, code) or _reads_changes(
-            cached, function, code
+            cached, function, stored, code
         )
         if reads_actor or reads_object:
             refuse_new_code(
@@ -62,15 +66,15 @@ def _takes_actor(function: FunctionType) -> bool:
     )
 
 
-def _is_method_of_state(cached: object, app: DefinedApp, code: AppCode) -> bool:
+def _is_value(cls: type) -> bool:
     """A frozen object that compares by value is a complete key for a cache."""
+    return is_record(cls) and is_frozen(cls) and cls.__eq__ is not object.__eq__
+
+
+def _is_method_of_state(cached: object, app: DefinedApp, code: AppCode) -> bool:
     models = (cls for cls in code.stored_models if _changes_itself(cls, code))
-    for cls in (*app.shapes.classes, *models):
-        if is_record(cls) and is_frozen(cls) and cls.__eq__ is not object.__eq__:
-            continue
-        if _is_member(cached, cls):
-            return True
-    return False
+    classes = filterfalse(_is_value, (*app.shapes.classes, *models))
+    return any(_is_member(cached, cls) for cls in classes)
 
 
 def _is_member(cached: object, cls: type) -> bool:
@@ -78,11 +82,13 @@ def _is_member(cached: object, cls: type) -> bool:
     return any(cached is (each.fget if isinstance(each, property) else each) for each in members)
 
 
-def _reads_changes(cached: object, function: FunctionType, code: AppCode) -> bool:
+def _reads_changes(
+    cached: object, function: FunctionType, stored: list[type], code: AppCode
+) -> bool:
     """Whether it gets a stored object, of which it may read an attribute that other code changes."""
     hints = (hint for name, hint in hints_of(function).items() if name != "return")
     taken = [each for hint in hints for each in alternatives_of(hint)]
-    for cls in code.stored_models:
+    for cls in stored:
         if cls in taken or _is_member(cached, cls):
             names = _names_used_by(function, cls, code) & attributes_named_by(cls)
             if changed_among(names, cls, code):

@@ -29,6 +29,15 @@ class Account({base}):
         {handler}
 {after}
 """
+LINE = """
+import dataclasses
+@dataclasses.dataclass(eq=False)
+class Line:
+    size: int = 1
+    price: int = 1
+@functools.cache  # here
+def worth(line: Line): return {read}
+"""
 
 
 @pytest.fixture
@@ -197,6 +206,11 @@ REFUSED = {
     "fee_of is cached": case(
         "@functools.cache  # here\ndef fee_of(account: 'Account'): ...", handler="fee_of(self)"
     ),
+    "worth is cached": case(
+        LINE.format(read="line.size"),
+        "line: Line | None = None",
+        "self.line.size += 1\nworth(self.line)",
+    ),
     # State in a class or a global
     "changes Account.last": case(
         member="last: ClassVar[int] = 0",
@@ -293,6 +307,11 @@ ACCEPTED = {
         "import secrets\n@dataclass\nclass Key:\n"
         "    text: str = field(default_factory=secrets.token_hex)",
         "keys: list[Key] = []\n@command\ndef add(self, key: Key) -> None: self.keys.append(key)",
+    ),
+    "a cache of a record's field that stays": case(
+        LINE.format(read="line.price"),
+        "line: Line | None = None",
+        "self.line.size += 1\nworth(self.line)",
     ),
     "a cache of a constant": case(
         "@functools.cache\ndef fee(): return Account.FEE", "FEE = 5", "fee()"
