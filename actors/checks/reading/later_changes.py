@@ -5,6 +5,7 @@ import copy
 import dataclasses
 from collections.abc import Collection, Iterable, Iterator
 from inspect import getattr_static
+from itertools import takewhile
 from types import FunctionType
 from typing import Any, cast
 
@@ -12,6 +13,7 @@ from ...access.function_source import Definition, nodes_in
 from ...codec.records import is_record
 from ...graphs.kinds import attributes_named_by
 from .app_code import CONSTRUCTORS, AppCode, cached_among, syntax_of
+from .bindings import Bindings
 from .fixed_values import holds_fixed_value
 from .references import References
 from .resolver import Resolver
@@ -76,6 +78,8 @@ def _gets_singleton(
         owner = code.owners.get(callee)
         if owner and owner not in cls.__mro__ and name == _parameters_of(callee)[0]:
             continue  # It is the `self` of another class.
+        if (definition := syntax_of(callee)) and name not in Bindings(definition).parameters:
+            continue  # It may have been replaced with a copy.
         for caller, passed in _passed_as(name, callee, code):
             if isinstance(passed, ast.Call) and _called_by(passed, caller, code) in makers:
                 return True
@@ -107,13 +111,31 @@ def _passed_as(
         for node in nodes_in(definition):
             if not (isinstance(node, ast.Call) and name_of(node.func) == callee.__name__):
                 continue
-            positional = node.args
-            if isinstance(node.func, ast.Attribute) and not references.namespace(node.func.value):
-                positional = [node.func.value, *positional]
-            arguments = dict(zip(_parameters_of(callee), positional, strict=False))
-            arguments |= {each.arg: each.value for each in node.keywords if each.arg}
-            if parameter in arguments:
-                yield caller, references.origin(arguments[parameter])
+            if passed := _arguments_of(node, callee, references, code).get(parameter):
+                yield caller, references.origin(passed)
+
+
+def _arguments_of(
+    call: ast.Call, callee: FunctionType, references: References, code: AppCode
+) -> dict[str, ast.expr]:
+    """By parameter, as far as the source tells; none if it calls a namesake."""
+    positional = [*takewhile(lambda each: not isinstance(each, ast.Starred), call.args)]
+    receiver = call.func.value if isinstance(call.func, ast.Attribute) else None
+    is_on_object = receiver is not None and not references.namespace(receiver)
+    if owner := code.owners.get(callee):  # A static method has none.
+        holder = receiver and references.types.class_of(receiver)
+        if not receiver or (holder and not _are_related(holder, owner)):
+            return {}
+        if is_on_object or type(getattr_static(owner, callee.__name__, None)) is classmethod:
+            positional.insert(0, receiver)
+    elif is_on_object and callee.__qualname__ == callee.__name__:
+        return {}
+    named = {each.arg: each.value for each in call.keywords if each.arg}
+    return dict(zip(_parameters_of(callee), positional, strict=False)) | named
+
+
+def _are_related(cls: type, other: type) -> bool:
+    return other in cls.__mro__ or cls in other.__mro__
 
 
 def _only_prepares(
@@ -208,7 +230,7 @@ def _changed_objects(
                 continue
             holder = references.types.class_of(part.value)
             others = [holder] if holder else _classes_with(name, code)
-            if all(other in cls.__mro__ or cls in other.__mro__ for other in others):
+            if all(_are_related(cls, other) for other in others):
                 yield origin
 
 

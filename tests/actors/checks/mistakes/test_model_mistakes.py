@@ -101,6 +101,25 @@ class Money:
 @cache
 def fee(): return Money(5)
 """
+PAYMENTS = """
+class Till:
+    @classmethod
+    def pay(cls, purse, price): purse.cents -= price.cents
+    @staticmethod
+    def charge(price, purse): purse.cents -= price.cents
+    def debit(self, purse): purse.cents -= 1
+class Quote:
+    def debit(self, price): return price.cents
+    def settle(self, price): return price.cents
+def settle(purse): purse.cents -= 1
+def split(low, high, purse, price): purse.cents -= price.cents
+def raised(price):
+    price = copy(price)
+    price.cents += 1
+def reduced(price):
+    price = Money(price.cents)
+    price.take(Money(1))
+"""
 ORDER = """
 class Order:
     def __init__(self):
@@ -186,6 +205,14 @@ REFUSED = {
     ),
     "a method of one of a class with other objects": (
         model(MONEY, "self.own = Money(9)", "fee().take(self.own)\nreturn fee().cents"),
+        "gives all callers one Money",
+    ),
+    "one of those that a class method gets": (
+        model(
+            MONEY + "class Till:\n    @classmethod\n    def pay(cls, purse): purse.cents -= 1",
+            "self.own = Money(9)",
+            "Till.pay(fee())\nreturn fee().cents",
+        ),
         "gives all callers one Money",
     ),
     "one of those that is passed on": (
@@ -286,6 +313,20 @@ ACCEPTED = {
         "self.till = Till()\nself.till.money = Money(99)",
         "self.till.fee().take(fee())\nreturn self.till.money.cents",
     ),
+    **{
+        f"it is only the price in {call}": model(
+            MONEY + PAYMENTS, "self.own = Money(99)", f"{call}\nreturn self.own.cents"
+        )
+        for call in (
+            "Till.pay(self.own, fee())",
+            "Till().charge(fee(), self.own)",
+            "Till().debit(self.own), Quote().debit(fee())",
+            "settle(self.own), Quote().settle(fee())",
+            "split(*(1, 2), self.own, fee())",
+            "raised(fee())",
+            "reduced(fee())",
+        )
+    },
     "a deep copy of it": model(
         TARIFF, step="own = deepcopy(usual())\nown.tags.append(1)\nreturn own.tags, usual().tags"
     ),
