@@ -20,7 +20,7 @@ from ..codec.subclasses import refuse_subclasses
 from ..fields.constraints import all_members
 from ..protocol.plain_text import shown
 from .conversion import changes, mistake_of
-from .definitions import LOCAL_TIME, OTHER_VALUE
+from .definitions import LOCAL_TIME, OTHER_ATTRIBUTE, OTHER_VALUE
 from .shapes import message_shape
 
 _shape_of = lru_cache(CLASSES_MAX)(message_shape)
@@ -67,7 +67,8 @@ def unless_exact(cls: type, encode_unchecked: Encode, encode_checked: Encode) ->
         deviations = deviations_of(message)
         if deviations & OTHER_VALUE:
             return encode_checked(message)
-        return encode_unchecked(message) if deviations & LOCAL_TIME else encode_zoneless(message)
+        may_be_local = deviations & (LOCAL_TIME | OTHER_ATTRIBUTE)
+        return encode_unchecked(message) if may_be_local else encode_zoneless(message)
 
     return encode_message
 

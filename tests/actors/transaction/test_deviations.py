@@ -179,6 +179,14 @@ def test_another_attribute_is_found_and_hides_no_mistake():
     assert deviations(holding(tuple[Open, Side], (record, Tier.GOLD))) & OTHER_VALUE
 
 
+def test_another_attribute_keeps_its_zone():
+    """Its receiver's hook sets it again, and the two have to be equal."""
+    record = Open(1)
+    record.seen = LOCAL
+    held = holding(tuple[Open, datetime], (record, NOON))
+    assert encode_request(held) == encode(held, request_form)
+
+
 def test_a_cycle_ends_the_search():
     visit = Visit(None)
     visit.next = visit
