@@ -13,6 +13,9 @@ enum { KEY_CLASS, MESSAGE_ID, VERSION, KEY_TYPE, CODEC, ENCODE, READERS, CALL, E
 /* A body of the usual limit fits. A larger one is left to msgspec. */
 enum { BODY_BYTES_MAX = 64 << 10 };
 
+/* Room for one, which a thread's stack may lack. NULL while it is in use: Python may run meanwhile, and encode another. */
+static uint8_t *spare_buffer;
+
 struct call {
     PyObject *key, *message;
     PyObject *caller; /* None: the session's */
@@ -111,7 +114,7 @@ static struct span with_omissions_marked(PyObject *route, PyObject *message, str
     return *new_bytes ? span_of(*new_bytes) : (struct span){0};
 }
 
-static PyObject *new_routed(PyObject *route, const struct call *call)
+static PyObject *new_routed(PyObject *route, const struct call *call, uint8_t buffer[BODY_BYTES_MAX])
 {
     PyObject *new_key = NULL, *new_body = NULL, *new_marked = NULL;
     int64_t number;
@@ -120,7 +123,6 @@ static PyObject *new_routed(PyObject *route, const struct call *call)
         key = encode_in_python(call, PyTuple_GetItem(route, ENCODE_KEY), call->key, &new_key);
     struct request *request = NULL;
     if (key.bytes) {
-        uint8_t buffer[BODY_BYTES_MAX];
         struct span body = body_span(route, call->message, buffer);
         if (!body.bytes)
             body = encode_in_python(call, PyTuple_GetItem(route, ENCODE), call->message, &new_body);
@@ -150,9 +152,16 @@ static PyObject *new_encoded(PyObject *routes, const struct call *call)
         return PyErr_Format(PyExc_TypeError, "expected a Route");
     if (PyTuple_GetItem(route, KEY_CLASS) != (PyObject *)Py_TYPE(call->key))
         Py_RETURN_NONE;
+    uint8_t *buffer = spare_buffer ? spare_buffer : PyMem_Malloc(BODY_BYTES_MAX);
+    if (!buffer)
+        return PyErr_NoMemory();
+    spare_buffer = NULL;
     Py_INCREF(route); /* Another thread may replace it while the body is encoded. */
-    PyObject *request = new_routed(route, call);
+    PyObject *request = new_routed(route, call, buffer);
     Py_DECREF(route);
+    if (spare_buffer)
+        PyMem_Free(spare_buffer);
+    spare_buffer = buffer;
     return request;
 }
 
