@@ -24,6 +24,8 @@ FIXED = (tuple, frozenset, frozendict, MethodType, BuiltinFunctionType, MethodWr
 """Their parts cannot be replaced."""
 HOLDERS = (*FIXED, dict, list, partial, property, staticmethod, classmethod)
 """A cache is looked for in these, and in the instances of the app's classes."""
+PARTS_MAX = 500
+"""A larger holder is taken for a table of data, which a release should not pause to search."""
 
 _new_key_counts: dict[int, int] = {}
 """See cache_keys.c."""
@@ -87,8 +89,9 @@ def _fixed_parts_of(value: Any) -> list[object] | None:
     is_plain_heir = is_dataclass(cls) and "__dataclass_fields__" not in vars(cls)
     if is_plain_heir or not kinds.is_changeless(cls):
         return None
-    fields = [getattr(value, name, None) for name in kinds.stored_fields(cls)]
-    return [*fields, *vars(value).values()] if cls.__dictoffset__ else fields
+    attributes: dict[str, object] = value.__dict__ if cls.__dictoffset__ else {}
+    fields = (getattr(value, name, None) for name in kinds.stored_fields(cls))
+    return [*fields, *attributes.values()]
 
 
 def _sweep_all() -> None:
@@ -124,7 +127,8 @@ def _caches_in(names: Names) -> Iterator[Any]:
         elif issubclass(cls, type):
             waiting += (*value.__bases__, *value.__dict__.values()) if names.is_own(value) else ()
         elif issubclass(cls, HOLDERS) or names.is_own(cls):
-            waiting += filter(gc.is_tracked, gc.get_referents(value))
+            parts = gc.get_referents(value)
+            waiting += filter(gc.is_tracked, parts) if len(parts) <= PARTS_MAX else ()
 
 
 def _takes_arguments(cache: object) -> bool:
