@@ -181,7 +181,10 @@ class Heaps:
         does not fit its place. Raises Unreadable or UpcastFailed."""
         body = former.write(actor)
         instance, loading = self._load(body, former._versions.current, former, actor)
-        if self._is_large_and_plain(body, loading) and self._has_sound_border(instance):
+        loading.is_plain = self._is_large_and_plain(body, loading) and self._has_sound_border(
+            instance
+        )
+        if loading.is_plain:
             self._shape.adopt_loaded(instance)
             return instance, loading
         if repair is not None and not self._fits(instance, loading):

@@ -230,6 +230,8 @@ class Loading:
     """Whether an upcaster has changed anything."""
     is_reusable: bool = True
     """Whether its readings suit any heap with the same layouts."""
+    is_plain: bool = False
+    """Whether the actor is known to be plain, with a sound border (plain_heaps.py)."""
 
     def reading_of(self, layout: Layout) -> Reading:
         """How C is to read the values of a layout."""

@@ -1,4 +1,4 @@
-"""Spares a large actor two walks at a release, where they could find nothing.
+"""Spares a large actor the walks at a release, where they could find nothing.
 
 A heap is *plain* if it has only undeclared objects, standard containers and values, and the build can
 store any instance of their classes. Inside of such objects every place is open, so whatever the former

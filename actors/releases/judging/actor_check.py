@@ -82,12 +82,13 @@ class ActorCheck:
     def _examine(self, batch: Instances) -> Instances:
         passed = Instances()
         unchanged: list[bytes] = []
+        checked: set[bytes] = set()
         for key, instance in batch.items():
             if self.keys is not None:
                 self.findings.add(key, self.keys.problems_of(key))
             try:
                 if self.heaps.takes(instance):
-                    result = self._read_heap(key, instance, unchanged)
+                    result = self._read_heap(key, instance, unchanged, checked)
                 elif self.new.version > self.old.version:
                     result = self._upcast(key, instance, unchanged)
                 else:
@@ -103,7 +104,7 @@ class ActorCheck:
             if result is not None:
                 passed[key] = result
         if self.converts and RUNNING_ENTRY.rules.hooks_keep_writes:
-            adoption.adopt_decoded(self.new_app, self.new, passed)
+            adoption.adopt_decoded(self.new_app, self.new, _without(passed, checked))
         for key in unchanged:
             self.findings.add_hash(key, passed[key], self.new)
         return passed
@@ -116,8 +117,12 @@ class ActorCheck:
         self.findings.add(key, [self.unreadable])
         self.examples[self.unreadable] = reason
 
-    def _read_heap(self, key: bytes, instance: object, unchanged: list[bytes]) -> object:
+    def _read_heap(
+        self, key: bytes, instance: object, unchanged: list[bytes], checked: set[bytes]
+    ) -> object:
         result = self.heaps.examine(instance, self.change)
+        if result.is_checked:
+            checked.add(key)
         self.findings.add(key, result.problems)
         if self.rewritten is not None:
             self.findings.rewritten.add(key, result.rewritten)
@@ -177,3 +182,9 @@ class ActorCheck:
 
     def _names_for_new_build(self, cls: type, names: tuple[str, ...]) -> list[str]:
         return sorted(self.change.renames.get((cls.__name__, names[0]), names[:1]))
+
+
+def _without(instances: Instances, keys: set[bytes]) -> Instances:
+    if not keys:
+        return instances
+    return Instances((key, each) for key, each in instances.items() if key not in keys)

@@ -12,10 +12,12 @@ from attrs import evolve, frozen
 
 from ...codec.integers import encode
 from ...codec.message_codec import KINDS
+from ...codec.records import field_names
 from ...fields.hooks import hook_of
 from ...heaps.loading import Loading, Loss, Unreadable
 from ...schema.field_compatibility import Schema
 from ...schema.routes import ActorType
+from ...transaction.hook_runs import is_validated
 from .class_change import ClassChange
 from .declarations import GONE, LEFT_OUT, Declarations, Problem, removal_of
 from .inventory import Harm
@@ -31,6 +33,8 @@ class Result(NamedTuple):
     """Whether the upcasters, if there are any, have left all as it was."""
     rewritten: list[str]
     """The fields that they may have changed."""
+    is_checked: bool
+    """Whether a check of the whole actor, with its validators, could find nothing."""
 
 
 @frozen(eq=False, slots=False)
@@ -46,6 +50,11 @@ class HeapCheck:
     def _takes_all(self) -> bool:
         return self.new.heaps.takes_all_of(self.old.version)
 
+    @cached_property
+    def _is_validated(self) -> bool:
+        """Of the declared classes, a plain heap holds only the actor's own."""
+        return any(is_validated(self.new.cls, name) for name in field_names(self.new.cls))
+
     @property
     def is_needed(self) -> bool:
         """Whether a release may harm these actors although their schema says nothing of it."""
@@ -59,14 +68,16 @@ class HeapCheck:
         """Raises if the new build cannot read the actor."""
         repair = restore_integers if change.restores_integers else None
         converted, loading = self.new.heaps.take_over(instance, self.old.heaps, repair)
-        self._check_hooks(converted)
+        is_checked = loading.is_plain and not self._is_validated
+        if not is_checked:
+            self._check_hooks(converted)
         is_unchanged = not loading.was_upcast_changing
         rewritten = [] if is_unchanged else [*self._rewritten(instance, converted)]
         problems = {
             *map(self._problem, loading.losses),
             *self._inside_plain_fields(loading, change),
         }
-        return Result(converted, problems, is_unchanged, rewritten)
+        return Result(converted, problems, is_unchanged, rewritten, is_checked)
 
     def _inside_plain_fields(self, loading: Loading, change: ClassChange) -> Iterator[Problem]:
         """What an upcaster has rebuilt from plain values is judged as in a tree. The losses of the

@@ -9,6 +9,8 @@ from leftfold import Folded
 from leftfold.actors.heaps import plain_heaps
 from leftfold.actors.heaps.codec import Heaps
 from leftfold.actors.heaps.loading import Unreadable
+from leftfold.actors.machine import adoption
+from leftfold.testing import UpgradeRefused
 
 SOURCE = """
 import enum
@@ -16,6 +18,7 @@ from collections import deque
 from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import Any
+import attrs
 from leftfold import Actor, App, command
 
 class Side(enum.Enum):
@@ -71,12 +74,11 @@ HARMFUL = {
     "a member that can change": ('BUY = "buy"', 'BUY = ["buy"]'),
     "a record is declared": ("text: Any", "text: str", "count: int = 0", "n: Note | None = None"),
 }
+VALIDATED = "counts: list[int] = attrs.field(factory=list, validator=attrs.validators.max_len(0))"
 
 
 @pytest.fixture
-def convert(monkeypatch):
-    """Returns the new heap or the refusal, and how many whole checks it took."""
-
+def build(monkeypatch):
     def build(*edits):
         source = SOURCE
         for old, new in zip(edits[::2], edits[1::2], strict=True):
@@ -85,6 +87,13 @@ def convert(monkeypatch):
         monkeypatch.setitem(sys.modules, "market", module)
         exec(source, vars(module))  # noqa: S102
         return module, module.app.actor_type(module.Market).heaps
+
+    return build
+
+
+@pytest.fixture
+def convert(build, monkeypatch):
+    """Returns the new heap or the refusal, and how many whole checks it took."""
 
     def convert(edits, large_bytes):
         old, former = build()
@@ -118,3 +127,30 @@ def test_it_is_refused_as_a_small_one_is(convert, edits):
 
     assert type(refusal) is str
     assert convert(edits, 0) == (refusal, 1)
+
+
+@pytest.fixture
+def opened(build, monkeypatch):
+    monkeypatch.setattr(plain_heaps, "LARGE_BYTES_MIN", 0)
+    old, _ = build()
+    fold = Folded(old.app, strict=False)
+    fold.at(old.Market, "m").open()
+    return fold
+
+
+def test_a_release_does_not_check_it_as_a_whole_afterwards(opened, build, monkeypatch):
+    new, _ = build()
+    checked = []
+    monkeypatch.setattr(adoption, "adopt_decoded", lambda *all: checked.extend(all[-1]))
+
+    opened.upgrade(new.app)
+
+    assert not checked
+    assert type(opened.actor(new.Market, "m").book.orders[0]) is new.Order
+
+
+def test_a_new_validator_still_sees_it(opened, build):
+    new, _ = build("counts: list[int] = []", VALIDATED)
+
+    with pytest.raises(UpgradeRefused, match="Length of"):
+        opened.upgrade(new.app)
