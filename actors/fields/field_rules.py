@@ -140,8 +140,9 @@ def _is_constant(cls: type, name: str) -> bool:
 def check_fields(cls: type, owner: str, *, is_ordinary: bool = False) -> None:
     """Refuse attrs fields that do not survive serialization. `owner` is for the error message.
     `is_ordinary`: attrs alone has made the class, and has written its constructor."""
-    _check_not_mixed(get_origin(cls) or cls, owner)
-    if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
+    origin = get_origin(cls) or cls
+    _check_not_mixed(origin, owner)
+    if "_attrs_cached_hash" in getattr(origin, "__slots__", ()):
         refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
     if "__del__" in vars(cls):
         refuse(f"{owner}: __del__ runs at different moments on each replica; remove it")

@@ -6,6 +6,7 @@ from datetime import UTC, datetime
 from decimal import Decimal
 from typing import Annotated
 
+import attrs
 import pytest
 from annotated_types import Gt
 from samples.releases import release  # noqa: F401 (a fixture)
@@ -228,3 +229,18 @@ def test_a_release_may_change_its_argument(release):
     fold.at(old.Account, "a").page()
     fold.upgrade(new.app)
     assert fold.at(new.Account, "a").page() == new.Page([1])
+
+
+@attrs.define(slots=False)
+class Wrapped[T]:
+    value: T
+
+
+def test_a_generic_attrs_class_needs_no_slots():
+    class Echo(Actor[str]):
+        @command
+        def echo(self, wrapped: Wrapped[User]) -> Wrapped[User]:
+            return wrapped
+
+    wrapped = Wrapped(User("ann"))
+    assert Folded(App(actors=[Echo])).at(Echo, "a").echo(wrapped) == wrapped
