@@ -57,14 +57,15 @@ def in_order(members: list[Any]) -> list[Any]:
 
 def strictly_in_order(members: list[Any]) -> list[Any]:
     """Sorted; raises TypeError if they have no order."""
-    kinds = set(map(type, members))
-    is_plain = len(kinds) <= 1 and kinds <= SELF_ORDERED
-    return sorted(members, key=None if is_plain else sort_key)
+    kinds = {*map(type, members)}
+    if len(kinds) <= 1 and kinds <= SELF_ORDERED:
+        return sorted(members)
+    return sorted(members, key=sort_key)
 
 
 def sort_key(value: Any) -> tuple[Any, ...]:
     """Values of different types are ordered by the names of the types, and None comes first."""
-    cls = cast(type[Any], type(value))
+    cls = cast("type[Any]", type(value))  # Quoted, as subscripting is slow.
     if value is None:
         return ("",)
     if isinstance(value, int):

@@ -55,6 +55,8 @@ def taking_fields(function: Callable[..., Any], signature: Signature) -> Callabl
 def collected(reply: Any) -> object:
     """A list or a dict in place of an iterator or a view, which no encoder takes."""
     cls = reply.__class__
+    if cls in (list, dict):  # The abstract classes below are slow to ask.
+        return reply
     if cls is MappingProxyType:
         return dict(reply)
     return list(reply) if issubclass(cls, Iterator | MappingView) else reply

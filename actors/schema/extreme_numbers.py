@@ -99,7 +99,7 @@ def _find(value: Any, hint: Any = None) -> tuple[str, float | Decimal] | None:
         return None
     if isinstance(value, FRACTIONAL):
         return ("", value) if _is_extreme(value) else None
-    if is_record(cls) or hasattr(cls, "_field_defaults"):  # A NamedTuple.
+    if hasattr(cls, "_field_defaults") or is_record(cls):  # The first is a NamedTuple.
         for name, declared in _checked_fields(cls).items():
             found = _find(held := getattr(value, name), declared)
             if found and not _is_same(held, _default(cls, name)):
