@@ -26,7 +26,6 @@ from ..table import Table, table_hint
 from .annotations import (
     GENERIC,
     generic_fields,
-    is_generic_dataclass,
     prepare_annotations,
     takes_models,
 )
@@ -140,9 +139,8 @@ def _is_constant(cls: type, name: str) -> bool:
 def check_fields(cls: type, owner: str, *, is_ordinary: bool = False) -> None:
     """Refuse attrs fields that do not survive serialization. `owner` is for the error message.
     `is_ordinary`: attrs alone has made the class, and has written its constructor."""
-    origin = get_origin(cls) or cls
-    _check_not_mixed(origin, owner)
-    if "_attrs_cached_hash" in getattr(origin, "__slots__", ()):
+    _check_not_mixed(cls, owner)
+    if "_attrs_cached_hash" in getattr(cls, "__slots__", ()):
         refuse(f"{owner}: cache_hash breaks a decoded object; remove it")
     if "__del__" in vars(cls):
         refuse(f"{owner}: __del__ runs at different moments on each replica; remove it")
@@ -365,7 +363,7 @@ def _check_record(info: msgspec.inspect.DataclassType, where: str, seen: set[typ
             f"{where}: the actor {info.cls.__qualname__} holds objects that only the state can; "
             "send a dataclass with what the receiver needs"
         )
-    if is_generic_dataclass(info.cls) and "__is_parametrized__" not in vars(get_origin(info.cls)):
+    if (origin := get_origin(info.cls)) and "__is_parametrized__" not in vars(origin):
         raise DefinitionError(f"{where}: {GENERIC}")
     if attrs.has(info.cls):
         check_fields(info.cls, info.cls.__qualname__, is_ordinary=True)

@@ -24,6 +24,8 @@ ALLOWED = {  # Random is seeded from the position.
     *(("determinism/logged_sources.py", name) for name in ("datetime", "random", "signal", "time")),
     ("transaction/set_pop.py", "weakref"),  # Only to free a cache, which changes no result.
     ("reading/app_code.py", "weakref"),  # Likewise.
+    ("transaction/cached_results.py", "weakref"),  # Likewise.
+    ("fields/collection_hints.py", "weakref"),  # Only to free a factory that nothing holds.
     ("reading/references.py", "random"),  # Only to recognize an app's own generator.
     ("mistakes/shared_objects.py", "random"),
     ("cache/execution.py", "random"),
@@ -39,6 +41,7 @@ ALLOWED = {  # Random is seeded from the position.
     ("inspecting/upcaster_trials.py", "datetime"),  # Likewise.
     ("judging/type_changes.py", "datetime"),  # Likewise.
     ("frozen/meanings.py", "datetime"),  # Likewise.
+    ("reading/fixed_values.py", "datetime"),  # Likewise.
     # Only as values, which come from log time or from fields.
     ("actors/context.py", "datetime"),
     ("actors/migration.py", "datetime"),

@@ -4,7 +4,7 @@ import json
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 import attrs
 import pytest
@@ -13,6 +13,7 @@ from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import Actor, App, Folded, Rejected, command, event, invariant, query
 from leftfold.actors.codec.json_values import encode_json
+from leftfold.actors.errors import DefinitionError
 from leftfold.actors.fields.arguments import built_from_json
 from leftfold.actors.testing import CommandFailed
 from leftfold.runtime.web.config import WebConfig
@@ -231,16 +232,18 @@ def test_a_release_may_change_its_argument(release):
     assert fold.at(new.Account, "a").page() == new.Page([1])
 
 
-@attrs.define(slots=False)
+@attrs.define
 class Wrapped[T]:
     value: T
 
 
-def test_a_generic_attrs_class_needs_no_slots():
-    class Echo(Actor[str]):
-        @command
-        def echo(self, wrapped: Wrapped[User]) -> Wrapped[User]:
-            return wrapped
+class Parcel(TypedDict):
+    wrapped: Wrapped[User]
 
-    wrapped = Wrapped(User("ann"))
-    assert Folded(App(actors=[Echo])).at(Echo, "a").echo(wrapped) == wrapped
+
+def test_a_generic_attrs_class_is_refused_with_its_remedy_also_in_a_typed_dict():
+    with pytest.raises(DefinitionError, match=r"Parcel\.wrapped: generic .* one for each type"):
+
+        class Echo(Actor[str]):
+            @command
+            def take(self, parcel: Parcel) -> None: ...
