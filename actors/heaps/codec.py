@@ -21,7 +21,17 @@ from ..transaction.conversion import creation
 from ..transaction.shapes import Shapes
 from ..versions import Versions
 from . import plain_heaps
-from .heap_format import BYTES_BEFORE_DATA, EXTENSION_HEAD, FORMAT, HEAD, HEAP, Forms, Layout
+from .early_copy import EarlyCopy
+from .heap_format import (
+    BYTES_BEFORE_DATA,
+    EXTENSION_HEAD,
+    FORMAT,
+    HEAD,
+    HEAP,
+    Forms,
+    Layout,
+    layouts_of,
+)
 from .loading import Loading, Reading, Unreadable
 from .plain_fields import PlainFields, field_decoder, plain_bodies
 from .upcasting import Upcasting
@@ -70,6 +80,8 @@ class Heaps:
         self._readings: dict[bytes, tuple[Reading, ...]] = {}
         self.is_always = "__holds_undeclared__" in vars(cls)
         """Whether each of its actors is a heap."""
+        self.early_copies: list[EarlyCopy] = []
+        """Those that `take_over` may finish, during a switch to this App."""
 
     def __deepcopy__(self, _memo: object) -> Heaps:
         return self  # Old logs hold the error that a handler got from copying its context.
@@ -132,11 +144,7 @@ class Heaps:
         if found not in self._written_layouts:
             if len(self._written_layouts) == LAYOUTS_KEPT_MAX:
                 self._written_layouts.clear()
-            layouts = [
-                Layout(kind, name, attributes, checksum)
-                for (kind, name, checksum), attributes in found
-            ]
-            self._written_layouts[found] = msgspec.msgpack.encode(layouts)
+            self._written_layouts[found] = msgspec.msgpack.encode(layouts_of(found))
         return self._written_layouts[found]
 
     def check_round_trip(self, body: bytes) -> None:
@@ -174,18 +182,24 @@ class Heaps:
         self._readings[layouts] = readings
         return instance, None
 
+    def begin_copy(self, actor: object, former: Heaps) -> EarlyCopy:
+        """Begin what `take_over` would do, for an actor that needs no upcaster."""
+        shapes = former.shapes
+        loading = Loading(self.shapes, self._cls, shapes, former._cls, former_names=shapes.names)
+        return EarlyCopy(actor, former._forms, loading)
+
     def take_over(
         self, actor: object, former: Heaps, repair: Repair | None = None
     ) -> tuple[Any, Loading]:
         """Convert an actor of another build, which stays as it is. `repair` gets the result if a value
         does not fit its place. Raises Unreadable or UpcastFailed."""
+        for copy in (each for each in self.early_copies if each.actor is actor):
+            instance = copy.finish()
+            if instance is not None and self._adopts_as_plain(instance, copy.loading):
+                return instance, copy.loading
         body = former.write(actor)
         instance, loading = self._load(body, former._versions.current, former, actor)
-        loading.is_plain = self._is_large_and_plain(body, loading) and self._has_sound_border(
-            instance
-        )
-        if loading.is_plain:
-            self._shape.adopt_loaded(instance)
+        if self._is_large_and_plain(body, loading) and self._adopts_as_plain(instance, loading):
             return instance, loading
         if repair is not None and not self._fits(instance, loading):
             repair(instance, self.shapes)
@@ -197,6 +211,12 @@ class Heaps:
             return False
         readings = map(loading.reading_of, _decode_layouts(_split(body)[0]))
         return plain_heaps.is_plain(readings, self.shapes, self._cls)
+
+    def _adopts_as_plain(self, instance: object, loading: Loading) -> bool:
+        loading.is_plain = self._has_sound_border(instance)
+        if loading.is_plain:
+            self._shape.adopt_loaded(instance)
+        return loading.is_plain
 
     def _has_sound_border(self, instance: object) -> bool:
         creator, creation.actor = creation.actor, self._cls

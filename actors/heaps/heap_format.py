@@ -19,6 +19,7 @@ Numbers are big-endian. Classes are stored by name (graphs/names.py), except for
 # pyright: reportUnknownVariableType=false
 
 from collections import defaultdict, deque
+from collections.abc import Iterable
 from struct import Struct
 from types import BuiltinFunctionType, MethodType
 from typing import Any, NamedTuple
@@ -66,6 +67,11 @@ class Layout(NamedTuple):
 
 Form = tuple[int, object, tuple[int, str, int]]
 """See heap_writer.c. The last item is its layout without the attributes."""
+
+
+def layouts_of(found: Iterable[Any]) -> list[Layout]:
+    """From those that C has found while it wrote a heap."""
+    return [Layout(kind, name, names, checksum) for (kind, name, checksum), names in found]
 
 
 def checksum_of(cls: type) -> int:

@@ -4,39 +4,8 @@
  */
 #include "heap.h"
 
-#include "msgpack_reader.h"
-
 /* Each round gets at least one more level of frozensets right whose members' hashes depend on other such sets. */
 enum { ROUNDS_MAX = 100 };
-
-/* Python's tuple for one layout. */
-struct layout {
-    enum stored_kind kind;
-    PyTypeObject *class;
-    Py_ssize_t count;    /* of attributes */
-    struct shape *shape; /* a part for each attribute; or that of an ordered set; or NULL */
-    PyObject *function;  /* makes a leaf or a tuple from its parts, or is given an object and its attributes; or NULL */
-};
-
-enum need { NOTHING, FROZENSETS = 1, KEYS = 2 };
-
-struct entry {
-    const uint8_t *start; /* of its first part */
-    uint32_t layout, count;
-    unsigned int needs; /* what was left out when it was filled */
-    int has_keys; /* whether `fill_keys` has filled it */
-};
-
-struct heap {
-    struct reader bytes;
-    struct layout *layouts;
-    size_t layouts_count;
-    struct entry *entries;
-    PyObject *objects;    /* a list, with one for each entry */
-    PyObject *frozensets; /* a list of those with entries in them; NULL while none may be made */
-    size_t references;    /* how many have been read */
-    unsigned int needs;   /* of the entry that is being filled */
-};
 
 static PyObject *merged_keys; /* the class of an exception */
 
@@ -280,7 +249,7 @@ static int read_items(struct heap *self, const struct layout *layout, PyObject *
 }
 
 /* It may be called again for an entry that has needs. The function of a deque empties it. */
-static int fill(struct heap *self, size_t number, int may_hash)
+int fill_entry(struct heap *self, size_t number, int may_hash)
 {
     struct entry *entry = &self->entries[number];
     const struct layout *layout = &self->layouts[entry->layout];
@@ -299,7 +268,7 @@ static int fill(struct heap *self, size_t number, int may_hash)
     return done;
 }
 
-static int make_empty(struct heap *self, size_t number)
+int locate_entry(struct heap *self, size_t number)
 {
     uint64_t count;
     const uint8_t *head = next(&self->bytes, 1);
@@ -310,6 +279,14 @@ static int make_empty(struct heap *self, size_t number)
     for (uint64_t at = 0; at < count; at++)
         if (!skip_value(&self->bytes))
             return damaged() != NULL;
+    return 1;
+}
+
+int make_empty(struct heap *self, size_t number)
+{
+    if (!locate_entry(self, number))
+        return 0;
+    const struct layout *layout = &self->layouts[self->entries[number].layout];
     PyObject *new_object = layout->kind == AN_OBJECT ? new_empty(layout->class) : PyObject_CallNoArgs((PyObject *)layout->class);
     int done = new_object && PyList_Append(self->objects, new_object) == 0;
     Py_XDECREF(new_object);
@@ -321,7 +298,7 @@ static int make_frozensets(struct heap *self, size_t count, int is_last)
 {
     int are_right = PyList_Clear(self->frozensets) == 0;
     for (size_t at = count; at-- > 0;) {
-        if (!(self->entries[at].needs & FROZENSETS) || fill(self, at, 0))
+        if (!(self->entries[at].needs & FROZENSETS) || fill_entry(self, at, 0))
             continue;
         if (is_last || !ignore_wrong_value())
             return -1;
@@ -350,7 +327,7 @@ static int fill_keys(struct heap *self, size_t count)
                 PyTypeObject *base = PyODict_Check(object) ? &PyODict_Type : PyDict_Check(object) ? &PyDict_Type : &PySet_Type;
                 Py_XDECREF(PyObject_CallMethod((PyObject *)base, "clear", "O", object));
             }
-            entry->has_keys = !PyErr_Occurred() && fill(self, at, 1);
+            entry->has_keys = !PyErr_Occurred() && fill_entry(self, at, 1);
             if (!entry->has_keys && round == ROUNDS_MAX)
                 return 0;
             PyErr_Clear();
@@ -368,7 +345,7 @@ static int read_heap(struct heap *self, size_t count)
         return damaged() != NULL;
     unsigned int needs = NOTHING;
     for (size_t at = 0; at < count; at++) {
-        if (!fill(self, at, 0))
+        if (!fill_entry(self, at, 0))
             return 0;
         needs |= self->entries[at].needs;
     }
@@ -395,6 +372,33 @@ static int parse_layout(PyObject *described, struct layout *layout)
     return (kind >= 0 && kind < KINDS_COUNT && has_parts) || damaged();
 }
 
+int start_reader(struct heap *self, struct reader bytes, size_t count, PyObject *layouts)
+{
+    self->bytes = bytes;
+    free(self->layouts);
+    self->layouts_count = (size_t)Py_SIZE(layouts);
+    self->layouts = calloc(self->layouts_count + 1, sizeof *self->layouts);
+    struct entry *entries = self->layouts ? realloc(self->entries, count * sizeof *entries) : NULL;
+    if (!entries)
+        return PyErr_NoMemory() != NULL;
+    self->entries = entries;
+    if (!self->objects)
+        self->objects = PyList_New(0);
+    int done = self->objects != NULL;
+    for (size_t at = 0; done && at < self->layouts_count; at++)
+        done = parse_layout(PyTuple_GET_ITEM(layouts, (Py_ssize_t)at), &self->layouts[at]);
+    return done;
+}
+
+void end_reader(struct heap *self)
+{
+    free(self->layouts);
+    free(self->entries);
+    Py_XDECREF(self->objects);
+    Py_XDECREF(self->frozensets);
+    *self = (struct heap){0};
+}
+
 static PyObject *read_heap_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     Py_buffer body;
@@ -402,25 +406,16 @@ static PyObject *read_heap_from_python(PyObject *Py_UNUSED(module), PyObject *ar
     Py_ssize_t count;
     if (!PyArg_ParseTuple(arguments, "y*nO!", &body, &count, &PyTuple_Type, &layouts))
         return NULL;
-    struct heap self = {.bytes = {body.buf, (uint8_t *)body.buf + body.len}, .layouts_count = (size_t)Py_SIZE(layouts)};
+    struct heap self = {0};
+    struct reader bytes = {body.buf, (uint8_t *)body.buf + body.len};
     int done = (count > 0 && count <= body.len) || damaged();
-    if (done) {
-        self.layouts = calloc(self.layouts_count + 1, sizeof *self.layouts);
-        self.entries = calloc((size_t)count, sizeof *self.entries);
-        self.objects = self.layouts && self.entries ? PyList_New(0) : PyErr_NoMemory();
-        done = self.objects != NULL;
-    }
-    for (size_t at = 0; done && at < self.layouts_count; at++)
-        done = parse_layout(PyTuple_GET_ITEM(layouts, (Py_ssize_t)at), &self.layouts[at]);
+    done = done && start_reader(&self, bytes, (size_t)count, layouts);
     struct undo_log *log = active_log;
     active_log = NULL;
     done = done && read_heap(&self, (size_t)count);
     active_log = log;
     PyObject *new_actor = done ? Py_NewRef(PyList_GET_ITEM(self.objects, 0)) : NULL;
-    free(self.layouts);
-    free(self.entries);
-    Py_XDECREF(self.objects);
-    Py_XDECREF(self.frozensets);
+    end_reader(&self);
     PyBuffer_Release(&body);
     return new_actor;
 }

@@ -7,26 +7,7 @@
 
 #include "msgpack_writer.h"
 
-enum { CLASSES_CACHED = 61, SCALAR_BYTES_MAX = 9, BUFFER_FIRST = 256 };
-
-/* A class, and the layout of the instance that was written last. */
-struct known_class {
-    PyObject *key, *form; /* borrowed from `forms` */
-    enum stored_kind kind;
-    PyObject *detail;
-    PyObject *names; /* borrowed from `layouts`; NULL: there is none yet */
-    size_t layout;
-};
-
-struct writer {
-    uint8_t *start, *at, *end;
-    PyObject *forms;           /* by class, and under None for constants */
-    PyObject *layouts;         /* their numbers, by (form, names) */
-    PyObject *entries;         /* a list */
-    struct object_map numbers; /* of the entries */
-    size_t inline_depth;       /* how many values without identity, such as tuples, are being written */
-    struct known_class classes[CLASSES_CACHED];
-};
+enum { SCALAR_BYTES_MAX = 9, BUFFER_FIRST = 256 };
 
 /* The attributes of one object, which keeps them alive. */
 struct attributes {
@@ -245,7 +226,7 @@ static int write_reference(struct writer *self, PyObject *object)
 {
     size_t number = (size_t)Py_SIZE(self->entries);
     int is_new = 1;
-    if (Py_REFCNT(object) > 1 || self->inline_depth) {
+    if (Py_REFCNT(object) > 1 || self->inline_depth || self->may_rewrite) {
         size_t count = self->numbers.count;
         struct mapped *entry = map_object(&self->numbers, object, 0, NULL);
         if (!entry)
@@ -281,7 +262,7 @@ static int write_part(struct writer *self, PyObject *value)
 }
 
 /* Only what an upcaster has just made can still need a stand-in. */
-static int write_entry(struct writer *self, PyObject *entry)
+int write_entry(struct writer *self, PyObject *entry)
 {
     struct known_class *known;
     if (!know_class(self, entry, &known))
@@ -295,33 +276,39 @@ static int write_entry(struct writer *self, PyObject *entry)
     return done;
 }
 
-static int write_heap(struct writer *self, PyObject *actor)
+int start_writer(struct writer *self, PyObject *forms, PyObject *actor)
 {
-    if (PyList_Append(self->entries, actor) < 0 || !map_object(&self->numbers, actor, 0, NULL))
-        return 0;
-    for (Py_ssize_t at = 0; at < Py_SIZE(self->entries); at++)
-        if (!write_entry(self, PyList_GET_ITEM(self->entries, at)))
-            return 0;
-    return 1;
+    self->forms = Py_NewRef(forms);
+    self->layouts = PyDict_New();
+    self->entries = PyList_New(0);
+    return self->layouts && self->entries && PyList_Append(self->entries, actor) == 0 && map_object(&self->numbers, actor, 0, NULL);
+}
+
+void end_writer(struct writer *self)
+{
+    free(self->start);
+    free_objects(&self->numbers);
+    Py_XDECREF(self->forms);
+    Py_XDECREF(self->layouts);
+    Py_XDECREF(self->entries);
+    *self = (struct writer){0};
 }
 
 static PyObject *write_heap_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     struct writer self = {0};
-    PyObject *actor, *new_result = NULL;
-    if (!PyArg_ParseTuple(arguments, "OO!", &actor, &PyDict_Type, &self.forms))
+    PyObject *actor, *forms, *new_result = NULL;
+    if (!PyArg_ParseTuple(arguments, "OO!", &actor, &PyDict_Type, &forms))
         return NULL;
-    self.layouts = PyDict_New();
-    self.entries = PyList_New(0);
     struct undo_log *log = active_log;
     active_log = NULL;
-    if (self.layouts && self.entries && write_heap(&self, actor))
+    int done = start_writer(&self, forms, actor);
+    for (Py_ssize_t at = 0; done && at < Py_SIZE(self.entries); at++)
+        done = write_entry(&self, PyList_GET_ITEM(self.entries, at));
+    if (done)
         new_result = Py_BuildValue("NnN", PyDict_Keys(self.layouts), Py_SIZE(self.entries), bytes_from(self.start, (size_t)(self.at - self.start)));
     active_log = log;
-    free(self.start);
-    free_objects(&self.numbers);
-    Py_XDECREF(self.layouts);
-    Py_XDECREF(self.entries);
+    end_writer(&self);
     return new_result;
 }
 

@@ -172,7 +172,7 @@ static int adopt_open_members(const struct shape *shape, PyObject *set)
     return 1;
 }
 
-static int adopt_parts(const struct shape *shape, PyObject *value, size_t depth)
+int adopt_parts(const struct shape *shape, PyObject *value, size_t depth)
 {
     switch (shape->kind) {
     case OBJECT:
@@ -197,8 +197,7 @@ int adopt_waiting(void)
     return done;
 }
 
-/* `original` gives the order of a set. */
-static int take_over(const struct shape *shape, PyObject *value, PyObject *original, size_t depth)
+int claim(const struct shape *shape, PyObject *value, PyObject *original)
 {
     if (shape->kind == SET && shape->traits & IS_UNDECLARED) {
         if (!keep_order_of(shape, value, original))
@@ -209,6 +208,13 @@ static int take_over(const struct shape *shape, PyObject *value, PyObject *origi
     if (shape->kind == OBJECT) /* its hash was tried for another owner */
         set_note(value, NULL);
     set_owner(value, adoption.owner);
+    return 1;
+}
+
+static int take_over(const struct shape *shape, PyObject *value, PyObject *original, size_t depth)
+{
+    if (!claim(shape, value, original))
+        return 0;
     if (depth < RECURSION_MAX)
         return adopt_parts(shape, value, depth + 1);
     return append_to(&waiting, (PyObject *)shape) && append_to(&waiting, value);
@@ -326,7 +332,8 @@ int adopt_method(const struct shape *shape, PyObject *method, size_t depth, PyOb
 
 int adopt_as_graph(const struct shape *shape, PyObject *instance)
 {
-    adoption.owner = new_owner();
+    owner_id given = adoption.is_loading ? owner_number(instance) : 0; /* by heaps/heap_copy.c */
+    adoption.owner = given ? given : new_owner();
     set_owner(instance, adoption.owner);
     return adopt_parts(shape, instance, 0) && adopt_waiting();
 }

@@ -134,6 +134,9 @@ extern struct adoption {
 
 /* What `adopt_value` does for a value with identity. `original` differs from `value` if it was converted. */
 int adopt_with_identity(const struct shape *shape, PyObject *original, PyObject *value, size_t depth, PyObject **new_value);
+/* Track a value with identity and give it the owner's number, but not its parts. `original` gives the order of a set. */
+int claim(const struct shape *shape, PyObject *value, PyObject *original);
+int adopt_parts(const struct shape *shape, PyObject *value, size_t depth);
 /* The copy that the actor already has of this object, borrowed; or NULL. */
 PyObject *known_copy(const struct shape *shape, PyObject *original);
 int adopt_method(const struct shape *shape, PyObject *method, size_t depth, PyObject **new_value);

@@ -260,6 +260,7 @@ class Preparer:
         self._attempt = None
         self.phase = Phase.IDLE
         for id, copy in attempt.preparation.copies.items():
+            copy.early_copies.clear()
             if copy.instances is not machine.state.actors.get(id):
                 self._leftovers.add(copy.instances, copy.indexes.values())
             if copy.checker is not None:

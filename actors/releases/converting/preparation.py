@@ -6,7 +6,8 @@ make of the final state. It is not replicated, and a replica may begin or abando
 The copy of each type holds the oldest actors, in their order of creation, and each slice adds the
 next ones. Commits mark the actors that they change or delete, and later slices convert those again.
 The copy shares nothing mutable with the state. A huge actor would be a pause in any slice, so it is
-left for the switch, where its unchanged fields are moved and not copied.
+left for the switch, where its unchanged fields are moved and not copied. The undeclared objects of
+one can be copied a few at a time (heaps/early_copy.py).
 """
 
 import decimal
@@ -21,6 +22,7 @@ from attrs import Factory, define, frozen
 from ... import _native
 from ...app import App
 from ...errors import ActorsError, BuildRefused, IndexViolated
+from ...heaps.early_copy import EarlyCopy
 from ...indexes import indexes
 from ...limits import Limits
 from ...machine import adoption
@@ -41,7 +43,15 @@ from . import build_change
 from .build_change import Actors, Indexes
 from .findings import Check, Findings, Instances, converting
 from .kept_types import Plan, plans_for
-from .slice_sizes import HUGE_VALUES, STEP_MAX, STEP_MIN, UPCAST_STEP_MAX, UPCAST_STEP_MIN, cost_of
+from .slice_sizes import (
+    EARLY_STEP_COST,
+    HUGE_VALUES,
+    STEP_MAX,
+    STEP_MIN,
+    UPCAST_STEP_MAX,
+    UPCAST_STEP_MIN,
+    cost_of,
+)
 
 SMALL_ACTORS = 1_000
 """Fewer actors than this, with fewer than HUGE_VALUES in all, are converted faster than a slice is
@@ -114,6 +124,8 @@ class Copy:
     """The actors that are left for the switch. Besides the huge ones, these are actors of any size
     that the checker has refused: they have no converted form, so they need a placeholder too. If a
     command corrects such an actor, a later slice converts it and takes it out of this set."""
+    early_copies: dict[bytes, EarlyCopy] = Factory(dict[bytes, EarlyCopy])
+    """Of the actors in `huge` that can have one."""
     suspects: set[bytes] = Factory(set[bytes])
     """The actors that have had the unique value of another."""
     _step: int = 0
@@ -131,7 +143,11 @@ class Copy:
     @property
     def backlog(self) -> int:
         """About how many actors are left to do; 0 only if none is."""
-        return self.uncopied + len(self.changed) + len(self.deleted)
+        return self.uncopied + len(self.changed) + len(self.deleted) + len(self._unfinished_copies)
+
+    @property
+    def _unfinished_copies(self) -> list[EarlyCopy]:
+        return [copy for copy in self.early_copies.values() if copy.has_steps]
 
     @property
     def uncopied(self) -> int:
@@ -166,13 +182,17 @@ class Copy:
             budget -= self._convert(_native.keys_after(self.source, last, budget), budget)
         if budget > 0 and len(self.instances) == len(self.source):
             budget -= self._convert(list(islice(self.changed, budget)), budget)
+        for copy in self._unfinished_copies:
+            while budget > 0 and copy.has_steps:
+                copy.step()
+                budget -= EARLY_STEP_COST
         return budget
 
     def _delete(self, keys: list[bytes]) -> int:
         self._unindex(keys)
         self._forget_findings(keys)
         for key in keys:
-            for table in (self.instances, self.changed, self.deleted):
+            for table in (self.instances, self.changed, self.deleted, self.early_copies):
                 table.pop(key, None)
         self.huge.difference_update(keys)
         self.suspects.difference_update(keys)
@@ -189,6 +209,9 @@ class Copy:
             chosen.append(key)
             if values < HUGE_VALUES:
                 ordinary[key] = instance
+                self.early_copies.pop(key, None)
+            elif key not in self.early_copies and self._can_copy_early(instance):
+                self.early_copies[key] = self.new.heaps.begin_copy(instance, self.old.heaps)
             cost += cost_of(values)
             if cost >= budget:
                 break
@@ -198,6 +221,10 @@ class Copy:
             self.shape.track(converted, True)
             self._put(chosen, converted)
         return cost
+
+    def _can_copy_early(self, instance: object) -> bool:
+        is_same_version = self.old.version == self.new.version
+        return self.runs_code and is_same_version and self.old.heaps.is_needed(instance)
 
     def _converted(self, batch: Instances, *, moves: bool) -> Instances:
         if self.checker is not None:
@@ -253,7 +280,13 @@ class Copy:
             left = self.advance(SWITCH_SLICE)
             assert left < SWITCH_SLICE, "the copy has lost track of an actor"
         keys = list(self.huge)
-        self._put(keys, self._converted(Table((key, self.source[key]) for key in keys), moves=True))
+        originals = Table((key, self.source[key]) for key in keys)
+        self.new.heaps.early_copies += self.early_copies.values()
+        try:
+            self._put(keys, self._converted(originals, moves=True))
+        finally:
+            self.new.heaps.early_copies.clear()
+            self.early_copies.clear()
         self.huge.update(keys)
 
     def result(self) -> Actors:

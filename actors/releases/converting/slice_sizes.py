@@ -11,6 +11,8 @@ STEP_MIN, STEP_MAX = 64, 256
 """A step has a fixed cost, which must stay a small part of it however short of time the slices are."""
 UPCAST_STEP_MIN, UPCAST_STEP_MAX = 1, 8
 """The bounds if the app's code runs, which may be far slower for some actors than for others."""
+EARLY_STEP_COST = 32
+"""What a step of an early copy counts as (heaps/early_copy.py)."""
 
 
 def cost_of(values: int) -> int:
