@@ -7,7 +7,6 @@ upcasting.py      runs a release's upcasters on them
 plain_fields.py   gives an actor's upcaster its declared fields as plain values
 sharing.py        keeps shared objects shared through upcasters
 object_graph.py   takes objects apart for those
-plain_heaps.py    tells when a release need not check an actor's undeclared objects
 early_copy.py     converts a huge actor before the switch, with heap_copy.c
 codec.py          chooses between a tree and a heap for each actor
 """

@@ -20,7 +20,6 @@ from ..table import Table
 from ..transaction.conversion import creation
 from ..transaction.shapes import Shapes
 from ..versions import Versions
-from . import plain_heaps
 from .early_copy import EarlyCopy
 from .heap_format import (
     BYTES_BEFORE_DATA,
@@ -195,28 +194,15 @@ class Heaps:
         does not fit its place. Raises Unreadable or UpcastFailed."""
         for copy in (each for each in self.early_copies if each.actor is actor):
             instance = copy.finish()
-            if instance is not None and self._adopts_as_plain(instance, copy.loading):
+            if instance is not None and self._has_sound_border(instance):
+                self._shape.adopt_loaded(instance)
+                copy.loading.was_early = True
                 return instance, copy.loading
         body = former.write(actor)
         instance, loading = self._load(body, former._versions.current, former, actor)
-        if self._is_large_and_plain(body, loading) and self._adopts_as_plain(instance, loading):
-            return instance, loading
         if repair is not None and not self._fits(instance, loading):
             repair(instance, self.shapes)
         return self._adopted(instance, loading), loading
-
-    def _is_large_and_plain(self, body: bytes, loading: Loading) -> bool:
-        is_adapted = not loading.is_reusable or bool(loading.upcast_classes)
-        if is_adapted or len(body) < plain_heaps.LARGE_BYTES_MIN:
-            return False
-        readings = map(loading.reading_of, _decode_layouts(_split(body)[0]))
-        return plain_heaps.is_plain(readings, self.shapes, self._cls)
-
-    def _adopts_as_plain(self, instance: object, loading: Loading) -> bool:
-        loading.is_plain = self._has_sound_border(instance)
-        if loading.is_plain:
-            self._shape.adopt_loaded(instance)
-        return loading.is_plain
 
     def _has_sound_border(self, instance: object) -> bool:
         creator, creation.actor = creation.actor, self._cls

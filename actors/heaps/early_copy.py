@@ -1,26 +1,21 @@
 """Converts a huge actor for another build in steps, between which commands go on changing it.
 
-A *round* writes and reads each object that is new or has changed since the round before. The first round
-runs before the switch. The second runs at the switch, and leaves the copy equal to what one heap of the
-final actor would give. In between, the copy mixes the states of different times. So only a plain heap
-(plain_heaps.py) is copied in this way, since none of the app's code sees its objects.
+A *round* writes, reads and checks each undeclared object that is new or has changed since the round before.
+The first round runs before the switch, and leaves a copy that mixes the states of different times. So no
+object is hashed until the last round, which runs at the switch. Then the copy equals what one heap of the
+final actor would give. Each round also copies the *border*: the actor, and the values that it declares.
 
-It only saves time. If anything is amiss, it gives up, and the ordinary conversion gives the verdict.
+This only saves time. If an object has to be adapted, or anything is wrong, it gives up, and the ordinary
+conversion gives the verdict.
 """
 
-from collections.abc import Iterator
-from typing import Any
+from collections.abc import Callable, Iterator
 
 from .. import _native
-from . import plain_heaps
 from .heap_format import Forms, layouts_of
-from .loading import Loading, Reading
+from .loading import Loading, Reading, Unreadable
 
 STEP_ENTRIES = 1_024
-
-
-class NotPlain(Exception):
-    """The actor holds something that a release has to check or to adapt."""
 
 
 class EarlyCopy:
@@ -31,10 +26,9 @@ class EarlyCopy:
         self.loading = loading
         self.has_steps = True
         """Whether a round is under way."""
-        self._copy: _native.HeapCopy | None = _native.HeapCopy(actor, forms)
+        self._rounds: _Rounds | None = _Rounds(actor, forms, loading)
         """None once it has given up."""
-        self._readings: list[Reading] = []
-        self._steps = _round(self._copy, self.loading, self._readings)
+        self._steps = self._rounds.steps(is_last=False)
 
     def step(self) -> None:
         """Go on with the round."""
@@ -44,43 +38,58 @@ class EarlyCopy:
             self.has_steps = False
         except MemoryError:
             raise
-        except Exception:  # noqa: BLE001 (what the actor has dropped may hold anything)
+        except Exception:  # noqa: BLE001 (the new build's classes may raise anything)
             self.has_steps = False
-            self._copy = None
+            self._rounds = None
 
     def finish(self) -> object | None:
-        """The actor as the new build reads it, with all but its border adopted; None if it has given up."""
+        """The actor as the new build reads it; None if it has given up. The caller has to check its
+        border, and to adopt that."""
         assert not self.has_steps
-        if self._copy is not None:
-            self._steps = _round(self._copy, self.loading, self._readings)
+        if self._rounds is not None:
+            self._steps = self._rounds.steps(is_last=True)
             self.has_steps = True
         while self.has_steps:
             self.step()
-        copy, self._copy = self._copy, None
-        return None if copy is None else copy.take()
+        rounds, self._rounds = self._rounds, None
+        return None if rounds is None else rounds.copy.take()
 
 
-def _round(copy: _native.HeapCopy, loading: Loading, readings: list[Reading]) -> Iterator[None]:
-    """It is no method, since a cycle would keep an abandoned copy in memory."""
-    batches: list[list[int]] = []
-    start = 0
-    while start < copy.count():  # It grows.
-        end = min(start + STEP_ENTRIES, copy.count())
-        batches.append(copy.write(start, end))
-        readings += _plain_readings(copy.layouts()[len(readings) :], loading)
-        start = end
-        yield
-    copy.begin_reading(tuple(readings), loading.shapes.open.place)
-    for stage in copy.empty, copy.fill, copy.claim, copy.adopt:
+class _Rounds:
+    """What the rounds share. It is apart from their generator, since a cycle would outlast the release."""
+
+    def __init__(self, actor: object, forms: Forms, loading: Loading) -> None:
+        self.copy = _native.HeapCopy(actor, forms)
+        self._loading = loading
+        self._readings: list[Reading] = []
+
+    def steps(self, *, is_last: bool) -> Iterator[None]:
+        """One round."""
+        copy = self.copy
+        batches: list[list[int]] = []
+        start = 0
+        while start < copy.count():  # It grows.
+            end = min(start + STEP_ENTRIES, copy.count())
+            batches.append(copy.write(start, end))
+            new_layouts = layouts_of(copy.layouts()[len(self._readings) :])
+            self._readings += map(self._loading.reading_of, new_layouts)
+            self._require_no_adaptation()
+            start = end
+            yield
+        copy.begin_reading(tuple(self._readings), self._loading.shapes.open.place)
+        yield from self._stage(copy.empty, batches)
+        yield from self._stage(copy.fill, batches)
+        if is_last:
+            copy.hash_keys()
+        yield from self._stage(copy.claim, batches)
+        yield from self._stage(copy.adopt, batches)
+
+    def _stage(self, run: Callable[[list[int]], None], batches: list[list[int]]) -> Iterator[None]:
         for numbers in filter(None, batches):
-            stage(numbers)
-            if not loading.is_reusable:  # An enum has lost a member that was just read.
-                raise NotPlain
+            run(numbers)
+            self._require_no_adaptation()  # A lost function shows only when it is read.
             yield
 
-
-def _plain_readings(found: list[Any], loading: Loading) -> list[Reading]:
-    readings = [*map(loading.reading_of, layouts_of(found))]
-    if not (loading.is_reusable and plain_heaps.is_plain(readings, loading.shapes, loading.actor)):
-        raise NotPlain
-    return readings
+    def _require_no_adaptation(self) -> None:
+        if not self._loading.is_reusable:
+            raise Unreadable("the new build does not take all objects as they are")

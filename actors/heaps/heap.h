@@ -69,6 +69,7 @@ struct heap {
     PyObject *frozensets; /* a list of those with entries in them; NULL while none may be made */
     size_t references;    /* how many have been read */
     unsigned int needs;   /* of the entry that is being filled */
+    int has_misplaced_key; /* after `meet_needs`, which leaves the verdict on that to placement.c */
 };
 
 /* The heap is all zeros, or keeps the objects that it has read before. It borrows from `layouts`, a tuple. */
@@ -78,6 +79,8 @@ int locate_entry(struct heap *self, size_t number);
 /* The same for a new entry, which also gets its object. */
 int make_empty(struct heap *self, size_t number);
 int fill_entry(struct heap *self, size_t number, int may_hash);
+/* Fill in whatever hashes an entry, once all are filled otherwise. */
+int meet_needs(struct heap *self, size_t count);
 void end_reader(struct heap *self);
 int add_heap_reader(PyObject *module);
 

@@ -3,8 +3,8 @@
  * Each entry is an *original* in the writer, and its *counterpart* in the reader. Both keep their number for all rounds, so a
  * counterpart that is filled again stays in all its places. An original that the actor has dropped stays an entry too.
  *
- * Writing an original marks it as COPIED, and a commit that changes it takes that mark off. What the actor declares is copied
- * in each round, and is left for the caller to adopt, since the new build may declare it otherwise.
+ * Writing an original marks it as COPIED, and a commit that changes it takes that mark off. An undeclared counterpart is checked
+ * and adopted on its own. The border is left to the caller, since the shape of a declared value depends on its place.
  */
 #include "heap.h"
 
@@ -26,13 +26,6 @@ static int has_counterpart(const struct heap_copy *self, size_t number)
     return self->reader.objects && number < (size_t)Py_SIZE(self->reader.objects);
 }
 
-/* Apart from the actor, a plain heap has no object of a declared class. */
-static int is_declared(const struct heap_copy *self, size_t number)
-{
-    PyObject *original = original_of(self, number);
-    return number == 0 || (is_tracked(original) && !(shape_of(original)->traits & IS_UNDECLARED));
-}
-
 /* Writing */
 
 /* The writes to an object's attributes are logged as those to its __dict__. An object without one stands for that too. */
@@ -51,17 +44,17 @@ static void set_copied(PyObject *object)
 
 static int is_up_to_date(const struct heap_copy *self, size_t number)
 {
+    if (!has_counterpart(self, number) || !owner_number(counterpart_of(self, number)) || self->reader.entries[number].needs)
+        return 0;
     PyObject *original = original_of(self, number);
-    return has_counterpart(self, number) && !is_declared(self, number) && is_copied(original) && is_copied(holder_of_attributes(original));
+    return is_copied(original) && is_copied(holder_of_attributes(original));
 }
 
 static int write_original(struct heap_copy *self, size_t number)
 {
     PyObject *original = original_of(self, number);
-    if (!is_declared(self, number)) {
-        set_copied(original);
-        set_copied(holder_of_attributes(original));
-    }
+    set_copied(original);
+    set_copied(holder_of_attributes(original));
     return write_entry(&self->writer, original);
 }
 
@@ -103,7 +96,24 @@ static PyObject *begin_reading(PyObject *object, PyObject *arguments)
     return start_reader(&self->reader, bytes, (size_t)Py_SIZE(self->writer.entries), readings) ? Py_NewRef(Py_None) : NULL;
 }
 
-/* Filling a list, a deque or a dict empties it first. */
+static int empty_container(PyObject *container)
+{
+    if (is_tracked(container))
+        set_tracked(shape_of(container), container, 0);
+    PyObject *new_none = PyObject_CallMethod(container, "clear", NULL);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
+}
+
+/* If it is a dict too, filling it removes its entries. */
+static int remove_attributes(const struct layout *layout, PyObject *object)
+{
+    for (Py_ssize_t at = 0; at < layout->count; at++)
+        if (!set_field(object, &layout->shape->parts[at], NULL))
+            return 0;
+    return 1;
+}
+
 static int empty_counterpart(struct heap_copy *self, size_t number)
 {
     struct heap *reader = &self->reader;
@@ -117,40 +127,59 @@ static int empty_counterpart(struct heap_copy *self, size_t number)
         return 0;
     }
     PyObject *counterpart = counterpart_of(self, number);
-    for (Py_ssize_t at = 0; former->kind == AN_OBJECT && at < former->count; at++)
-        if (!set_field(counterpart, &former->shape->parts[at], NULL))
-            return 0;
-    return !PySet_Check(counterpart) || PySet_Clear(counterpart) == 0;
+    return former->kind == AN_OBJECT ? remove_attributes(former, counterpart) : empty_container(counterpart);
 }
 
-/* The objects of a plain heap are hashed by their address, so even an empty one can be a key. */
-static int fill_counterpart(struct heap_copy *self, size_t number) { return fill_entry(&self->reader, number, 1); }
+static int fill_counterpart(struct heap_copy *self, size_t number) { return fill_entry(&self->reader, number, 0); }
 
-/* Adopting. All counterparts are claimed first, so that the adoption of one leads to no other. */
-
-static const struct shape *counterpart_shape(const struct heap_copy *self, size_t number)
+static PyObject *hash_keys(PyObject *object, PyObject *Py_UNUSED(unused))
 {
-    const struct shape *shape = open_shape_of(self->place, counterpart_of(self, number));
-    if (!shape)
-        PyErr_SetString(PyExc_TypeError, "an object cannot be stored");
-    return shape;
+    struct heap *reader = &((struct heap_copy *)object)->reader;
+    if (!meet_needs(reader, (size_t)Py_SIZE(reader->objects)))
+        return NULL;
+    return reader->has_misplaced_key ? PyErr_Format(PyExc_ValueError, "a key is not found") : Py_NewRef(Py_None);
+}
+
+/* Adopting. All undeclared counterparts are claimed first, so that the check and the adoption of one lead to no other. */
+
+static int is_declared_container(PyObject *value)
+{
+    return PyObject_TypeCheck(value, table_type) || (is_tracked(value) && !(shape_of(value)->traits & IS_UNDECLARED));
 }
 
 static int claim_counterpart(struct heap_copy *self, size_t number)
 {
     PyObject *counterpart = counterpart_of(self, number);
-    if (is_declared(self, number) || owner_number(counterpart))
+    if (number == 0 || owner_number(counterpart) || is_declared_container(original_of(self, number)))
         return 1;
-    const struct shape *shape = counterpart_shape(self, number);
-    return shape && claim(shape, counterpart, counterpart);
+    const struct shape *shape = open_shape_of(self->place, counterpart);
+    if (!shape || !(shape->traits & IS_UNDECLARED))
+        return 1;
+    struct check check = {.is_whole = 1}; /* once a container is tracked, a check skips its own conditions */
+    return (shape->kind == OBJECT || check_container(&check, shape, counterpart)) && claim(shape, counterpart, counterpart);
+}
+
+/* What is not claimed would become a part of the border that the actor's own check does not reach. */
+static int check_counterpart(const struct shape *shape, PyObject *counterpart)
+{
+    struct graph_check graph = {.stops_at_border = 1};
+    struct check check = {.is_whole = 1, .graph = &graph};
+    int is_valid = check_parts(&check, shape, counterpart);
+    if (is_valid && graph.seen.count) {
+        PyErr_SetString(PyExc_TypeError, "an undeclared object holds a declared one");
+        is_valid = 0;
+    }
+    free_objects(&graph.seen);
+    return is_valid;
 }
 
 static int adopt_counterpart(struct heap_copy *self, size_t number)
 {
-    if (is_declared(self, number))
+    PyObject *counterpart = counterpart_of(self, number);
+    if (!owner_number(counterpart))
         return 1;
-    const struct shape *shape = counterpart_shape(self, number);
-    return shape && adopt_parts(shape, counterpart_of(self, number), 0) && adopt_waiting();
+    const struct shape *shape = open_shape_of(self->place, counterpart);
+    return check_counterpart(shape, counterpart) && adopt_parts(shape, counterpart, 0) && adopt_waiting();
 }
 
 /* For Python */
@@ -218,9 +247,10 @@ int add_heap_copy(PyObject *module)
         {"write", write_changed, METH_VARARGS, "(start, end): write those of these entries that are not up to date. Returns their numbers."},
         {"begin_reading", begin_reading, METH_VARARGS, "(a reading for each layout, an open place): all entries are written."},
         {"empty", empty_all, METH_O, "(numbers, as they were written): give each an empty counterpart."},
-        {"fill", fill_all, METH_O, "(numbers): fill their counterparts."},
-        {"claim", claim_all, METH_O, "(numbers): track their counterparts."},
-        {"adopt", adopt_all, METH_O, "(numbers): adopt the parts of their counterparts."},
+        {"fill", fill_all, METH_O, "(numbers): fill their counterparts, except for keys that hold an entry."},
+        {"hash_keys", hash_keys, METH_NOARGS, "Add all such keys, in the last round."},
+        {"claim", claim_all, METH_O, "(numbers): track their undeclared counterparts."},
+        {"adopt", adopt_all, METH_O, "(numbers): check and adopt the parts of those."},
         {"take", take_actor, METH_NOARGS, "The actor's counterpart, for `adopt_loaded`. It ends the last round."},
         {NULL, NULL, 0, NULL},
     };

@@ -314,7 +314,8 @@ static int make_frozensets(struct heap *self, size_t count, int is_last)
 /* A key's hash may read another dict or set that is filled here. So one whose keys were hashed too early is filled again. */
 static int fill_keys(struct heap *self, size_t count)
 {
-    for (int round = 1, is_right = 0; !is_right && round <= ROUNDS_MAX; round++) {
+    int is_right = 0;
+    for (int round = 1; !is_right && round <= ROUNDS_MAX; round++) {
         is_right = round > 1;
         for (size_t at = count; at-- > 0;) {
             struct entry *entry = &self->entries[at];
@@ -333,7 +334,22 @@ static int fill_keys(struct heap *self, size_t count)
             PyErr_Clear();
         }
     }
+    self->has_misplaced_key = !is_right;
     return 1;
+}
+
+int meet_needs(struct heap *self, size_t count)
+{
+    unsigned int needs = NOTHING;
+    for (size_t at = 0; at < count; at++)
+        needs |= self->entries[at].needs;
+    if (!needs)
+        return 1;
+    self->frozensets = PyList_New(0);
+    int result = self->frozensets ? !(needs & FROZENSETS) : -1;
+    for (int round = 1; !result; round++)
+        result = make_frozensets(self, count, round == ROUNDS_MAX);
+    return result > 0 && fill_keys(self, count);
 }
 
 static int read_heap(struct heap *self, size_t count)
@@ -343,19 +359,10 @@ static int read_heap(struct heap *self, size_t count)
             return 0;
     if (self->bytes.at != self->bytes.end)
         return damaged() != NULL;
-    unsigned int needs = NOTHING;
-    for (size_t at = 0; at < count; at++) {
+    for (size_t at = 0; at < count; at++)
         if (!fill_entry(self, at, 0))
             return 0;
-        needs |= self->entries[at].needs;
-    }
-    if (!needs)
-        return 1;
-    self->frozensets = PyList_New(0);
-    int result = self->frozensets ? !(needs & FROZENSETS) : -1;
-    for (int round = 1; !result; round++)
-        result = make_frozensets(self, count, round == ROUNDS_MAX);
-    return result > 0 && fill_keys(self, count);
+    return meet_needs(self, count);
 }
 
 static int parse_layout(PyObject *described, struct layout *layout)

@@ -230,8 +230,10 @@ class Loading:
     """Whether an upcaster has changed anything."""
     is_reusable: bool = True
     """Whether its readings suit any heap with the same layouts."""
-    is_plain: bool = False
-    """Whether the actor is known to be plain, with a sound border (plain_heaps.py)."""
+    declared_classes: set[type] = Factory(set[type])
+    """Those that it has met, the actor's included."""
+    was_early: bool = False
+    """Whether the actor comes from an early copy (early_copy.py)."""
 
     def reading_of(self, layout: Layout) -> Reading:
         """How C is to read the values of a layout."""
@@ -339,6 +341,8 @@ class Loading:
                 lambda one, values: vars(one).update(zip(names, values, strict=True)),
             )
         is_declared = cls in self.shapes.classes
+        if is_declared:
+            self.declared_classes.add(cls)
         if not is_declared and (leaf_of(cls) or issubclass(cls, tuple) or kinds.why_not_plain(cls)):
             raise Unreadable(
                 f"{cls.__name__} is stored as its attributes, and is another kind of class now"

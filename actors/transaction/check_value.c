@@ -239,7 +239,7 @@ static int check_items(struct check *check, const struct shape *shape, PyObject 
     return !PyErr_Occurred();
 }
 
-static int check_parts(struct check *check, const struct shape *shape, PyObject *value)
+int check_parts(struct check *check, const struct shape *shape, PyObject *value)
 {
     if (shape->kind == OBJECT)
         return check_object(check, shape, value, 0);
@@ -275,7 +275,7 @@ static int check_with_identity(struct check *check, const struct shape *shape, P
     struct graph_check *graph = check->graph;
     if (!check->is_whole && is_actors(owner_number(value)) && (shape->kind == OBJECT || has_shape(shape, value)))
         return 1;
-    if (graph->stops_at_border && shape->traits & IS_UNDECLARED)
+    if (graph->stops_at_border && shape->traits & IS_UNDECLARED && owner_number(value))
         return 1;
     size_t count = graph->seen.count, nesting = graph->nesting, nested = graph->nested;
     if (!map_object(&graph->seen, value, 0, shape))

@@ -47,8 +47,11 @@ struct graph_check {
     size_t levels;          /* how many objects with identity have been entered */
     size_t nesting;         /* how many undeclared ones without, since the last of those */
     size_t nested;          /* how many have been met inside the outermost of these */
-    int stops_at_border;    /* it enters no undeclared object or container (heaps/plain_heaps.py) */
+    int stops_at_border;    /* it enters nothing undeclared that has a number (heaps/heap_copy.c) */
 };
+
+/* Check one object or container, and what it leads to. */
+int check_parts(struct check *check, const struct shape *shape, PyObject *value);
 
 /* open_values.c */
 

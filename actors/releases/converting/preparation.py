@@ -210,7 +210,7 @@ class Copy:
             if values < HUGE_VALUES:
                 ordinary[key] = instance
                 self.early_copies.pop(key, None)
-            elif key not in self.early_copies and self._can_copy_early(instance):
+            elif key not in self.early_copies and self._can_copy_early:
                 self.early_copies[key] = self.new.heaps.begin_copy(instance, self.old.heaps)
             cost += cost_of(values)
             if cost >= budget:
@@ -222,9 +222,10 @@ class Copy:
             self._put(chosen, converted)
         return cost
 
-    def _can_copy_early(self, instance: object) -> bool:
-        is_same_version = self.old.version == self.new.version
-        return self.runs_code and is_same_version and self.old.heaps.is_needed(instance)
+    @property
+    def _can_copy_early(self) -> bool:
+        are_heaps = self.old.heaps.is_always and self.new.heaps.is_always
+        return are_heaps and self.runs_code and self.old.version == self.new.version
 
     def _converted(self, batch: Instances, *, moves: bool) -> Instances:
         if self.checker is not None:

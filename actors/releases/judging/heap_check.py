@@ -50,11 +50,6 @@ class HeapCheck:
     def _takes_all(self) -> bool:
         return self.new.heaps.takes_all_of(self.old.version)
 
-    @cached_property
-    def _is_validated(self) -> bool:
-        """Of the declared classes, a plain heap holds only the actor's own."""
-        return any(is_validated(self.new.cls, name) for name in field_names(self.new.cls))
-
     @property
     def is_needed(self) -> bool:
         """Whether a release may harm these actors although their schema says nothing of it."""
@@ -68,7 +63,7 @@ class HeapCheck:
         """Raises if the new build cannot read the actor."""
         repair = restore_integers if change.restores_integers else None
         converted, loading = self.new.heaps.take_over(instance, self.old.heaps, repair)
-        is_checked = loading.is_plain and not self._is_validated
+        is_checked = loading.was_early and not any(map(_is_validated, loading.declared_classes))
         if not is_checked:
             self._check_hooks(converted)
         is_unchanged = not loading.was_upcast_changing
@@ -131,3 +126,7 @@ class HeapCheck:
         if not is_upcast:
             moving += f", which then needs version={step + 1}"
         return evolve(problem, alternative=f"if it was renamed or is a property now, {moving}")
+
+
+def _is_validated(cls: type) -> bool:
+    return any(is_validated(cls, name) for name in field_names(cls))
