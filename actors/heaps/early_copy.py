@@ -77,12 +77,12 @@ class _Rounds:
             start = end
             yield
         copy.begin_reading(tuple(self._readings), self._loading.shapes.open.place)
-        yield from self._stage(copy.empty, batches)
-        yield from self._stage(copy.fill, batches)
+        for stage in copy.empty, copy.fill:
+            yield from self._stage(stage, batches)
         if is_last:
             copy.hash_keys()
-        yield from self._stage(copy.claim, batches)
-        yield from self._stage(copy.adopt, batches)
+        for stage in copy.claim, copy.adopt, copy.confirm:
+            yield from self._stage(stage, batches)
 
     def _stage(self, run: Callable[[list[int]], None], batches: list[list[int]]) -> Iterator[None]:
         for numbers in filter(None, batches):

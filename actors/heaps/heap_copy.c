@@ -147,39 +147,50 @@ static int is_declared_container(PyObject *value)
     return PyObject_TypeCheck(value, table_type) || (is_tracked(value) && !(shape_of(value)->traits & IS_UNDECLARED));
 }
 
+/* NULL for a part of the border. */
+static const struct shape *undeclared_shape(const struct heap_copy *self, size_t number)
+{
+    if (number == 0 || is_declared_container(original_of(self, number)))
+        return NULL;
+    const struct shape *shape = open_shape_of(self->place, counterpart_of(self, number));
+    return shape && shape->traits & IS_UNDECLARED ? shape : NULL;
+}
+
+static int is_claimed(const struct shape *shape, PyObject *counterpart)
+{
+    return owner_number(counterpart) && (shape->kind == OBJECT || has_shape(shape, counterpart));
+}
+
 static int claim_counterpart(struct heap_copy *self, size_t number)
 {
     PyObject *counterpart = counterpart_of(self, number);
-    if (number == 0 || owner_number(counterpart) || is_declared_container(original_of(self, number)))
-        return 1;
-    const struct shape *shape = open_shape_of(self->place, counterpart);
-    if (!shape || !(shape->traits & IS_UNDECLARED))
+    const struct shape *shape = undeclared_shape(self, number);
+    if (!shape || is_claimed(shape, counterpart))
         return 1;
     struct check check = {.is_whole = 1}; /* once a container is tracked, a check skips its own conditions */
     return (shape->kind == OBJECT || check_container(&check, shape, counterpart)) && claim(shape, counterpart, counterpart);
 }
 
-/* What is not claimed would become a part of the border that the actor's own check does not reach. */
-static int check_counterpart(const struct shape *shape, PyObject *counterpart)
-{
-    struct graph_check graph = {.stops_at_border = 1};
-    struct check check = {.is_whole = 1, .graph = &graph};
-    int is_valid = check_parts(&check, shape, counterpart);
-    if (is_valid && graph.seen.count) {
-        PyErr_SetString(PyExc_TypeError, "an undeclared object holds a declared one");
-        is_valid = 0;
-    }
-    free_objects(&graph.seen);
-    return is_valid;
-}
-
 static int adopt_counterpart(struct heap_copy *self, size_t number)
 {
     PyObject *counterpart = counterpart_of(self, number);
-    if (!owner_number(counterpart))
+    const struct shape *shape = undeclared_shape(self, number);
+    if (!shape || !is_claimed(shape, counterpart))
         return 1;
-    const struct shape *shape = open_shape_of(self->place, counterpart);
-    return check_counterpart(shape, counterpart) && adopt_parts(shape, counterpart, 0) && adopt_waiting();
+    struct graph_check graph = {.stops_at_border = 1};
+    struct check check = {.is_whole = 1, .graph = &graph};
+    int is_valid = check_parts(&check, shape, counterpart);
+    free_objects(&graph.seen);
+    return is_valid && adopt_parts(shape, counterpart, 0) && adopt_waiting();
+}
+
+/* The caller's walks along the border would not get to a part of it that lies inside of an undeclared object. */
+static int confirm_border(struct heap_copy *self, size_t number)
+{
+    if (undeclared_shape(self, number) || !owner_number(counterpart_of(self, number)))
+        return 1;
+    PyErr_SetString(PyExc_TypeError, "an undeclared object holds a declared one");
+    return 0;
 }
 
 /* For Python */
@@ -198,6 +209,7 @@ static PyObject *empty_all(PyObject *object, PyObject *numbers) { return run_sta
 static PyObject *fill_all(PyObject *object, PyObject *numbers) { return run_stage(object, numbers, fill_counterpart); }
 static PyObject *claim_all(PyObject *object, PyObject *numbers) { return run_stage(object, numbers, claim_counterpart); }
 static PyObject *adopt_all(PyObject *object, PyObject *numbers) { return run_stage(object, numbers, adopt_counterpart); }
+static PyObject *confirm_all(PyObject *object, PyObject *numbers) { return run_stage(object, numbers, confirm_border); }
 
 static PyObject *take_actor(PyObject *object, PyObject *Py_UNUSED(unused))
 {
@@ -251,6 +263,7 @@ int add_heap_copy(PyObject *module)
         {"hash_keys", hash_keys, METH_NOARGS, "Add all such keys, in the last round."},
         {"claim", claim_all, METH_O, "(numbers): track their undeclared counterparts."},
         {"adopt", adopt_all, METH_O, "(numbers): check and adopt the parts of those."},
+        {"confirm", confirm_all, METH_O, "(numbers): raise if that has adopted a part of the border."},
         {"take", take_actor, METH_NOARGS, "The actor's counterpart, for `adopt_loaded`. It ends the last round."},
         {NULL, NULL, 0, NULL},
     };

@@ -8,8 +8,8 @@
  *
  * One walk serves four purposes. A *glance* enters only what a command has brought into an actor. It misses no conflict, but
  * may suspect one where an object has only moved. The *verdict* then enters everything in the touched actors, in an order that
- * depends only on them. A *survey* tells whether one actor is a tree. A walk along the *border* enters nothing undeclared, and
- * suspects whatever might give such a value a declared place too.
+ * depends only on them. A *survey* tells whether one actor is a tree. A walk along the *border* enters nothing that
+ * heaps/heap_copy.c has adopted, and suspects a conflict where such a value has a declared type or a hook.
  */
 #include "graph.h"
 
@@ -121,7 +121,7 @@ static int place_again(struct placement *self, const struct shape *shape, PyObje
         int is_attributes = first->shape->traits & HAS_ATTRIBUTES && attributes_of(first->value) == object;
         return conflict(self, is_attributes ? SHARED_DICT : TWO_TYPES, is_attributes ? first->value : object, first);
     }
-    int is_guarded = self->purpose == VERDICT ? self->here.is_guarded || entry->number & WAS_GUARDED : self->here.is_guarded;
+    int is_guarded = self->here.is_guarded || (self->purpose != GLANCE && entry->number & WAS_GUARDED);
     return is_guarded ? conflict(self, PAST_HOOK, object, first) : 1;
 }
 
@@ -132,10 +132,10 @@ static int place_object(struct placement *self, const struct shape *shape, PyObj
         int is_same_type = object == value && (shape->kind == OBJECT || has_shape(shape, object));
         return is_same_type && !self->here.is_guarded ? 1 : conflict(self, TWO_TYPES, object, NULL);
     }
-    int has_one_place = Py_REFCNT(object) <= 2; /* from its place, and from this walk */
-    if (self->purpose == BORDER)
-        return has_one_place ? add_step(self, shape, value) : conflict(self, TWO_TYPES, object, NULL);
-    if (self->purpose == SURVEY && !self->here.may_repeat && has_one_place)
+    if (self->purpose == BORDER && owner_number(object))
+        return conflict(self, TWO_TYPES, object, NULL);
+    int has_one_place = Py_REFCNT(object) <= 2 && !self->here.may_repeat; /* from its place, and from this walk */
+    if (has_one_place && (self->purpose == SURVEY || self->purpose == BORDER))
         return add_step(self, shape, value);
     const struct mapped *entry = find_object(&self->seen, object, self->here.owner, NULL);
     if (entry)
@@ -169,7 +169,7 @@ static int place_value(struct placement *self, const struct shape *place, PyObje
     const struct shape *shape = shape_for(place, value);
     if (self->purpose == SURVEY && (place->open_shapes || (shape && !is_declared_in(place, shape))))
         return conflict(self, TWO_TYPES, value, NULL);
-    if (self->purpose == BORDER && shape && shape->traits & IS_UNDECLARED)
+    if (self->purpose == BORDER && shape && shape->traits & IS_UNDECLARED && owner_number(value))
         return !self->here.is_guarded || conflict(self, PAST_HOOK, value, NULL);
     if (shape)
         return place_shaped(self, shape, value, value);
@@ -314,7 +314,6 @@ int needs_heap(const struct shape *shape, PyObject *instance)
 
 /* For Python */
 
-/* The actor has just been read, so each of its tuples has one place. */
 static PyObject *has_sound_border(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     struct shape *shape;

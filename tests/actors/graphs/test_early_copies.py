@@ -1,0 +1,270 @@
+"""A release that has copied a huge actor early comes to the state and the verdict of one that has not."""
+
+import gc
+import importlib.util
+import sys
+from contextlib import suppress
+
+import pytest
+from samples.prepared_releases import complete, prepared_release, whole_conversions
+
+from leftfold import Folded, Rejected
+from leftfold.actors import _native
+from leftfold.actors.machine import adoption
+
+SOURCE = """
+import enum
+from collections import Counter, OrderedDict, defaultdict, deque
+from dataclasses import dataclass, field
+from decimal import Decimal
+from typing import Any, NamedTuple
+import attrs
+from sortedcontainers import SortedDict
+from leftfold import Actor, App, Rejected, Table, command
+
+class Side(enum.Enum):
+    BUY = "buy"
+    SELL = "sell"
+
+@dataclass(eq=False)
+class Note:
+    text: Any
+
+@dataclass(frozen=True)
+class Line:
+    sku: str
+
+@dataclass
+class Trade:
+    sizes: list[int]
+
+class Point(NamedTuple):
+    x: Any
+
+def rank(order): ...
+
+class Order:
+    def __init__(self, book):
+        self.book, self.price, self.side, self.note = book, Decimal(1), Side.BUY, Note(1)
+    # order
+
+class Stop(Order): ...
+
+class Slotted:
+    __slots__ = ("first", "second")
+
+class Book:
+    def __init__(self):
+        self.orders = [Order(self), Order(self)]
+        self.sizes, self.rest = [1, 2], (deque([1], 3), {self.orders[0]}, {"a": 1})
+        self.ladder, self.lines, self.frozen = SortedDict({1: 2}), {Line("a")}, frozenset([Line("b")])
+        self.counts, self.recent, self.groups = Counter("a"), OrderedDict(a=1, b=2), defaultdict(list)
+        self.key, self.at, self.slotted, self.tags = rank, Point([1]), Slotted(), {"b", "a"}
+        self.slotted.first, self.call = 1, lambda: 1
+
+class Market(Actor[str]):
+    book: Any = None
+    sizes: Any = None
+    pairs: Any = None
+    counts: list[int] = []
+    by_id: dict[int, Order] = {}
+    names: set[str] = set()
+    table: Table[int, int] = Table()
+    lists: defaultdict[str, list[int]] = defaultdict(list)
+    trades: list[Trade] = []
+
+    @command
+    def open(self) -> None:
+        self.book = Book()
+        self.sizes, self.counts, self.by_id = self.book.sizes, [3], {1: self.book.orders[0]}
+        self.pairs, self.names = [(self.book.sizes,)], {"a"}
+        self.table[1] = 2
+        self.lists["a"].append(1)
+        self.trades.append(Trade([1]))
+
+    @command
+    def run(self, code: str) -> None:
+        exec(code, globals(), {"self": self, "book": self.book, "order": self.book.orders[0]})
+
+class Other(Actor[str]):
+    count: int = 0
+    kept: Any = None
+
+    @command
+    def keep(self) -> None: ...
+
+app = App(actors=[Market, Other], name="market")
+"""
+HASH = "def __hash__(self):\n        self.price += 1\n        return hash(self.price)"
+VALIDATED = "counts: list[int] = attrs.field(factory=list, validator=attrs.validators.max_len(0))"
+HARMLESS = {
+    "nothing": ("# order", ""),
+    "a default": ("# order", "fee = 0"),
+    "a wider type": ("counts: list[int]", "counts: list[int | str]"),
+    "an opened place": ("counts: list[int]", "counts: Any"),
+}
+HARMFUL = {
+    "a wrong item": ("counts: list[int]", "counts: list[str]"),
+    "a wrong object": ("dict[int, Order]", "dict[int, int]"),
+    "a shared list gets a type": ("sizes: Any", "sizes: list[int] | None"),
+    "so does one in a tuple": ("pairs: Any", "pairs: list[tuple[list[int]]] | None"),
+    "an unsteady hash": ("# order", HASH),
+    "a member that can change": ('BUY = "buy"', 'BUY = ["buy"]'),
+    "a member is gone": ('    BUY = "buy"\n', ""),
+    "a function is gone": ("def rank(", "def other("),
+    "a function cannot be stored": ("def rank(order): ...", "rank = (lambda n: lambda: n)(1)"),
+    "a frozen member can change": ("frozen=True", "unsafe_hash=True"),
+    "an attribute is new": ("# order", "    self.fee = 0"),
+    "a record is declared": ("text: Any", "text: str", "count: int = 0", "n: Note | None = None"),
+    "a validator": ("counts: list[int] = []", VALIDATED),
+    "a hook": (
+        "sizes: list[int]\n",
+        "sizes: list[int]\n    def __post_init__(self): self.sizes = []\n",
+    ),
+}
+CHANGES = (
+    "order.price += 1",
+    "del order.note",
+    "order.__dict__ = {'side': Side.SELL, **vars(order)}",
+    "order.note.text = book.orders[1].note",
+    "book.orders.append(Order(book)); book.orders.reverse()",
+    "book.rest[0].extend([2, 3, 4]); book.rest[1].add(book.orders[1]); book.rest[2].clear()",
+    "book.ladder[0] = order; book.lines.add(Line('c')); book.frozen |= {Line('d')}",
+    "book.counts.update('ab'); book.recent.move_to_end('a'); book.groups[order].append(1)",
+    "book.tags.remove('b'); book.tags.add('b'); book.at.x.append(book.call)",
+    "del book.slotted.first; book.slotted.second = book",
+    "self.counts.append(1); self.names.clear(); del self.table[1]; self.table[2] = 3",
+    "self.lists['b'].append(2); self.trades[0].sizes.append(2); self.trades.append(Trade([]))",
+    "self.trades *= 2",
+    "self.book = Book()",
+    "order.price = 7; raise Rejected('undone')",
+    "Other.at('o').kept = book.orders.pop().note",
+)
+BEYOND_THE_COPY = (
+    "order.__class__ = Stop",
+    "order.trade = Trade([1])",
+    "book.orders.pop().note.text = Trade([1])",
+)
+
+
+@pytest.fixture
+def build(monkeypatch, tmp_path_factory):
+    def build(*edits):
+        source = SOURCE
+        for old, new in zip(edits[::2], edits[1::2], strict=True):
+            assert old in source
+            source = source.replace(old, new)
+        path = tmp_path_factory.mktemp("market") / "market.py"
+        path.write_text(source)
+        spec = importlib.util.spec_from_file_location(path.stem, path)
+        module = importlib.util.module_from_spec(spec)
+        monkeypatch.setitem(sys.modules, path.stem, module)
+        spec.loader.exec_module(module)
+        return module
+
+    return build
+
+
+def opened(build):
+    old = build()
+    fold = Folded(old.app, strict=False)
+    fold.at(old.Market, "m").open()
+    return fold, fold.at(old.Market, "m")
+
+
+def outcome(fold):
+    return fold.machine.refused_build, fold.machine.state_digest()
+
+
+def released(build, edits=(), change="pass", earlier="pass", *, is_prepared):
+    """The outcome, and how many heaps the switch has converted whole."""
+    fold, market = opened(build)
+    market.run(earlier)
+    with whole_conversions() as load, prepared_release(fold, build(*edits).app):
+        complete(fold) if is_prepared else fold.machine.stop_preparing()
+        with suppress(Rejected):
+            market.run(change)
+    return outcome(fold), sum(call.args[0]._cls.__name__ == "Market" for call in load.mock_calls)
+
+
+@pytest.mark.parametrize("edits", HARMLESS.values(), ids=HARMLESS.keys())
+def test_the_switch_takes_the_copy_after_a_harmless_release(build, edits):
+    (refusal, digest), conversions = released(build, edits, is_prepared=False)
+
+    assert (refusal, conversions) == ("", 1)
+    assert released(build, edits, is_prepared=True) == (("", digest), 0)
+
+
+@pytest.mark.parametrize("edits", HARMFUL.values(), ids=HARMFUL.keys())
+def test_a_harmful_one_is_refused_for_the_same_reason(build, edits):
+    (refusal, digest), _ = released(build, edits, is_prepared=False)
+
+    assert refusal
+    assert released(build, edits, is_prepared=True)[0] == (refusal, digest)
+
+
+@pytest.mark.parametrize("change", (*CHANGES, *BEYOND_THE_COPY))
+def test_the_copy_follows_a_command_or_is_given_up(build, change):
+    (_, digest), _ = released(build, change=change, is_prepared=False)
+
+    conversions = int(change in BEYOND_THE_COPY)
+    assert released(build, change=change, is_prepared=True) == (("", digest), conversions)
+
+
+def test_a_declared_record_inside_of_an_undeclared_object_ends_the_first_round(build):
+    changes = {"earlier": "order.trade = Trade([1])", "change": "order.trade.sizes.append(2)"}
+
+    unprepared = released(build, **changes, is_prepared=False)
+
+    assert released(build, **changes, is_prepared=True) == unprepared
+
+
+@pytest.mark.parametrize("change", CHANGES)
+def test_a_command_on_the_copy_is_undone(build, change):
+    fold, _ = opened(build)
+    new = build()
+    with prepared_release(fold, new.app):
+        complete(fold)
+    heaps = fold.app.actor_type(new.Market).heaps
+    before = heaps.write(fold.actor(new.Market, "m"))
+
+    with pytest.raises(Rejected):
+        fold.at(new.Market, "m").run(f"{change}; raise Rejected('undone')")
+
+    assert heaps.write(fold.actor(new.Market, "m")) == before
+
+
+def test_the_switch_neither_writes_nor_checks_what_has_stayed(build, monkeypatch):
+    fold, market = opened(build)
+    market.run("book.orders += [Order(book) for _ in range(100)]")
+    checked = []
+    monkeypatch.setattr(adoption, "adopt_decoded", lambda *all: checked.extend(all[-1]))
+    new = build()
+
+    with prepared_release(fold, new.app):
+        complete(fold)
+        market.run("order.price += 1")
+        prices = [each.price for each in gc.get_objects() if type(each) is new.Order]
+
+    orders = fold.actor(new.Market, "m").book.orders
+    kept = {*map(id, prices)}
+    assert [id(order.price) in kept for order in orders] == [False] + [True] * 101
+    assert not checked
+
+
+@pytest.mark.parametrize("slices", [1, 6, 12, 100])
+def test_an_abandoned_copy_is_freed_without_a_collection(build, slices):
+    fold, _ = opened(build)
+    new = build()
+    gc.collect()
+    owned = _native.count_owned()
+
+    with prepared_release(fold, new.app) as begun:
+        for _ in range(slices):
+            fold.machine.prepare_slice(4)
+        fold.machine.stop_preparing()
+        for copy in begun.copies.values():
+            copy.early_copies.clear()
+
+        assert not any(type(each) is new.Order for each in gc.get_objects())
+        assert _native.count_owned() == owned
