@@ -8,5 +8,6 @@ plain_fields.py   gives an actor's upcaster its declared fields as plain values
 sharing.py        keeps shared objects shared through upcasters
 object_graph.py   takes objects apart for those
 early_copy.py     converts a huge actor before the switch, with heap_copy.c
+dismantling.c     frees it after the switch
 codec.py          chooses between a tree and a heap for each actor
 """

@@ -87,3 +87,7 @@ int add_heap_reader(PyObject *module);
 /* heap_copy.c */
 
 int add_heap_copy(PyObject *module);
+
+/* dismantling.c */
+
+int add_dismantling(PyObject *module);

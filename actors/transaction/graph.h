@@ -173,6 +173,8 @@ int adopt_whole(const struct shape *shape, PyObject *instance);
 /* Whether a search has to be told of the objects that get another place, since it may have passed that. */
 extern int is_marking;
 void note_reached(PyObject *object);
+/* A part of a graph without a number, through which a cycle may lead. Such a dict is a __dict__, or the order of a set. */
+int is_link(PyObject *value);
 int add_unreached(PyObject *module);
 
 /* cache_keys.c */

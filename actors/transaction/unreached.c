@@ -38,8 +38,7 @@ static PyObject *object_near(uintptr_t address)
     return (PyObject *)(*mark_of((void *)address) & UPPER_HALF ? start + HALF_GRAIN_BYTES : start);
 }
 
-/* A part of a graph without a number, through which a cycle may lead. Such a dict is a __dict__, or the order of a set. */
-static int is_link(PyObject *value)
+int is_link(PyObject *value)
 {
     int may_be = PyTuple_Check(value) || PyDict_Check(value) || PyFrozenSet_Check(value) || bound_object(value);
     return may_be && !owner_number(value) && PyObject_GC_IsTracked(value);

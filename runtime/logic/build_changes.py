@@ -9,6 +9,7 @@ from typing import Any
 
 from attrs import define, evolve, field, frozen
 
+from ...actors import _native
 from ...actors.app import App
 from ...actors.machine.machine import Machine
 from ...actors.machine.recording.activities import TimeRow
@@ -115,7 +116,7 @@ class BuildChanges:
             if machine.refused_build:
                 self._report_refusal(machine, build, entry, body)
             else:
-                gc.freeze()  # All actors may be new objects, and live long.
+                _freeze_objects(machine)
                 self._report_activation(replaced, build, entry.index)
         if has_switched:
             report_upgrade(former.app, machine, warnings, self.report)
@@ -195,3 +196,11 @@ class BuildChanges:
             )
         elif Build.read(replaced.names).data != Build.read(build.names).data:
             self.report({"notice": f"From entry {index} on, the app reads other data files."})
+
+
+def _freeze_objects(machine: Machine) -> None:
+    """All actors may be new objects, and live long. But the garbage of graphs has cycles, which would
+    stay for good, with all of the former state that they lead to."""
+    if _native.count_owned():
+        machine.collect_garbage(1)
+    gc.freeze()

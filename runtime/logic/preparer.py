@@ -20,7 +20,8 @@ from ...actors.machine.machine import Machine
 from ...actors.machine_state.state import State
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.releases.converting.build_change import Indexes
-from ...actors.releases.converting.preparation import Leftovers, Preparation, is_large
+from ...actors.releases.converting.leftovers import Leftovers
+from ...actors.releases.converting.preparation import Preparation, is_large
 from ...actors.releases.predicting.screening import mistakes_in, with_other_reasons
 from ..errors import OperatorError
 from ..protocol.build_names import Build

@@ -611,6 +611,7 @@ class Logic:
         """Replace the state by the snapshot of `index`. Raises OperatorError if this code cannot
         read it."""
         self.replay.build_check.build = Build.read(build)
+        self._collect_young()  # Frozen garbage would keep what it leads to of the former state.
         began_ns = self.clock_ns()
         try:
             with self._timed(Activity.RESTORE):

@@ -9,6 +9,7 @@ kept_types.py        which classes need not be encoded
 new_zone_rules.py    renews the actors whose datetimes get other rules of time zones
 preparation.py       converts the actors in slices before the switch
 slice_sizes.py       how it measures them
+leftovers.py         frees the former actors in slices after the switch
 findings.py          what it needs of a judge's checks
 stored_messages.py   finds the messages in each part of the state
 removed_fields.py    takes lost fields out of effects and wills, up to cluster version 10

@@ -4,6 +4,7 @@ import gc
 import random
 from collections import OrderedDict, deque
 from dataclasses import dataclass
+from itertools import pairwise
 from types import SimpleNamespace
 from typing import Any
 
@@ -14,8 +15,8 @@ from leftfold import Actor, App, Folded, command
 from leftfold.actors import _native
 from leftfold.actors.machine import dropped_cycles
 from leftfold.actors.machine.dropped_cycles import DroppedCycles
-from leftfold.actors.releases.converting import preparation
-from leftfold.actors.releases.converting.preparation import Leftovers
+from leftfold.actors.releases.converting import leftovers as leftovers_module
+from leftfold.actors.releases.converting.leftovers import Leftovers
 
 STEPS = 200
 NEXT_STEP = [None]
@@ -227,17 +228,45 @@ def test_a_search_is_due_when_the_graphs_have_doubled(searcher):
     assert cycles.is_searching
 
 
-def test_a_release_leaves_the_cycles_of_a_huge_actor_to_a_search(searcher, monkeypatch):
-    monkeypatch.setattr(preparation, "HUGE_VALUES", 100)
-    searcher.store(lambda: [ring() for _ in range(1_000)])
+@pytest.fixture
+def left_over(searcher, monkeypatch):
+    """A huge actor, in which each object leads to all others."""
+
+    def make():
+        world = new_world()
+        for seed in range(100):
+            scramble(world, seed)
+        world.rings = [Thing(ring=ring(), world=world) for _ in range(1_000)]
+        return world
+
+    monkeypatch.setattr(leftovers_module, "HUGE_VALUES", 100)
+    searcher.store(make)
     (instances,) = filter(None, searcher.state.actors.values())
     leftovers = Leftovers()
     leftovers.add(instances, ())
+    return leftovers
 
-    assert leftovers.free(10)
-    assert sum(map(_native.has_owner, gc.get_objects(0))) <= 100
-    searcher.search()
-    assert _native.count_owned() < searcher.owned
+
+def test_a_release_frees_a_huge_actor_in_slices(searcher, left_over):
+    counts = [_native.count_owned()]
+    asks_for_search = []
+    while left_over:
+        asks_for_search.append(left_over.free(10))
+        counts.append(_native.count_owned())
+
+    assert counts[-1] < searcher.owned
+    assert len(counts) > 50 and max(a - b for a, b in pairwise(counts)) < 1_200
+    assert asks_for_search[-1] and not any(asks_for_search[:-1])
+
+
+def test_it_stays_whole_while_anything_holds_it(searcher, left_over):
+    shelf = searcher.fold.actor(Shelf, 0)
+    before = picture(shelf.content)
+
+    while left_over:
+        left_over.free(10)
+
+    assert picture(shelf.content) == before
 
 
 @pytest.mark.parametrize("seed", range(3))

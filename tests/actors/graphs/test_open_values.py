@@ -36,7 +36,7 @@ from samples.object_worlds import (
 
 from leftfold import Actor, ActorFailed, App, Folded, Rejected, command, query
 from leftfold.actors import _native
-from leftfold.actors.releases.converting.preparation import Leftovers
+from leftfold.actors.releases.converting.leftovers import Leftovers
 
 
 def written(fold: Folded, cls: type, key: str = "k") -> bytes:

@@ -25,6 +25,7 @@ from leftfold.actors.releases.converting.kept_types import (
     doubtful_effects,
     plans_for,
 )
+from leftfold.actors.releases.converting.leftovers import Leftovers
 from leftfold.actors.snapshot import large_fields, table_runs, writer
 from leftfold.actors.testing import CommandFailed, Folded
 
@@ -525,7 +526,7 @@ def test_a_failed_migration_leaves_parked_timers_parked():
 
 def test_leftovers_are_freed_a_few_at_a_time():
     fold, _ = prepared_with("code", 1, 2, 3)
-    id, leftovers = fold.app.actor_type(shop("").Account).id, preparation.Leftovers()
+    id, leftovers = fold.app.actor_type(shop("").Account).id, Leftovers()
     instances = fold.machine.state.actors[id]
     leftovers.add(instances, fold.machine.indexes[id].values())
 

@@ -9,7 +9,9 @@ import pytest
 from apps import counters
 from attrs import evolve
 from harnesses.logic_rings import LogicRings
+from samples import object_worlds
 
+from leftfold import Folded
 from leftfold.actors import ledger
 from leftfold.actors.errors import ActorsError
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -298,6 +300,29 @@ def test_restoring_a_snapshot_activates_its_build_and_frees_the_old_state(starte
     assert unpack_active_build(reported[1]) == ActiveBuild(
         "third", NEWEST, has_previous=True, previous_rules=NEWEST, has_sources=True
     )
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_a_new_state_freezes_no_garbage_which_may_lead_into_a_former_graph(started, is_restored):
+    graphs = Folded(object_worlds.app)
+    graphs.at(object_worlds.Holder, "k").begin()
+    rings = started(record("third"))
+    apply(rings, *LOG[:2])
+    content = b"".join(rings.logic.machine.snapshot())
+    gc.disable()
+    try:
+        cycle = object_worlds.Named("garbage")
+        garbage = weakref.ref(cycle)
+        del cycle
+        if is_restored:
+            assert rings.restore.write(slots.pack_chunk(content, last=True))
+            apply(rings, restore=(2, len(content), "first"))
+        else:
+            apply(rings, (EntryKind.UPGRADE, record("third").encode()), first=3)
+        assert garbage() is None
+    finally:
+        gc.unfreeze()
+        gc.enable()
 
 
 def test_a_command_is_applied_once_by_the_active_build(started) -> None:

@@ -19,12 +19,13 @@ from random import Random
 from unittest import mock
 
 from leftfold import Folded
+from leftfold.actors.heaps import early_copy
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord, dropping_values
 from leftfold.actors.protocol.rules import NEWEST, Rules
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.protocol.time_bodies import encode_batch
-from leftfold.actors.releases.converting import build_change, preparation
+from leftfold.actors.releases.converting import build_change, leftovers, preparation
 from leftfold.runtime.logic import preparer
 from leftfold.runtime.protocol.preparation import Goal
 from leftfold.runtime.replica.running_command import WORDS
@@ -61,10 +62,13 @@ def run_conversions(case):
     rng = Random(case.seed)
     comparison = Comparison(rng)
     try:
+        huge_values = rng.choice((30, 90, 50_000))
         with (
             mock.patch.multiple(
-                preparation, SMALL_ACTORS=0, HUGE_VALUES=rng.choice((30, 90, 50_000))
+                preparation, SMALL_ACTORS=0, HUGE_VALUES=huge_values, EARLY_STEP_COST=1
             ),
+            mock.patch.object(leftovers, "HUGE_VALUES", huge_values),
+            mock.patch.object(early_copy, "STEP_ENTRIES", 8),
             mock.patch.multiple(preparer, SLICE_ACTORS=rng.choice((1, 3, 9)), SLICE_ACTORS_MAX=12),
         ):
             comparison.run()

@@ -1,0 +1,54 @@
+"""Frees the actors and indexes that a release has left over, in slices. All at once would be a pause."""
+
+from collections.abc import Iterable
+from typing import Any
+
+from attrs import Factory, define
+
+from ... import _native
+from .findings import Instances
+from .slice_sizes import HUGE_VALUES, VALUES_PER_ACTOR, cost_of
+
+
+@define(eq=False)
+class Leftovers:
+    """Actors and indexes that nothing uses any more."""
+
+    _waiting: list[tuple[Instances, Iterable[_native.Index]]] = Factory(
+        list[tuple[Instances, Iterable[_native.Index]]]
+    )
+    _dismantled: list[Any] = Factory(list[Any])
+    """What remains of a huge actor (heaps/dismantling.c)."""
+
+    def __bool__(self) -> bool:
+        return bool(self._waiting or self._dismantled)
+
+    def add(self, instances: Instances, their_indexes: Iterable[_native.Index]) -> None:
+        """Queue these actors, and the indexes that refer to them, to be freed."""
+        self._waiting.append((instances, their_indexes))
+
+    def free(self, count: int) -> bool:
+        """Free up to this many actors, of which a large graph counts as several. The next collection
+        of the youngest generation frees their cycles. Returns whether some may need a search."""
+        if self._dismantled:
+            _native.dismantle(self._dismantled, count * VALUES_PER_ACTOR)
+            return not self._dismantled
+        instances, their_indexes = self._waiting[-1]
+        keys: list[bytes] = []
+        is_huge = False
+        for key in _native.keys_after(instances, None, count):
+            keys.append(key)
+            objects = _native.make_young(instances[key], HUGE_VALUES)
+            is_huge = objects == HUGE_VALUES
+            count -= cost_of(objects)
+            if count <= 0 or is_huge:
+                break
+        if is_huge and "__holds_undeclared__" in vars(type(instances[keys[-1]])):
+            self._dismantled.append(instances[keys[-1]])
+        batch = Instances()
+        batch.extend(keys, map(instances.pop, keys))
+        for index in their_indexes:
+            index.update(batch, False)
+        if not instances:
+            self._waiting.pop()
+        return is_huge and not self._dismantled
