@@ -139,16 +139,12 @@ int note_decimal_context(struct transaction *self)
 
 /* The steps of a transaction */
 
-/* What a stored object's method has cached would outlast a change or a rollback, but not a restart. */
-static int clear_caches(PyObject *caches)
+static int sweep_caches(struct transaction *self)
 {
-    for (Py_ssize_t at = 0; at < Py_SIZE(caches); at++) {
-        PyObject *new_result = PyObject_CallMethod(PyList_GET_ITEM(caches, at), "cache_clear", NULL);
-        if (!new_result)
-            return 0;
-        Py_DECREF(new_result);
-    }
-    return 1;
+    caches_need_sweep = 0; /* the sweep itself, or another thread, may ask for the next one */
+    PyObject *new_none = PyObject_CallNoArgs(self->log.sweep_caches);
+    Py_XDECREF(new_none);
+    return new_none != NULL;
 }
 
 int begin_transaction(struct transaction *self, int is_query)
@@ -157,7 +153,7 @@ int begin_transaction(struct transaction *self, int is_query)
         PyErr_SetString(PyExc_RuntimeError, "a handler cannot run a machine of its own");
         return 0;
     }
-    if (self->log.open_dict && !clear_caches(self->log.open_dict->caches))
+    if (caches_need_sweep && self->log.sweep_caches && !sweep_caches(self))
         return 0;
     active_log = &self->log;
     self->times = is_query ? self->query_times : self->command_times;

@@ -56,7 +56,7 @@ from ..schema.routes import NO_KEY, ActorType, Route
 from ..system_messages.operator_requests import AskAs
 from ..system_messages.system_requests import FIRST_VERSIONS
 from ..table import Table
-from ..transaction import shapes
+from ..transaction import cached_results, shapes
 from ..transaction.conversion import creation
 from ..transaction.hook_runs import HookRuns
 from .answers import SKIPPED_TEXT, Answer
@@ -144,6 +144,9 @@ class TransactionExecutor(Executor):
             keeps_graphs=self._keeps_graphs,
             open_dict=app.shapes.open.dict
             if app.shapes.has_open_places and self._keeps_graphs
+            else None,
+            sweep_caches=partial(cached_results.sweep, app.shapes.names)
+            if self._rules.caches_swept
             else None,
             freezes_buffers=self._rules.indexed_buffers_frozen,
             fails_lost_calls=self._rules.lost_calls_fail,

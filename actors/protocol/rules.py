@@ -588,6 +588,9 @@ class Rules:
     collections_stay_bare = Rule(17)
     """A command fails if it stores a Counter that has an attribute, or deletes the factory of a stored
     defaultdict (transaction/tracked_collections.py). Before, a restart undid either."""
+    caches_swept = Rule(17)
+    """What a function has cached for an object that can change is dropped before each transaction
+    (transaction/cached_results.py). Before, it stayed until the replica restarted."""
 
     graphs_kept = Rule(17)
     """An object may have several places in an actor, at any depth, and an assignment to its `__class__`

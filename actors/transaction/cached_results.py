@@ -1,83 +1,110 @@
-"""Drops what a `functools.cache` or an `lru_cache` has kept for an object that can change.
+"""Drops what a cache of `functools` or cachetools has kept for an object that can change.
 
 Such a result would outlast a change or a rollback, but not a restart. So no transaction begins with one, on
-any replica. The results for other arguments stay, except in a cache with a `maxsize`, which is emptied.
+any replica. The results for other arguments stay, except in a cache that can evict, which is emptied.
+
+Both libraries call `update_wrapper` for each cache that they make, and `sys.monitoring` reports that. So a
+cache is found wherever it is kept, without a search. Nothing that an app does can make a sweep fail.
 """
 
 import gc
-from collections.abc import Iterator
+import sys
+from collections.abc import Iterable
+from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import is_dataclass
-from functools import partial
-from inspect import CO_VARARGS, CO_VARKEYWORDS
-from itertools import islice
-from types import BuiltinFunctionType, FunctionType, MethodType, MethodWrapperType, SimpleNamespace
+from functools import partial, update_wrapper
+from types import BuiltinFunctionType, MethodType, MethodWrapperType
 from typing import Any, cast
-from weakref import WeakValueDictionary
+from weakref import ref
 
 from .. import _native
-from ..codec.records import is_record
+from ..codec.records import is_model, is_record
 from ..graphs import kinds
 from ..graphs.leaves import leaf_of
 from ..graphs.names import Names
 
 FIXED = (tuple, frozenset, frozendict, MethodType, BuiltinFunctionType, MethodWrapperType)
 """Their parts cannot be replaced."""
-HOLDERS = (*FIXED, dict, list, partial, property, staticmethod, classmethod)
-"""A cache is looked for in these, and in the instances of the app's classes."""
-PARTS_MAX = 500
-"""A larger holder is taken for a table of data, which a release should not pause to search."""
+TOOL_IDS = (3, 4, 5, 2, 1, 0)
+"""Of `sys.monitoring`. Python reserves the first two for no kind of tool."""
 
-_new_key_counts: dict[int, int] = {}
-"""See cache_keys.c."""
-_watched: WeakValueDictionary[int, WatchedCache] = WeakValueDictionary()
-"""By the `id` of their entries. The Apps that use one keep it alive."""
+type Entries = dict[object, object]
+type Lock = AbstractContextManager[object]
+
+_unwatched: set[ref[Any]] = set()
+"""The cached functions that no sweep has seen yet."""
+_held: list[object] = []
+"""Those of cachetools that the last transaction has made, since their mapping may outlive them."""
+_keepers: dict[int, tuple[ref[Any], Lock | None]] = {}
+"""By the `id` of their entries, the caches that also list those elsewhere, each with its lock."""
 
 
-class WatchedCache:
-    """One cache, of which C counts the new keys."""
+def sweep(names: Names) -> None:
+    """transaction.c calls it before a transaction, if there is a new cache or a new key for it."""
+    if _unwatched:
+        _watch_new_caches()
+    for entries, keys in _native.take_new_keys():
+        stale = {id(key) for key in keys if _can_change(key, names)}
+        if stale and not _is_stored(entries):
+            # Another thread may have emptied it, and a key's `__hash__` may refuse to put it back.
+            with suppress(Exception):
+                _drop(entries, stale)
 
-    def __init__(self, cache: Any, names: Names) -> None:
-        self._cache, self._names = cache, names
-        self._entries = _entries_of(cache)
-        _watched[id(self._entries)] = self
-        _native.count_new_keys(self._entries, _new_key_counts)
 
-    def sweep(self, count: int) -> None:
-        """Look at this many of the newest keys."""
-        newest = [*islice(reversed(self._entries), count)]
-        are_stale = [*map(self._can_change, newest)]
-        if not any(are_stale):
-            return
-        if self._cache.cache_info().maxsize is not None:
-            self._cache.cache_clear()  # It also links its entries where Python cannot reach.
-            return
-        # A key whose hash has changed could not be deleted.
-        items = [self._entries.popitem() for _ in newest]
-        lasting = [item for item, is_stale in zip(items, are_stale, strict=True) if not is_stale]
-        self._entries.update(reversed(lasting))
+def _is_stored(entries: Entries) -> bool:
+    """A dict in the state is replicated, even as a cache. It has a tracked class, or an owner."""
+    return type(entries) is not entries.__class__ or _native.has_owner(entries)
 
-    def _can_change(self, key: object) -> bool:
-        """Whether a later transaction could find this key, and something in it has changed by then."""
-        waiting, seen = [key], {id(key)}
-        for value in waiting:  # It grows.
+
+def _drop(entries: Entries, stale: set[int]) -> None:
+    """`stale`: the `id` of each key."""
+    if id(entries) in _keepers:
+        _empty(*_keepers[id(entries)])
+        return
+    lasting: list[tuple[object, object]] = []
+    while stale:
+        key, result = entries.popitem()  # A key whose hash has changed could not be deleted.
+        if id(key) in stale:
+            stale.remove(id(key))
+        else:
+            lasting.append((key, result))
+    entries.update(reversed(lasting))
+
+
+def _empty(keeper: ref[Any], lock: Lock | None) -> None:
+    cache: Any = keeper()
+    clear = cache.cache_clear if type(cache) is kinds.CACHE else cache.clear
+    with nullcontext() if lock is None else lock:
+        clear()
+
+
+# Judging keys
+
+
+def _can_change(key: object, names: Names) -> bool:
+    """Whether a later transaction could find this key, and something in it has changed by then."""
+    waiting, seen = [key], {id(key)}
+    for value in waiting:  # It grows.
+        try:
             parts = _fixed_parts_of(value)
-            if parts is None and self._may_be_state(value):
+            if parts is None and _may_be_state(value, names):
                 return True
-            waiting += (part for part in parts or () if id(part) not in seen)
-            seen.update(map(id, parts or ()))
-        return False
-
-    def _may_be_state(self, value: object) -> bool:
-        cls: Any = type(value)
-        if id(value) in self._names.constants:
-            return False
-        if _native.has_owner(value) or cls.__hash__ is None:
+        except Exception:  # noqa: BLE001 - A field may be a property. To drop a result is safe.
             return True
-        if not self._names.is_own(cls) or leaf_of(cls):
-            return False
-        # A commit copies a new object that a cache holds, and only an `__eq__` could find that again.
-        # The records of an actor that is a tree have no owner.
-        return cls.__eq__ is not object.__eq__ or is_record(cls)
+        waiting += (part for part in parts or () if id(part) not in seen)
+        seen.update(map(id, parts or ()))
+    return False
+
+
+def _may_be_state(value: object, names: Names) -> bool:
+    cls: Any = type(value)
+    if id(value) in names.constants:
+        return False
+    # The records of an actor that is a tree have no owner.
+    if _native.has_owner(value) or cls.__hash__ is None or is_record(cls):
+        return True
+    # A commit copies a new object that a cache holds, and only an `__eq__` could find that again.
+    return cls.__eq__ is not object.__eq__ and not leaf_of(cls) and names.is_own(cls)
 
 
 def _fixed_parts_of(value: Any) -> list[object] | None:
@@ -89,64 +116,95 @@ def _fixed_parts_of(value: Any) -> list[object] | None:
     is_plain_heir = is_dataclass(cls) and "__dataclass_fields__" not in vars(cls)
     if is_plain_heir or not kinds.is_changeless(cls):
         return None
+    if cls.__eq__ is object.__eq__:
+        return None  # It would still be found after a write through `object.__setattr__`.
     attributes: dict[str, object] = value.__dict__ if cls.__dictoffset__ else {}
     fields = (getattr(value, name, None) for name in kinds.stored_fields(cls))
-    return [*fields, *attributes.values()]
+    private = value.__pydantic_private__ if is_model(cls) else None  # These are never frozen.
+    return [*fields, *attributes.values(), private]
 
 
-def _sweep_all() -> None:
-    while _new_key_counts:
-        address, count = _new_key_counts.popitem()
-        if cache := _watched.get(address):
-            cache.sweep(count)
+# Watching caches
 
 
-SWEEPER = SimpleNamespace(cache_clear=_sweep_all)
-"""It passes for one of the caches that each transaction clears first."""
+def _watch_new_caches() -> None:
+    for noted in _unwatched.copy():
+        function = noted()
+        try:
+            if type(function) is kinds.CACHE:
+                _watch_functools(function)
+            elif function is not None:
+                _watch_cachetools(function.cache, function.cache_lock)
+        except Exception:  # noqa: BLE001 - Its object, or another thread, has yet to set the cache.
+            _native.ask_for_sweep()
+        else:
+            _unwatched.discard(noted)
+    _held.clear()
 
 
-def watch_caches(names: Names) -> list[WatchedCache]:
-    """Those that the app's modules and classes lead to, as through a decorator or a registry."""
-    caches = filter(_takes_arguments, _caches_in(names))
-    return [_watched.get(id(_entries_of(each))) or WatchedCache(each, names) for each in caches]
+def _watch_functools(function: Any) -> None:
+    """It shows its entries only to the garbage collector: after its results, and before its attributes."""
+    referents = reversed(gc.get_referents(function))
+    entries = next(each for each in _dicts_among(referents) if each is not vars(function))
+    if function.cache_info().maxsize is not None:
+        _note_keeper(entries, function, None)
+    _native.watch_keys(entries)
 
 
-def _caches_in(names: Names) -> Iterator[Any]:
-    modules = names.modules.values()
-    waiting: list[Any] = [member for module in modules for member in vars(module).values()]
-    seen: set[int] = set()
-    for value in waiting:  # It grows.
-        if id(value) in seen:
-            continue
-        seen.add(id(value))
-        cls = type(cast(object, value))
-        if cls is kinds.CACHE:
-            yield value
-        elif cls is FunctionType:
-            waiting += gc.get_referents(*value.__closure__ or ())  # A cell may be empty.
-        elif issubclass(cls, type):
-            waiting += (*value.__bases__, *value.__dict__.values()) if names.is_own(value) else ()
-        elif issubclass(cls, HOLDERS) or names.is_own(cls):
-            parts = gc.get_referents(value)
-            waiting += filter(gc.is_tracked, parts) if len(parts) <= PARTS_MAX else ()
+def _watch_cachetools(mapping: Any, lock: Lock | None) -> None:
+    """Any mapping will do as a cache. One that is no dict has its keys in a dict among its attributes."""
+    if isinstance(mapping, dict):
+        _native.watch_keys(cast(Entries, mapping))
+        return
+    for entries in _dicts_among(getattr(mapping, "__dict__", {}).values()):
+        _note_keeper(entries, mapping, lock)
+        _native.watch_keys(entries)
 
 
-def _takes_arguments(cache: object) -> bool:
-    function: object = getattr(cache, "__wrapped__", None)
-    if type(function) is not FunctionType:
-        return True
-    code = function.__code__
-    takes_any = code.co_flags & (CO_VARARGS | CO_VARKEYWORDS)
-    return bool(code.co_argcount or code.co_kwonlyargcount or takes_any)
+def _dicts_among(values: Iterable[Any]) -> list[Entries]:
+    return [each for each in values if issubclass(type(each), dict)]
 
 
-def _entries_of(cache: object) -> dict[object, object]:
-    """A cache shows them only to the garbage collector: after its results, and before its attributes."""
-    attributes = vars(cache)
-    referents = reversed(gc.get_referents(cache))
-    others = (each for each in referents if each is not attributes)
-    return next(filter(_is_dict, others))
+def _note_keeper(entries: Entries, cache: object, lock: Lock | None) -> None:
+    forget = partial(_keepers.pop, id(entries))
+    _keepers[id(entries)] = ref(cache, forget), lock
 
 
-def _is_dict(value: object) -> bool:
-    return type(value) is dict
+# Finding caches
+
+
+def _is_of_cachetools(cls: type) -> bool:
+    module = str(getattr(cls, "__module__", ""))  # A compiled class may lack it.
+    return module.startswith("cachetools.") and hasattr(cls, "cache_clear")
+
+
+def _note(function: object) -> None:
+    """leftfold's own caches get no state, and an app without any should never need a sweep."""
+    if str(function.__module__).startswith("leftfold."):
+        return
+    _unwatched.add(ref(function, _unwatched.discard))
+    is_sweep_next = _native.ask_for_sweep()
+    if is_sweep_next and type(function) is not kinds.CACHE:
+        _held.append(function)
+
+
+def _note_if_cached(_code: object, _offset: int, wrapper: object) -> None:
+    cls = type(wrapper)
+    if cls is kinds.CACHE or _is_of_cachetools(cls):
+        _note(wrapper)
+
+
+def _find_caches() -> None:
+    """Those that exist already, and all later ones. It runs at the import, while there is no state."""
+    monitoring = sys.monitoring
+    tool_id = next(each for each in TOOL_IDS if monitoring.get_tool(each) is None)
+    monitoring.use_tool_id(tool_id, "leftfold")
+    monitoring.register_callback(tool_id, monitoring.events.PY_RETURN, _note_if_cached)
+    monitoring.set_local_events(tool_id, update_wrapper.__code__, monitoring.events.PY_RETURN)
+    has_cachetools = "cachetools" in sys.modules
+    for each in gc.get_objects():
+        if type(each) is kinds.CACHE or (has_cachetools and _is_of_cachetools(type(each))):
+            _note(each)
+
+
+_find_caches()

@@ -171,6 +171,7 @@ int add_unreached(PyObject *module);
 
 /* cache_keys.c */
 
+extern int caches_need_sweep; /* there is a new cache, or a new key that may hold an object */
 int add_cache_keys(PyObject *module);
 
 /* addresses.c */

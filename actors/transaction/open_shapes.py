@@ -28,7 +28,6 @@ from ..graphs import kinds
 from ..graphs.leaves import has_own_row, leaf_of
 from ..graphs.names import CODE, SENTINELS, Names
 from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
-from . import cached_results
 from .attributes import check_attributes, is_undeclared
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
 from .tracked_collections import check_counter
@@ -60,11 +59,7 @@ class OpenShapes(dict[type, Shape | None]):
         """The classes that containers have in open places."""
         self.place = self.new_place()
         _native.set_stand_ins(STAND_INS)
-        self._caches: list[object] = []
-        """The cached methods of the stored classes. Each transaction begins by clearing them."""
-        self._watched_caches: list[cached_results.WatchedCache] = []
         self.dict = Shape()
-        self.dict.extend(caches=self._caches)
         self._item: Part = self.place, "", None
         self._leaf = self._new(Kind.LEAF, None)
         self._bare_leaf = self._new(Kind.LEAF, None, traits=Trait.STAYS_BARE)
@@ -140,16 +135,8 @@ class OpenShapes(dict[type, Shape | None]):
             _native.track_instance_dicts(cls, is_undeclared, check_attributes)
         if kinds.is_model(cls):
             _log_fields_set(cls)
-        # They go before the sweeper, which then finds them empty.
-        self._caches[:0] = (each for each in kinds.cached_methods(cls) if each not in self._caches)
         parts = tuple((self.place, sys.intern(name), owner) for name, owner in slots.items())
         return self._new(Kind.OBJECT, cls, parts, traits=traits)
-
-    def watch_caches(self) -> None:
-        """From now on, what the app's functions cache for a stored object lasts for one transaction."""
-        self._watched_caches = cached_results.watch_caches(self.names)
-        if self._watched_caches and cached_results.SWEEPER not in self._caches:
-            self._caches.append(cached_results.SWEEPER)
 
     def keep_constant(self, constant: object) -> None:
         """From now on, a command that changes this object of a module fails."""

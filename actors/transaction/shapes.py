@@ -233,7 +233,6 @@ class Shapes:
     def _prepare_own_code(self) -> None:
         if self.has_open_places:
             own_code.hide_addresses(self.names)
-            self.open.watch_caches()
         if any(flags & NEEDS_OWNER for flags in self._flags.values()):
             own_code.admit_probes(self.names)
 

@@ -84,6 +84,7 @@ struct undo_log {
     int has_touched;             /* `hook_runs` has work for the commit */
     PyObject *message;           /* a reference to the command's, if its caller holds it until the end; else NULL */
     PyObject *hook_runs;         /* see hook_runs.py; None under older rules */
+    PyObject *sweep_caches;      /* see cached_results.py; NULL under older rules */
     PyObject *constants;         /* a Table of the app's records that no actor holds, by address (plain/constants.py) */
     size_t searched;             /* how many values all searches for a second place have read */
     struct used_items used;

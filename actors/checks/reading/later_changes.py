@@ -23,11 +23,11 @@ SHALLOW_COPIERS = (copy.copy, copy.replace, dataclasses.replace)
 
 
 def changed_among(
-    names: Iterable[str], cls: type, code: AppCode, makers: Collection[FunctionType] = ()
+    names: Iterable[str], cls: type, code: AppCode, makers: Collection[FunctionType]
 ) -> str | None:
     """The first of these attributes of a class that a function changes, other than to fill a memo.
-    With `makers`, only the objects that those hand out matter."""
-    spares_given = _spares_new(cls, makers) and _has_other_objects(cls, code, makers)
+    Only the objects that the makers hand out matter."""
+    spares_given = _makes_new(cls) and _has_other_objects(cls, code, makers)
     for name in sorted(names):
         for function, definition in code.functions_naming(name):
             is_later = function in code.called and not _only_prepares(function, cls, code, makers)
@@ -40,10 +40,9 @@ def changed_among(
     return None
 
 
-def _spares_new(cls: Any, makers: Collection[FunctionType]) -> bool:
-    """Whether only the makers' objects matter, and each call of the class certainly makes another."""
-    makes_new = cls.__new__ is object.__new__ and type(cls).__call__ is type.__call__
-    return bool(makers) and makes_new
+def _makes_new(cls: Any) -> bool:
+    """Whether each call of the class certainly makes another object."""
+    return cls.__new__ is object.__new__ and type(cls).__call__ is type.__call__
 
 
 def _has_other_objects(cls: type, code: AppCode, makers: Collection[FunctionType]) -> bool:
@@ -145,20 +144,17 @@ def _only_prepares(
     makers: Collection[FunctionType],
     callees: Collection[FunctionType] = (),
 ) -> bool:
-    """Whether it is one of the makers, or only they and the class's constructors lead to it.
-
-    Only a singleton gets the benefit of the doubt. Commands are there to change a stored object."""
+    """Whether it is one of the makers, or only they and the class's constructors lead to it."""
     if function in makers or function in callees:
         return True
     if function.__name__.startswith("__") or function in code.handlers:
         return False
-    is_singleton = bool(makers)
-    if is_singleton and _runs_once(function):
+    if _runs_once(function):
         return True
     return all(
         (each.__name__ in CONSTRUCTORS and code.owners.get(each) in cls.__mro__)
         or _only_prepares(each, cls, code, makers, [*callees, function])
-        for each in _callers_of(function, cls, code, is_singleton)
+        for each in _callers_of(function, cls, code)
     )
 
 
@@ -177,9 +173,7 @@ def _runs_once(function: FunctionType) -> bool:
     return False
 
 
-def _callers_of(
-    function: FunctionType, cls: type, code: AppCode, is_singleton: bool
-) -> Iterator[FunctionType]:
+def _callers_of(function: FunctionType, cls: type, code: AppCode) -> Iterator[FunctionType]:
     """A name alone is too little for a setter, and for a singleton's method that containers have too."""
     name = function.__name__
     member = getattr_static(cls, name, None)
@@ -187,7 +181,7 @@ def _callers_of(
     for caller, definition in code.functions_naming(name):
         if is_setter:
             may_call = any(name_of(write.target) == name for write in writes_in(definition))
-        elif is_singleton and member is function and name in MUTATORS:
+        elif member is function and name in MUTATORS:
             references = References(caller, definition, code)
             receivers = (write.target for write in writes_in(definition) if write.method == name)
             may_call = any(_may_be_of(cls, each, references) for each in receivers)
@@ -224,9 +218,7 @@ def _changed_objects(
                 continue
             origin = references.origin(part.value)
             source = resolver.value_of(origin.func) if isinstance(origin, ast.Call) else None
-            if _spares_new(cls, makers) and _is_on_new_object(
-                write, part, source, cls, code, makers
-            ):
+            if _makes_new(cls) and _is_on_new_object(write, part, source, cls, code, makers):
                 continue
             holder = references.types.class_of(part.value)
             others = [holder] if holder else _classes_with(name, code)

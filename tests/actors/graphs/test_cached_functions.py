@@ -1,9 +1,13 @@
 """A cached function that is given a stored object answers alike on a warm and on a restarted replica."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import cache, cached_property, lru_cache, partial, singledispatch, wraps
+from threading import Thread
 from typing import Any
+from unittest import mock
 
+import cachetools
+import pydantic
 import pytest
 
 from leftfold import Actor, App, Folded, Rejected, command, query
@@ -14,6 +18,10 @@ class Order:
 
     def read(self):
         return self.size
+
+    cached = cache(read)
+    cached_size = property(lru_cache(read))
+    memoized = cachetools.cached(cachetools.LRUCache(4))(read)
 
 
 class Numbered(Order):
@@ -50,6 +58,19 @@ class Stub:
     @cached_property
     def orders(self):
         return [Order()]
+
+
+@dataclass(frozen=True, eq=False)
+class Sealed:
+    size: int = 1
+
+
+class Quote(pydantic.BaseModel, frozen=True):
+    _size: int = 1
+
+    @property
+    def size(self):
+        return self._size
 
 
 class Traced:
@@ -156,6 +177,9 @@ CALLS = {
     "dispatched": lambda desk: dispatched(desk.order),
     "in a registry": lambda desk: RULES["size"][0](desk.order),
     "of an instance": lambda desk: PRICING.own(desk.order),
+    "a method": lambda desk: desk.order.cached(),
+    "a property": lambda desk: desk.order.cached_size,
+    "a method under cachetools": lambda desk: desk.order.memoized(),
     "by keyword": lambda desk: unbounded(order=desk.order),
     "in a tuple": lambda desk: of_first((desk.order,)),
     "in a frozenset": lambda desk: of_first(frozenset([desk.order])),
@@ -166,6 +190,8 @@ CALLS = {
     "its slot wrapper": lambda desk: through(desk.order.__getattribute__, "size"),
     "its method": lambda desk: through(desk.order.read),
     "equal to a new one": lambda desk: unbounded(desk.numbered),
+    "a frozen record that is forced": lambda desk: unbounded(desk.sealed),
+    "a frozen model's private part": lambda desk: unbounded(desk.quote),
     "a declared record": lambda desk: unbounded(desk.line),
 }
 LASTING = {
@@ -183,7 +209,10 @@ class Desk(Actor[str]):
     fee: Any = None
     stub: Any = None
     derived: Any = None
+    sealed: Sealed = field(default_factory=Sealed)
+    quote: Any = field(default_factory=Quote)
     line: Line | None = None
+    memo: dict = field(default_factory=dict)
 
     @command
     def open(self) -> None:
@@ -195,10 +224,17 @@ class Desk(Actor[str]):
     def grow(self, call: str, fails: bool = False) -> int:
         for each in self.order, self.numbered, self.line, self.derived, *self.stub.orders:
             each.size += 1
+        object.__setattr__(self.sealed, "size", self.sealed.size + 1)
+        self.quote._size += 1
         size = CALLS[call](self)
         if fails:
             raise Rejected("no")
         return size
+
+    @command
+    def memoize(self) -> int:
+        cachetools.cached(self.memo)(Order.read)(Order())
+        return len(self.memo)
 
     @query
     def size(self, call: str) -> int:
@@ -231,3 +267,57 @@ def test_the_results_for_other_values_stay(desk, value):
     for _ in range(3):
         desk.remember(value)
     assert remembered.cache_info().hits == 2
+
+
+def test_a_stored_dict_keeps_its_entries_although_it_serves_as_a_cache(desk):
+    assert [desk.memoize(), desk.memoize(), desk.memoize()] == [1, 2, 3]
+
+
+@dataclass(frozen=True)
+class Touchy:
+    """It runs a test's code when the sweep reads its field, or hashes it."""
+
+    size: int
+
+    def __getattribute__(self, name):
+        if name == "size":
+            ACTIONS.get("read", int)()
+        return object.__getattribute__(self, name)
+
+    def __hash__(self):
+        ACTIONS.get("hash", int)()
+        return 1
+
+
+def fail():
+    raise LookupError("it is not loaded")
+
+
+def in_a_thread(function):
+    thread = Thread(target=function)
+    thread.start()
+    thread.join()
+
+
+def add_keys():
+    for each in SIZED:
+        unbounded(each)
+
+
+ACTIONS = {}
+SIZED = [type("Sized", (), {"size": number}) for number in range(5)]
+MISHAPS = {
+    "a field raises": {"read": fail},
+    "a hash raises": {"hash": fail},
+    "a thread adds keys": {"read": lambda: in_a_thread(add_keys)},
+    "a thread empties the cache": {"read": lambda: in_a_thread(unbounded.cache_clear)},
+}
+
+
+@pytest.mark.parametrize("mishap", MISHAPS)
+def test_nothing_in_a_sweep_fails_a_command_or_spares_a_result(desk, mishap):
+    unbounded.cache_clear()
+    assert desk.grow("unbounded") == 2
+    unbounded(Touchy(1))
+    with mock.patch.dict(ACTIONS, MISHAPS[mishap]):
+        assert [desk.grow("unbounded"), desk.grow("unbounded")] == [3, 4]

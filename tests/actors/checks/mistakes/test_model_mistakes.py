@@ -120,19 +120,6 @@ def reduced(price):
     price = Money(price.cents)
     price.take(Money(1))
 """
-ORDER = """
-class Order:
-    def __init__(self):
-        self.size, self.fills, self.is_cancelled = 5, [], False
-    def cancel(self):
-        if not self.is_cancelled:
-            self.size = 0
-            self.is_cancelled = True
-    def add(self, size):
-        self.fills.append(size)
-@cache
-def left(order: Order): return order.size - sum(order.fills)
-"""
 MENU = """
 class Menu:
     def __init__(self):
@@ -257,26 +244,6 @@ REFUSED = {
             "return self.at is self.start",
         ),
         "its own Spot",
-    ),
-    "cached method": (
-        model(rate(CACHED), "self.rate = Rate()", "self.rate.percent += 1\nself.rate.doubled()"),
-        "Rate.doubled is cached",
-    ),
-    "cached function, and a change behind a flag": (
-        model(ORDER, "self.order = Order()", "self.order.cancel()\nreturn left(self.order)"),
-        "left is cached",
-    ),
-    "cached function, and a method with the name of a set's": (
-        model(ORDER, "self.order = Order()", "self.order.add(1)\nreturn left(self.order)"),
-        "left is cached",
-    ),
-    "cached function": (
-        model(
-            rate() + "\n@lru_cache\ndef doubled(rate: Rate): return 2 * rate.percent",
-            "self.rate = Rate()",
-            "self.rate.percent += 1\nreturn doubled(self.rate)",
-        ),
-        "doubled is cached",
     ),
 }
 ACCEPTED = {

@@ -34,9 +34,8 @@ import dataclasses
 @dataclasses.dataclass(eq=False)
 class Line:
     size: int = 1
-    price: int = 1
-@functools.cache  # here
-def worth(line: Line): return {read}
+@functools.cache
+def worth(line: Line): return line.size
 """
 
 
@@ -206,11 +205,6 @@ REFUSED = {
     "fee_of is cached": case(
         "@functools.cache  # here\ndef fee_of(account: 'Account'): ...", handler="fee_of(self)"
     ),
-    "worth is cached": case(
-        LINE.format(read="line.size"),
-        "line: Line | None = None",
-        "self.line.size += 1\nworth(self.line)",
-    ),
     # State in a class or a global
     "changes Account.last": case(
         member="last: ClassVar[int] = 0",
@@ -308,8 +302,8 @@ ACCEPTED = {
         "    text: str = field(default_factory=secrets.token_hex)",
         "keys: list[Key] = []\n@command\ndef add(self, key: Key) -> None: self.keys.append(key)",
     ),
-    "a cache of a record's field that stays": case(
-        LINE.format(read="line.price"),
+    "a cache of a record that changes": case(
+        LINE,
         "line: Line | None = None",
         "self.line.size += 1\nworth(self.line)",
     ),
