@@ -47,6 +47,7 @@ PAYOUT_FINDINGS = {
     "timers_inherit_no_causes": "paid twice",
 }
 """These bugs need the marketplace and its operator. The tallies find the others sooner."""
+WORLD_FINDINGS = {"caches_never_swept": "has outlasted its command|I7"}
 
 
 def passed(seed, app=None):
@@ -123,9 +124,11 @@ def test_five_hundred_seeds_take_every_rare_path():
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("bug", PLANTED)
 def test_a_planted_bug_is_found(bug):
-    app = "payouts" if bug in PAYOUT_FINDINGS else "tallies"
+    apps = dict.fromkeys(PAYOUT_FINDINGS, "payouts") | dict.fromkeys(WORLD_FINDINGS, "worlds")
+    app = apps.get(bug, "tallies")
     options = ["--plant", bug, "--app", app, "--seeds", f"0-{SEEDS_FOR_A_BUG_MAX}", "--first"]
     if bug in BLOCK_FINDINGS:
         options += ["--fault", "bad_block"]
-    finding, done = (FINDINGS | BLOCK_FINDINGS | PAYOUT_FINDINGS)[bug], campaign(*options)
+    finding = (FINDINGS | BLOCK_FINDINGS | PAYOUT_FINDINGS | WORLD_FINDINGS)[bug]
+    done = campaign(*options)
     assert re.search(f"FAILED: .*({finding})", done.stdout), done.stdout

@@ -23,6 +23,7 @@ from .values import source
 
 HEADER = f"""\
 import asyncio
+import dataclasses
 import datetime
 import enum
 import itertools
@@ -35,7 +36,7 @@ from copy import deepcopy
 from dataclasses import dataclass
 from decimal import Decimal
 from fractions import Fraction
-from functools import partial
+from functools import cache, partial
 from math import inf, nan
 from time import sleep
 from typing import Annotated, Any, Literal
@@ -96,6 +97,22 @@ def expect_cancelled(result, attempts):
 
 class Refusal(Rejected):
     pass
+
+
+@dataclass(frozen=True)
+class Glance:
+    method: Any
+    at: Any = dataclasses.field(compare=False)
+
+
+@cache
+def first_glance(glance):
+    return glance.at
+
+
+def expect_no_earlier_result(method, now):
+    if first_glance(Glance(method, now)) != now:
+        raise SystemError("a cached result for a stored object has outlasted its command")
 
 
 def finish(self, written, ending, refusal):
@@ -371,6 +388,8 @@ class _Actor:
         else:
             stored = f"Table({value})" if field.type.kind == "Table" else value
             store = f"self.{field.name} = {stored}"
+        # Unlike the actor itself, its method always has a hash.
+        store += "\nexpect_no_earlier_result(self.__sizeof__, context.now)"
         if diary := self.actor.diary:
             number = self.actor.fields.index(field)
             store += f"\nself.diary.append({diary.cls}({number}, {value}, self.diary, context.now))"

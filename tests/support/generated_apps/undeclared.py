@@ -141,6 +141,7 @@ class {{name}}Base:
         if diary:
             diary[-1].after = self
             diary[-1].kit.use()
+            expect_no_earlier_result(diary[0].kit.summary, now)
         check_diary([*diary, self], now)
 
 

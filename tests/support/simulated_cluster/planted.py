@@ -65,6 +65,11 @@ def emptied_member_counts_early():
     )
 
 
+def caches_never_swept():
+    """A warm replica answers from what it has cached for a stored object."""
+    return mock.patch.object(Rules, "caches_swept", False)
+
+
 def sessions_left_out_of_snapshots():
     items = writer.Writer._items
 
@@ -219,5 +224,6 @@ PLANTED = {
         no_entry_ahead_of_requests,
         requests_wait_only_with_the_option,
         schedule_runs_once_per_entry,
+        caches_never_swept,
     )
 }

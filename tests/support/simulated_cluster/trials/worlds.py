@@ -3,6 +3,7 @@
 The same changes run on a world in plain Python. After each step, every replica that has caught up must
 have its values and identities, whether it has run all along, replayed its log, or read a snapshot of its
 own or of a peer. Releases, rollbacks, a quarantine and restores come between the commands.
+A cached function must see each change of a declared and of an undeclared object.
 """
 
 from contextlib import suppress
@@ -26,7 +27,7 @@ PRODUCTION = ""
 """What a worker that serves no copy gives as the copy's id."""
 HOST = 'sys.modules["simulated_cluster.interpreter"].host'
 ADDITIONS = f"""
-import logging, sys, time, uuid
+import dataclasses, functools, logging, sys, time, uuid
 from leftfold import Effect, effect
 
 LOG = logging.Logger("worlds")
@@ -42,8 +43,24 @@ class Stamp:
         self.before, self.at_ns, self.id, self.lot = before, time.time_ns(), uuid.uuid4(), random.random()
 
 
+@dataclasses.dataclass(eq=False)
+class Meter:
+    count: int = 0
+
+
+class Gauge:
+    count = 0
+
+
+@functools.cache
+def count_of(counter):
+    return counter.count
+
+
 class Clerk(Actor[str]):
     last: Stamp | None = None
+    meter: Meter = dataclasses.field(default_factory=Meter)
+    gauge: Gauge = dataclasses.field(default_factory=Gauge)
 
     @command
     def begin(self) -> None:
@@ -54,6 +71,10 @@ class Clerk(Actor[str]):
     def change(self, seed: int, ending: str) -> tuple[int, int, str]:
         if "logs" in {HOST}:
             LOG.warning("its record reads the clock, but only on some replicas")
+        for counter in self.meter, self.gauge:
+            counter.count += 1
+            if count_of(counter) != counter.count:
+                raise SystemError("a cached result has outlasted its command")
         self.last = Stamp(Stamp(self.last))
         holder = Holder.at(self.key)
         holder.around(seed) if ending == "inner failure" else holder.step(seed, ending == "failure")
