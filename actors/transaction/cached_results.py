@@ -4,7 +4,7 @@ Such a result would outlast a change or a rollback, but not a restart. So no tra
 any replica. The results for other arguments stay, except in a cache that can evict, which is emptied.
 
 Both libraries call `update_wrapper` for each cache that they make, and `sys.monitoring` reports that. So a
-cache is found wherever it is kept, without a search. Nothing that an app does can make a sweep fail.
+cache is found wherever it is kept, without a search. No error of a key, and no other thread, fails a sweep.
 """
 
 import gc
@@ -100,8 +100,11 @@ def _may_be_state(value: object, names: Names) -> bool:
     cls: Any = type(value)
     if id(value) in names.constants:
         return False
-    # The records of an actor that is a tree have no owner.
-    if _native.has_owner(value) or cls.__hash__ is None or is_record(cls):
+    if _native.has_owner(value) or cls.__hash__ is None:
+        return True
+    if kinds.is_compiled(cls):
+        return False
+    if is_record(cls):  # Those of an actor that is a tree have no owner.
         return True
     # A commit copies a new object that a cache holds, and only an `__eq__` could find that again.
     return cls.__eq__ is not object.__eq__ and not leaf_of(cls) and names.is_own(cls)
@@ -112,6 +115,8 @@ def _fixed_parts_of(value: Any) -> list[object] | None:
     cls = type(cast(object, value))
     if issubclass(cls, FIXED):
         return gc.get_referents(value)
+    if kinds.is_compiled(cls):  # Such as a Decimal, which is spared the slow questions.
+        return None
     # A plain subclass of a frozen dataclass takes other attributes.
     is_plain_heir = is_dataclass(cls) and "__dataclass_fields__" not in vars(cls)
     if is_plain_heir or not kinds.is_changeless(cls):
@@ -202,8 +207,9 @@ def _find_caches() -> None:
     monitoring.register_callback(tool_id, monitoring.events.PY_RETURN, _note_if_cached)
     monitoring.set_local_events(tool_id, update_wrapper.__code__, monitoring.events.PY_RETURN)
     has_cachetools = "cachetools" in sys.modules
-    for each in gc.get_objects():
-        if type(each) is kinds.CACHE or (has_cachetools and _is_of_cachetools(type(each))):
+    for each in cast(list[object], gc.get_objects()):
+        cls = type(each)
+        if cls is kinds.CACHE or (has_cachetools and _is_of_cachetools(cls)):
             _note(each)
 
 
