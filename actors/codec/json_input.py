@@ -27,8 +27,7 @@ from .field_types import FIELD_TYPES, constants
 from .former_names import current_name, renamer_for
 from .message_codec import CLASSES_MAX
 from .model_texts import is_model_text
-from .records import GIVEN
-from .unions import TAG, decode_member, expanded, tag_of
+from .unions import TAG, decode_member, expanded, is_expanded, tag_of
 
 T = TypeVar("T")
 
@@ -45,15 +44,6 @@ HUGE_CHARACTERS_MIN = 3_500
 _TEXTS = tuple(row.info for row in FIELD_TYPES if row.group == "text")
 _FREE_TEXTS = (inspect.StrType, inspect.DecimalType)
 _ARRAYS = tuple(row.info for row in FIELD_TYPES if row.group == "array")
-_UNEXPANDED = frozenset[type](
-    (
-        inspect.Metadata,
-        inspect.CustomType,
-        inspect.UnionType,
-        inspect.NamedTupleType,
-        inspect.TypedDictType,
-    )
-)
 NESTING = frozenset[type]((dict, list))
 # A float would round a number that is meant for a Decimal.
 decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
@@ -135,16 +125,9 @@ def _convert(value: object, hint: Any) -> Any:
     return msgspec.convert(value, hint, dec_hook=_decode_custom)
 
 
-def _is_expanded_already(info: inspect.Type) -> bool:
-    """Most types are. Expanding them would be repeated for each item of a list."""
-    if type(info) is inspect.DataclassType:
-        return not hasattr(info.cls, GIVEN)
-    return type(info) not in _UNEXPANDED
-
-
 def alternatives(info: inspect.Type) -> list[inspect.Type]:
     """The members of a union, or else just the type."""
-    if _is_expanded_already(info):
+    if is_expanded(info) and type(info) is not inspect.UnionType:
         return [info]
     if isinstance(info, inspect.CustomType):
         info = _expanded_class(info.cls)

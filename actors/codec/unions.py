@@ -14,7 +14,8 @@ import msgspec.inspect
 
 from ..table import Table, table_hint
 from .containers import described, is_encoded_deque
-from .records import written_names
+from .message_codec import CLASSES_MAX
+from .records import GIVEN, written_names
 
 TAG = "$type"
 DATES: dict[type, msgspec.inspect.Type] = {
@@ -22,7 +23,15 @@ DATES: dict[type, msgspec.inspect.Type] = {
     datetime: msgspec.inspect.DateTimeType(tz=True),
 }
 UNTOUCHED = frozenset((int, str, bytes, bool, float, type(None)))
-_written_names = lru_cache(4096)(written_names)
+_EXPANDABLE = frozenset[type](
+    (
+        msgspec.inspect.Metadata,
+        msgspec.inspect.CustomType,
+        msgspec.inspect.NamedTupleType,
+        msgspec.inspect.TypedDictType,
+    )
+)
+_written_names = lru_cache(CLASSES_MAX)(written_names)
 
 
 class _AcceptsMembers(type):
@@ -49,10 +58,19 @@ def is_tagged_union(hint: object) -> bool:
     return type(hint) is _AcceptsMembers
 
 
+def is_expanded(info: msgspec.inspect.Type) -> bool:
+    """Whether `expanded` has nothing to do. That is so for most types, and is asked for each item of a list."""
+    if type(info) is msgspec.inspect.DataclassType:
+        return not hasattr(info.cls, GIVEN)
+    return type(info) not in _EXPANDABLE
+
+
 def expanded(info: msgspec.inspect.Type) -> msgspec.inspect.Type:
     """Describes a union of classes as the union that it is, and the types of containers.py by their
     encoding. It strips metadata, except a Table's. Dates need it too: msgspec does not recognize
     their classes while freezegun has replaced the names."""
+    if is_expanded(info):
+        return info
     if isinstance(info, msgspec.inspect.Metadata) and not table_hint(info):
         info = info.type
     if isinstance(info, msgspec.inspect.CustomType) and info.cls in DATES:

@@ -209,13 +209,6 @@ def field_default(cls: Any, name: str, instance: object) -> object:
     return attrs.NOTHING if field.default is dataclasses.MISSING else field.default
 
 
-def cached_methods(cls: type) -> list[object]:
-    """The methods and properties that `functools.cache` or `lru_cache` wraps."""
-    members = (member for base in cls.__mro__ for member in vars(base).values())
-    methods = (each.fget if type(each) is property else each for each in members)
-    return [each for each in methods if type(each) is CACHE]
-
-
 def is_changeless(cls: Any) -> bool:
     """Whether it refuses assignments to its instances."""
     if is_model(cls):

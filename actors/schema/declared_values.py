@@ -73,7 +73,7 @@ def _has_nested_default(field: inspect.Field) -> bool:
 def _reduced(value: Any, info: inspect.Type) -> Any:
     """Returns the value itself if it has nothing to lose."""
     cls = value.__class__
-    if cls in UNTOUCHED or issubclass(cls, Enum) or _is_any(info):
+    if cls in UNTOUCHED or issubclass(cls, Enum) or isinstance(expanded(info), inspect.AnyType):
         return value
     if issubclass(cls, list | tuple | set | frozenset | deque):
         return _reduced_items(value, alternatives(info))
@@ -84,11 +84,6 @@ def _reduced(value: Any, info: inspect.Type) -> Any:
         if isinstance(member, inspect.DictType) and issubclass(cls, dict):
             return _reduced_dict(value, member)
     return _reduced_record(value, _record_for(value.__class__, members))
-
-
-def _is_any(info: inspect.Type) -> bool:
-    bare = expanded(info) if isinstance(info, inspect.Metadata) else info  # Expanding is slow.
-    return isinstance(bare, inspect.AnyType)
 
 
 def _reduced_items(value: Any, members: list[inspect.Type]) -> Any:

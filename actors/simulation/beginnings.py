@@ -34,11 +34,12 @@ GOAL_CHANGES_MAX = 6
 
 
 def follow(walk: Walk, way: History) -> Choices:
-    """The steps of a way, with the ids of this run."""
+    """The steps of a way, with the ids of this run. The caller may take others after each."""
     renaming = Renaming(walk.run, walk.values)
     for step in way:
+        position = len(walk.run.history)
         yield renaming.apply(step)
-        renaming.learn(step, walk.run.history[-1])
+        renaming.learn(step, walk.run.history[position])
 
 
 def vary(walk: Walk, way: History) -> Choices:

@@ -31,7 +31,8 @@ def repeated_items(way: History, values: Values) -> Iterator[Beginning]:
 
 def repeated_steps(way: History) -> Iterator[Beginning]:
     """For each command of the way: the way with a twin of that command, and of the later steps that
-    use what it has created. Commands that create something come first, and last again with a crowd."""
+    use what it has created. Commands that create something come first. At the end, each of those is
+    tried with CROWD twins."""
     positions = [at for at, step in enumerate(way) if isinstance(step, Ask)]
     for at in sorted(positions, key=lambda at: not way[at].ids):
         yield partial(_side_by_side, way=way, first=at)
@@ -43,11 +44,9 @@ def repeated_steps(way: History) -> Iterator[Beginning]:
 
 def _side_by_side(walk: Walk, way: History, first: int, count: int = 1) -> Choices:
     all_twins = [_Twins(walk) for _ in range(count)]
-    originals = Renaming(walk.run, walk.values)  # `follow` would take a twin's ids for theirs.
-    for at, step in enumerate(way):
-        yield originals.apply(step)
+    for at, step in enumerate(follow(walk, way)):
+        yield step
         taken = walk.run.history[-1]
-        originals.learn(step, taken)
         for twins in all_twins:
             if at == first:
                 yield from twins.begin(taken)

@@ -13,7 +13,8 @@ struct search {
 
 static void search_inside(struct search *search, const struct shape *shape, PyObject *value, size_t depth);
 
-static unsigned int deviations_of_stranger(const struct shape *declared)
+/* All that a value may hide if the search cannot look into it. */
+static unsigned int possible_deviations(const struct shape *declared)
 {
     /* ANYTHING is the place of a key that a TypedDict lacks. */
     int may_be_record = declared->flags & HAS_RECORDS || declared->kind == ANYTHING;
@@ -36,7 +37,7 @@ static const struct shape *container_like(const struct shape *declared, PyObject
     return PyDict_Check(value) && shape->kind == DICT && !is_typed_dict(shape) ? shape : NULL;
 }
 
-/* A right value for which no place has a shape: a time of day, or one such as a member of a StrEnum that stands for its text. */
+/* Two kinds of right value have no shape: a time of day, and a subclass of str or int (such as a StrEnum) in a place for scalars. */
 static int is_shapeless(const struct shape *declared, PyObject *value)
 {
     return is_time_of_day(value) || (!declared->count && (PyUnicode_Check(value) || PyLong_Check(value)));
@@ -54,7 +55,7 @@ static void search_value(struct search *search, const struct shape *declared, Py
     if (!shape)
         shape = container_like(declared, value);
     if (!shape || shape->traits & IS_UNDECLARED || depth == DEPTH_MAX) {
-        search->found |= deviations_of_stranger(declared);
+        search->found |= possible_deviations(declared);
         return;
     }
     Py_INCREF(value); /* an allocation may run finalizers, which may change its place */
@@ -71,7 +72,7 @@ static inline int is_sought(const struct search *search, const struct shape *dec
 static inline void search_place(struct search *search, const struct shape *declared, PyObject *value, size_t depth)
 {
     if (!value || declared->kind == ANYTHING)
-        search->found |= deviations_of_stranger(declared);
+        search->found |= possible_deviations(declared);
     else if (!kind_of(value) && is_sought(search, declared))
         search_value(search, declared, value, depth);
 }
@@ -92,7 +93,7 @@ static void search_sequence(struct search *search, const struct shape *shape, Py
 {
     for (Py_ssize_t at = 0; !(search->found & OTHER_RECORD) && at < Py_SIZE(sequence); at++) {
         if (shape->kind == TUPLE && at == shape->count) {
-            search->found |= deviations_of_stranger(shape);
+            search->found |= possible_deviations(shape);
             return;
         }
         search_place(search, shape->parts[shape->kind == TUPLE ? at : 0].shape, PySequence_Fast_GET_ITEM(sequence, at), depth);
@@ -148,7 +149,7 @@ static void search_inside(struct search *search, const struct shape *shape, PyOb
     else if (PyList_Check(value) || PyTuple_Check(value))
         search_sequence(search, shape, value, depth);
     else if (shape->kind == TABLE || shape->kind == TUPLE)
-        search->found |= deviations_of_stranger(shape);
+        search->found |= possible_deviations(shape);
     else
         search_collection(search, shape, value, depth);
 }

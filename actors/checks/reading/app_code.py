@@ -231,6 +231,12 @@ def cached_among(things: list[object]) -> dict[FunctionType, object]:
     return {function: cache for function, cache in wrapped if isinstance(function, FunctionType)}
 
 
+def parameters_of(function: FunctionType) -> tuple[str, ...]:
+    """Their names, without `*args` and `**kwargs`."""
+    code = function.__code__
+    return code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
+
+
 def source_of(function: FunctionType) -> str:
     """Its lines, up to the last one that has an instruction; empty if it has no source."""
     code = function.__code__

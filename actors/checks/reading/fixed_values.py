@@ -9,7 +9,7 @@ from inspect import getattr_static
 from types import FunctionType, MemberDescriptorType, NoneType
 
 from ...access.function_source import Definition, nodes_in
-from .app_code import CONSTRUCTORS, AppCode, syntax_of
+from .app_code import CONSTRUCTORS, AppCode, parameters_of, syntax_of
 from .declared_types import Source, Typed, hints_of
 from .references import References
 from .writes import name_of
@@ -33,18 +33,16 @@ def holds_fixed_value(
             continue
         references = References(method, definition, code)
         is_trusted = gets_fixed_values and method.__name__ in CONSTRUCTORS
-        trusted = _parameters_of(method) if is_trusted else ()
+        trusted = _trusted_parameters(method) if is_trusted else ()
         values = _assigned_to(name, definition)
         verdicts += (_is_fixed(value, references, trusted) for value in values)
     return bool(verdicts) and all(verdicts)
 
 
-def _parameters_of(method: FunctionType) -> tuple[str, ...]:
+def _trusted_parameters(method: FunctionType) -> tuple[str, ...]:
     """Without `self`, and none if a default could be anything but fixed."""
     defaults = *(method.__defaults__ or ()), *(method.__kwdefaults__ or {}).values()
-    code = method.__code__
-    names = code.co_varnames[1 : code.co_argcount + code.co_kwonlyargcount]
-    return names if all(type(each) in FIXED for each in defaults) else ()
+    return parameters_of(method)[1:] if all(type(each) in FIXED for each in defaults) else ()
 
 
 def _passes_fixed_values(maker: FunctionType, cls: type, code: AppCode) -> bool:

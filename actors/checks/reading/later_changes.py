@@ -12,7 +12,7 @@ from typing import Any, cast
 from ...access.function_source import Definition, nodes_in
 from ...codec.records import is_record
 from ...graphs.kinds import attributes_named_by
-from .app_code import CONSTRUCTORS, AppCode, cached_among, syntax_of
+from .app_code import CONSTRUCTORS, AppCode, cached_among, parameters_of, syntax_of
 from .bindings import Bindings
 from .fixed_values import holds_fixed_value
 from .references import References
@@ -53,15 +53,10 @@ def _has_other_objects(cls: type, code: AppCode, makers: Collection[FunctionType
     return is_called or is_record(cls) or cls in code.field_classes
 
 
-def _parameters_of(function: FunctionType) -> tuple[str, ...]:
-    code = function.__code__
-    return code.co_varnames[: code.co_argcount + code.co_kwonlyargcount]
-
-
 def _parameter_holding(node: ast.expr, function: FunctionType) -> str:
     """The one that an object is, or is a part of; else empty."""
     *_, root = holders_of(node)
-    return name_of(root) if name_of(root) in _parameters_of(function) else ""
+    return name_of(root) if name_of(root) in parameters_of(function) else ""
 
 
 def _gets_singleton(
@@ -75,14 +70,14 @@ def _gets_singleton(
     waiting = [(function, parameter)]
     for callee, name in waiting:  # It grows.
         owner = code.owners.get(callee)
-        if owner and owner not in cls.__mro__ and name == _parameters_of(callee)[0]:
+        if owner and owner not in cls.__mro__ and name == parameters_of(callee)[0]:
             continue  # It is the `self` of another class.
         if (definition := syntax_of(callee)) and name not in Bindings(definition).parameters:
             continue  # It may have been replaced with a copy.
         for caller, passed in _passed_as(name, callee, code):
             if isinstance(passed, ast.Call) and _called_by(passed, caller, code) in makers:
                 return True
-            is_parameter = isinstance(passed, ast.Name) and passed.id in _parameters_of(caller)
+            is_parameter = isinstance(passed, ast.Name) and passed.id in parameters_of(caller)
             if is_parameter and (caller, name_of(passed)) not in waiting:
                 waiting.append((caller, name_of(passed)))
     return False
@@ -130,7 +125,7 @@ def _arguments_of(
     elif is_on_object and callee.__qualname__ == callee.__name__:
         return {}
     named = {each.arg: each.value for each in call.keywords if each.arg}
-    return dict(zip(_parameters_of(callee), positional, strict=False)) | named
+    return dict(zip(parameters_of(callee), positional, strict=False)) | named
 
 
 def _are_related(cls: type, other: type) -> bool:

@@ -9,6 +9,7 @@ import multiprocessing
 import os
 import time
 from collections.abc import Iterator
+from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 from ....actors.limits import Limits
@@ -57,9 +58,7 @@ def source_of(release: int) -> str:
 def write_releases(project: Path, count: int) -> None:
     """Fill a new directory with the newest code, and with `data`."""
     project.mkdir()
-    # Each release needs a process that has imported no other.
-    with multiprocessing.get_context("fork").Pool(1, maxtasksperchild=1) as pool:
-        releases = pool.starmap(_release, [(project, number) for number in range(count)], 1)
+    releases = [_release_in_fork(project, number) for number in range(count)]
     began_ns = time.time_ns() - 10**9
     entries = ((began_ns + at, *entry) for at, entry in enumerate(_entries(releases)))
     write_directory(project / "data", APP, Limits(), 1, entries)
@@ -81,6 +80,12 @@ def _entries(releases: list[tuple[bytes, bytes]]) -> Iterator[tuple[int, bytes]]
             opening = COMMAND.pack(COMMAND.size, SlotType.OPEN, 0, SESSION, 0, 0, 0, 0)
             yield EntryKind.COMMANDS, opening
         yield EntryKind.COMMANDS, commands
+
+
+def _release_in_fork(project: Path, number: int) -> tuple[bytes, bytes]:
+    """Each release needs a process that has imported no other."""
+    with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as executor:
+        return executor.submit(_release, project, number).result()
 
 
 def _release(project: Path, number: int) -> tuple[bytes, bytes]:
