@@ -3,7 +3,7 @@
 kinds.py        which classes can be stored, and what their instances consist of
 leaves.py       the values that cannot change, and how each is written
 names.py        the names by which a build's classes, functions and constants are stored
-registries.py   the names of the constants inside of a module's containers
+registries.py   the constants and functions inside of a module's containers
 lambdas.py      the names of the functions that are defined inside of others
 stand_ins.py    the classes that replace others in the state
 stored_random.py  the one for a Random

@@ -47,6 +47,8 @@ class Kind(IntEnum):
     """A set in an open place, which keeps the order of insertion."""
     DICT = 9
     TABLE = 10
+    FUNCTION = 11
+    """A lambda or an inner function that no module keeps."""
 
 
 CONTAINERS: dict[type, Kind] = {

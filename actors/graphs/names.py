@@ -10,20 +10,22 @@ correction can put one there.
 
 import enum
 import importlib
+import re
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import cached_property, partial
 from itertools import count
 from random import Random
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType, NoneType
-from typing import Any, cast
+from typing import Any
 
 from ..codec.records import field_names, is_record
 from .kinds import is_compiled, why_not_plain
 from .lambdas import inner_functions, is_same_lambda, source_of
 from .leaves import leaf_of
-from .registries import items_in
+from .registries import functions_kept_by, items_in
 from .stand_ins import STAND_INS
 
 CODE = (type, FunctionType, BuiltinFunctionType)
@@ -31,6 +33,7 @@ SENTINELS = (object, sentinel)
 SCALARS = (type(None), bool, int, float, str, bytes)
 MISSING: Any = object()
 ITEM = "[...]"
+NUMBER = re.compile(r" #\d+$")
 ADVANCING = (count, Random)
 """Each use changes one of these, so the process's own cannot be stored."""
 
@@ -52,6 +55,7 @@ class Names:
         self._listed: list[tuple[str, object]] = []
         """Like `_instances`, but inside a container."""
         self._add_modules({base.__module__ for cls in actors for base in cls.__mro__})
+        self.functions = functions_kept_by(self.modules.values(), is_own)
 
     def _add_modules(self, names: Iterable[str]) -> None:
         waiting = sorted(names)
@@ -182,7 +186,22 @@ class Names:
             )
         return name
 
-    def _inner_function(self, name: str) -> object:
+    @cached_property
+    def kept_functions(self) -> dict[FunctionType, str]:
+        """The names of the lambdas and inner functions that the modules keep, which come back as those
+        very objects. Namesakes do the same, so they may be numbered."""
+        found: dict[FunctionType, str] = {}
+        counts = Counter[str]()
+        for function in (each for each in self.functions if "<" in each.__qualname__):
+            with suppress(TypeError):  # It cannot be stored.
+                name = self._name_of_inner(function)
+                counts[name] += 1
+                found[function] = name if counts[name] == 1 else f"{name} #{counts[name]}"
+        return found
+
+    def _inner_function(self, numbered: str) -> object:
+        """A new one, if no module keeps it."""
+        name = NUMBER.sub("", numbered)
         functions = {
             known: (code, module)
             for code, names in self.inner_functions.items()
@@ -193,22 +212,10 @@ class Names:
         heirs = [name] if name in functions else at_home[:1] or heirs
         if len(heirs) != 1:
             return MISSING
-        if len(kept := self._kept_lambdas.get(heirs[0], ())) == 1:
-            return next(iter(kept))
+        wanted = heirs[0] + numbered.removeprefix(name)
+        kept = (function for function, known in self.kept_functions.items() if known == wanted)
         code, module = functions[heirs[0]]
-        return FunctionType(code, vars(self.modules[module]))
-
-    @cached_property
-    def _kept_lambdas(self) -> dict[str, set[FunctionType]]:
-        """By name, those that a module or a class has made, and keeps in a variable or a registry. One
-        has to come back as that object, or `==` would tell."""
-        scopes = *self.modules.values(), *self.classes.values()
-        members = [member for scope in scopes for member in vars(scope).values()]
-        found: dict[str, set[Any]] = {}
-        for _, function in items_in(members, _is_outer_lambda):
-            with suppress(TypeError):  # It cannot be stored.
-                found.setdefault(self._name_of_inner(cast(Any, function)), set()).add(function)
-        return found
+        return next(kept, None) or FunctionType(code, vars(self.modules[module]))
 
     # Both ways
 
@@ -219,7 +226,7 @@ class Names:
         if id(value) in self.constants:
             name = self._name_of_constant(value)
         elif type(value) is FunctionType and "<" in value.__qualname__:
-            return self._name_of_inner(value)
+            return self.kept_functions.get(value) or self._name_of_inner(value)
         elif not isinstance(value, CODE):
             raise TypeError(
                 f"this {type(value).__qualname__} cannot be stored: create it at the top of a module "
@@ -309,12 +316,6 @@ class Names:
 def written_name(code: Any) -> str:
     """The name that a class or a function claims."""
     return f"{code.__module__}:{code.__qualname__}"
-
-
-def _is_outer_lambda(value: object) -> bool:
-    if type(value) is not FunctionType:
-        return False
-    return value.__name__ == "<lambda>" and "<locals>" not in value.__qualname__
 
 
 def _equals_only_itself(value: object) -> bool:

@@ -1,4 +1,4 @@
-"""Names the objects inside of a *registry*: a container at the top of a module or a class.
+"""Finds and names the objects inside of a *registry*: a container at the top of a module or a class.
 
 A dict's key is a lasting name, as in `CURRENCIES['usd']`. A position is none, since a release that
 inserted an item would change the meaning of the others. No code of the app runs.
@@ -7,14 +7,18 @@ inserted an item would change the meaning of the others. No code of the app runs
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
 # pyright: reportUnknownVariableType=false
 
+import gc
 from collections import OrderedDict, defaultdict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
-from types import MappingProxyType
+from functools import cached_property, partial, partialmethod
+from types import CellType, FunctionType, MappingProxyType, MethodType, ModuleType, SimpleNamespace
 from typing import Any
 
 MAPPINGS = (dict, defaultdict, OrderedDict, frozendict, MappingProxyType)
 CONTAINERS = frozenset((*MAPPINGS, list, tuple, deque, set, frozenset))
+WRAPPERS = staticmethod, classmethod, property, cached_property, partial, partialmethod, MethodType
+HOLDERS = (*CONTAINERS, *WRAPPERS, CellType, SimpleNamespace)
 
 
 def items_in(
@@ -30,6 +34,39 @@ def items_in(
                 waiting.append((_extended(path, key), item))
             elif is_wanted(item):
                 yield _extended(path, key), item
+
+
+def functions_kept_by(
+    modules: Iterable[ModuleType], is_own: Callable[[object], bool]
+) -> list[FunctionType]:
+    """The app's own that these lead to, in the same order in each process."""
+    waiting = [
+        member
+        for module in modules
+        for name, member in vars(module).items()
+        if not name.startswith("__")
+    ]
+    found: list[FunctionType] = []
+    in_sets: list[FunctionType] = []
+    seen = set[int]()
+    holding: dict[int, bool] = {}
+    for value in waiting:  # It grows.
+        if id(value) in seen:
+            continue
+        seen.add(id(value))
+        cls = type(value)
+        if id(cls) not in holding:
+            holding[id(cls)] = issubclass(cls, HOLDERS) or is_own(cls)
+        if cls is FunctionType:
+            found.append(value)
+            waiting += value.__closure__, value.__defaults__, value.__kwdefaults__
+        elif issubclass(cls, type):
+            waiting += vars(value).values() if is_own(value) else ()
+        elif issubclass(cls, set | frozenset):  # Its order may depend on addresses.
+            in_sets += (each for each in gc.get_referents(value) if type(each) is FunctionType)
+        elif holding[id(cls)]:
+            waiting += filter(gc.is_tracked, gc.get_referents(value))
+    return [*filter(is_own, dict.fromkeys((*found, *in_sets)))]
 
 
 def _is_container(value: object) -> bool:

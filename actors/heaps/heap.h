@@ -3,7 +3,7 @@
 #include "graph.h"
 
 /* As `Kind` in graphs/kinds.py. The first four are written where they occur, and the others are entries. */
-enum stored_kind { A_LEAF, A_TUPLE, A_FROZENSET, A_VALUE, AN_OBJECT, A_LIST, A_DEQUE, A_SET, AN_ORDERED_SET, A_DICT, A_TABLE, KINDS_COUNT };
+enum stored_kind { A_LEAF, A_TUPLE, A_FROZENSET, A_VALUE, AN_OBJECT, A_LIST, A_DEQUE, A_SET, AN_ORDERED_SET, A_DICT, A_TABLE, A_FUNCTION, KINDS_COUNT };
 
 /* A reference to an entry is a msgpack extension of this type, with the entry's number in four bytes. */
 enum { REFERENCE_HEAD = 0xd6, REFERENCE_TYPE = 0 };

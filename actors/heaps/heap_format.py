@@ -7,6 +7,7 @@ in which a breadth-first walk meets them. So cycles and long chains need no stac
 
     layouts   a msgpack array of `Layout`: a class, and the attributes that some of its instances have
     entry     an array: the number of its layout, its attributes, and its items or its keys and values
+              for a function that a handler has made: that number, and its name
     value     None, a bool, a number, a str or bytes, as itself
               an entry, as an extension of the type 0 with its number in four bytes
               a leaf, as an array of its layout's number and its parts (graphs/leaves.py)
@@ -20,7 +21,7 @@ Numbers are big-endian. Classes are stored by name (graphs/names.py), except for
 
 from collections import defaultdict, deque
 from struct import Struct
-from types import BuiltinFunctionType, MethodType
+from types import BuiltinFunctionType, FunctionType, MethodType
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -43,6 +44,7 @@ ACTOR = "actor"
 NAMED = "named"
 """A leaf: the name of a class, a function or a constant. For a bound method, its object and its name.
 For a factory that follows from a declared type, the fields of its `EmptyCollection`."""
+FUNCTION = "function"
 TABLE = "Table"
 FIELD_DEFAULTS = "defaultdict"
 """One whose factory is that of its field."""
@@ -82,7 +84,7 @@ def checksum_of_base(cls: type) -> int:
 
 
 class Forms(dict[type | None, Form]):
-    """How one App writes the values of each class. None stands for its constants."""
+    """How one App writes the values of each class. None stands for what its modules keep."""
 
     def __init__(self, shapes: Shapes) -> None:
         self._shapes = shapes
@@ -97,6 +99,8 @@ class Forms(dict[type | None, Form]):
         return form
 
     def _describe(self, cls: Any) -> tuple[Kind, object, str]:
+        if cls is FunctionType:
+            return Kind.FUNCTION, self._names.name_of, FUNCTION
         if cls in (None, *SENTINELS, MethodType) or issubclass(cls, CODE):
             return Kind.LEAF, self._name_or_method, NAMED
         if cls is Table or cls is FieldDefaults:

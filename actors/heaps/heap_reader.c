@@ -15,7 +15,7 @@ struct layout {
     PyTypeObject *class;
     Py_ssize_t count;    /* of attributes */
     struct shape *shape; /* a part for each attribute; or that of an ordered set; or NULL */
-    PyObject *function;  /* makes a leaf or a tuple from its parts, or is given an object and its attributes; or NULL */
+    PyObject *function;  /* makes a leaf, a tuple or a function from its parts, or is given an object and its attributes; or NULL */
 };
 
 enum need { NOTHING, FROZENSETS = 1, KEYS = 2 };
@@ -197,29 +197,6 @@ static int refuse_merged(PyObject *container)
     return 0;
 }
 
-static int is_inner_function(PyObject *value)
-{
-    if (!PyFunction_Check(value) || PyFunction_GET_CLOSURE(value))
-        return 0;
-    PyObject *name = ((PyFunctionObject *)value)->func_qualname;
-    return PyUnicode_FindChar(name, '<', 0, PY_SSIZE_T_MAX, 1) >= 0;
-}
-
-/* Each run of a `lambda` expression makes another key, but their one name leads to one function. So a repetition is made
- * anew. Steals the key, which may be NULL after an error. */
-static PyObject *kept_apart(PyObject *container, PyObject *new_key)
-{
-    if (!new_key || !is_inner_function(new_key))
-        return new_key;
-    /* A subclass of dict may have its own `__contains__`. */
-    int is_repeated = PyDict_Check(container) ? PyDict_Contains(container, new_key) : PySequence_Contains(container, new_key);
-    if (!is_repeated)
-        return new_key;
-    PyObject *new_twin = is_repeated > 0 ? PyFunction_New(PyFunction_GET_CODE(new_key), PyFunction_GET_GLOBALS(new_key)) : NULL;
-    Py_DECREF(new_key);
-    return new_twin;
-}
-
 static int read_entries(struct heap *self, PyObject *mapping, size_t count, int may_hash)
 {
     int is_dict = PyDict_Check(mapping), done = 1;
@@ -227,7 +204,7 @@ static int read_entries(struct heap *self, PyObject *mapping, size_t count, int 
         PyDict_Clear(mapping);
     for (size_t at = 0; done && at < count; at++) {
         size_t references = self->references;
-        PyObject *new_key = kept_apart(mapping, read_part(self));
+        PyObject *new_key = read_part(self);
         if (self->references > references && !may_hash)
             self->needs |= KEYS;
         PyObject *new_value = new_key ? read_part(self) : NULL;
@@ -242,14 +219,9 @@ static int read_entries(struct heap *self, PyObject *mapping, size_t count, int 
 
 static int add_members(const struct layout *layout, PyObject *set, PyObject *members)
 {
-    for (Py_ssize_t at = 0; at < Py_SIZE(members); at++) {
-        PyObject *new_member = kept_apart(set, Py_NewRef(PyList_GET_ITEM(members, at)));
-        if (!new_member)
+    for (Py_ssize_t at = 0; at < Py_SIZE(members); at++)
+        if (PySet_Add(set, PyList_GET_ITEM(members, at)) < 0)
             return 0;
-        PyList_SetItem(members, at, new_member);
-        if (PySet_Add(set, new_member) < 0)
-            return 0;
-    }
     if (PySet_GET_SIZE(set) != Py_SIZE(members))
         return refuse_merged(set);
     return !layout->shape || start_order(layout->shape, set, members);
@@ -284,6 +256,8 @@ static int fill(struct heap *self, size_t number, int may_hash)
 {
     struct entry *entry = &self->entries[number];
     const struct layout *layout = &self->layouts[entry->layout];
+    if (layout->kind == A_FUNCTION)
+        return 1;
     PyObject *object = PyList_GET_ITEM(self->objects, (Py_ssize_t)number);
     size_t count = entry->count - (size_t)layout->count;
     self->bytes.at = entry->start;
@@ -299,6 +273,25 @@ static int fill(struct heap *self, size_t number, int may_hash)
     return done;
 }
 
+/* A function cannot be empty, so it is made from its name at once. */
+static PyObject *read_function(struct heap *self, const struct layout *layout, uint64_t count)
+{
+    if (count != 1 || !layout->function)
+        return damaged();
+    PyObject *new_name = read_part(self);
+    PyObject *new_function = new_name ? PyObject_CallOneArg(layout->function, new_name) : NULL;
+    Py_XDECREF(new_name);
+    return new_function;
+}
+
+static PyObject *skip_to_empty(struct heap *self, const struct layout *layout, uint64_t count)
+{
+    for (uint64_t at = 0; at < count; at++)
+        if (!skip_value(&self->bytes))
+            return damaged();
+    return layout->kind == AN_OBJECT ? new_empty(layout->class) : PyObject_CallNoArgs((PyObject *)layout->class);
+}
+
 static int make_empty(struct heap *self, size_t number)
 {
     uint64_t count;
@@ -307,10 +300,7 @@ static int make_empty(struct heap *self, size_t number)
     if (!layout || layout->kind < AN_OBJECT)
         return damaged() != NULL;
     self->entries[number] = (struct entry){self->bytes.at, (uint32_t)(layout - self->layouts), (uint32_t)count, NOTHING, 0};
-    for (uint64_t at = 0; at < count; at++)
-        if (!skip_value(&self->bytes))
-            return damaged() != NULL;
-    PyObject *new_object = layout->kind == AN_OBJECT ? new_empty(layout->class) : PyObject_CallNoArgs((PyObject *)layout->class);
+    PyObject *new_object = layout->kind == A_FUNCTION ? read_function(self, layout, count) : skip_to_empty(self, layout, count);
     int done = new_object && PyList_Append(self->objects, new_object) == 0;
     Py_XDECREF(new_object);
     return done;

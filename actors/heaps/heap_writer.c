@@ -1,7 +1,7 @@
 /* Writes the entries of a heap; see heap_format.py. It goes breadth first, so a long chain needs no stack.
  *
- * A *form* is Python's tuple (kind, detail, ...) for a class. The detail of a leaf is the function that takes it apart, that of
- * an object is its shape, and that of a container the names of its attributes.
+ * A *form* is Python's tuple (kind, detail, ...) for a class. The detail of a leaf or a function takes it apart, that of an
+ * object is its shape, and that of a container the names of its attributes.
  */
 #include "heap.h"
 
@@ -75,7 +75,7 @@ static int write_scalar(struct writer *self, PyObject *value, unsigned int kind)
 
 static int know_class(struct writer *self, PyObject *value, struct known_class **known)
 {
-    PyObject *key = owner_number(value) == CONSTANT ? Py_None : (PyObject *)Py_TYPE(value);
+    PyObject *key = is_kept_by_module(value) ? Py_None : (PyObject *)Py_TYPE(value);
     *known = &self->classes[(uintptr_t)key % CLASSES_CACHED];
     if ((*known)->key == key)
         return 1;
@@ -227,6 +227,7 @@ static int write_whole(struct writer *self, struct known_class *known, PyObject 
 {
     switch (known->kind) {
     case A_LEAF:
+    case A_FUNCTION:
         return write_leaf(self, known, value);
     case A_VALUE:
     case AN_OBJECT:

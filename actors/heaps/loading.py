@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
 from sys import intern
-from types import MethodType
+from types import FunctionType, MethodType
 from typing import Any, NamedTuple, cast
 
 import attrs
@@ -238,6 +238,8 @@ class Loading:
         kind = Kind(layout.kind)
         if layout.name == heap_format.NAMED:
             return kind, object, 0, None, self._named
+        if kind is Kind.FUNCTION:
+            return kind, FunctionType, 0, None, self._new_function
         name, *tuple_fields = layout.name.split(" ") if kind is Kind.TUPLE else [layout.name]
         cls = self.actor if name == heap_format.ACTOR else OWN_NAMES.get(name) or self._heir(name)
         if kind is Kind.LEAF:
@@ -282,6 +284,12 @@ class Loading:
         if method is None or (isinstance(owner, Gone) and type(method) is not MethodType):
             return self._stand_in(f"{type(owner).__qualname__}.{name}")()
         return method
+
+    def _new_function(self, name: str) -> object:
+        found = self._named(name)
+        if type(found) is not FunctionType:
+            return found
+        return FunctionType(found.__code__, found.__globals__)
 
     def _leaf_builder(self, cls: type, checksum: int) -> Callable[[Any], object]:
         leaf = leaf_of(cls)

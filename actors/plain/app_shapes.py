@@ -36,6 +36,7 @@ def _shapes(actors: list[type], names: Names, admits_subclasses: bool) -> Shapes
         # A release reads heaps before it runs a handler, and would copy an unmarked constant.
         for _, constant in names.constants.values():
             shapes.open.keep_constant(constant)
+        shapes.open.keep_functions()
     if shapes.has_undeclared_sets:
         set_order.install()
     return shapes

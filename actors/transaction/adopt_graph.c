@@ -172,6 +172,16 @@ static int adopt_open_members(const struct shape *shape, PyObject *set)
     return 1;
 }
 
+static int adopt_factory(const struct shape *shape, PyObject *dict)
+{
+    PyObject *new_factory = PyObject_GetAttrString(dict, "default_factory"), *new_copy = NULL;
+    int done = new_factory && (!PyFunction_Check(new_factory) || adopt_value(shape->parts[1].shape, new_factory, 0, &new_copy));
+    done = done && (!new_copy || set_factory(dict, new_copy));
+    Py_XDECREF(new_factory);
+    Py_XDECREF(new_copy);
+    return done;
+}
+
 static int adopt_parts(const struct shape *shape, PyObject *value, size_t depth)
 {
     switch (shape->kind) {
@@ -182,7 +192,7 @@ static int adopt_parts(const struct shape *shape, PyObject *value, size_t depth)
     case DEQUE:
         return adopt_deque_items(shape->parts[0].shape, value, 0, PY_SSIZE_T_MAX, depth);
     case DICT:
-        return adopt_entries(shape, value, depth);
+        return (!(shape->traits & HAS_FACTORY) || adopt_factory(shape, value)) && adopt_entries(shape, value, depth);
     default:
         return shape->traits & IS_UNDECLARED ? adopt_open_members(shape, value) : adopt_keys(shape, value, depth);
     }
@@ -200,6 +210,8 @@ int adopt_waiting(void)
 /* `original` gives the order of a set. */
 static int take_over(const struct shape *shape, PyObject *value, PyObject *original, size_t depth)
 {
+    if (PyFunction_Check(value))
+        return set_owner_of_function(value, adoption.owner);
     if (shape->kind == SET && shape->traits & IS_UNDECLARED) {
         if (!keep_order_of(shape, value, original))
             return 0;
@@ -245,6 +257,8 @@ static PyObject *shallow_copy(const struct shape *shape, PyObject *value)
 
 static int is_own(const struct shape *shape, PyObject *value)
 {
+    if (PyFunction_Check(value))
+        return owner_of_function(value) == adoption.owner;
     return owner_number(value) == adoption.owner && (shape->kind == OBJECT || has_shape(shape, value));
 }
 
@@ -274,6 +288,8 @@ static int remember(PyObject *object, owner_id owner, const struct shape *shape,
 
 static int can_be_taken(const struct shape *shape, PyObject *value)
 {
+    if (PyFunction_Check(value)) /* a copy lacks what a restart would drop, such as its annotations */
+        return adoption.is_loading && !owner_of_function(value);
     if (shape->kind == OBJECT && Py_TYPE(value) != shape->type)
         return 0;
     return Py_REFCNT(value) == 1 || (adoption.is_loading && !owner_number(value));

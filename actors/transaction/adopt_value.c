@@ -122,6 +122,8 @@ PyObject *copy_of(const struct shape *shape, PyObject *value)
         return PySet_New(value);
     case TABLE:
         return table_copy(value, NULL);
+    case LEAF:
+        return PyFunction_New(PyFunction_GET_CODE(value), PyFunction_GET_GLOBALS(value));
     default:
         return copy_object(shape, value);
     }
@@ -178,6 +180,14 @@ static void strip_counter(PyObject *counter)
     keep_bare(counter);
 }
 
+int set_factory(PyObject *dict, PyObject *factory)
+{
+    PyObject *new_name = PyUnicode_InternFromString("default_factory");
+    int done = new_name && PyObject_GenericSetAttr(dict, new_name, factory) == 0;
+    Py_XDECREF(new_name);
+    return done;
+}
+
 void set_tracked(const struct shape *shape, PyObject *container, int tracks)
 {
     if (shape->kind == TABLE)
@@ -186,6 +196,8 @@ void set_tracked(const struct shape *shape, PyObject *container, int tracks)
         set_class(container, tracks ? shape->tracked : shape->type);
     if (tracks && shape->traits & IS_UNDECLARED && shape->type->tp_dictoffset)
         strip_counter(container);
+    if (tracks && shape->factory && !set_factory(container, shape->factory))
+        Py_FatalError("no memory for the factory of a defaultdict");
 }
 
 /* Only its place refers to the value. */
@@ -249,6 +261,8 @@ static int adopt_converted(const struct shape *declared, PyObject *value, size_t
 
 static int adopt_bare(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
 {
+    if (PyFunction_Check(value))
+        return !adoption.owner || adopt_with_identity(shape, value, value, depth, new_value);
     if (shape->kind != LEAF && !adopt_tuple(shape, value, depth + 1, new_value))
         return 0;
     keep_bare(*new_value ? *new_value : value);

@@ -316,8 +316,13 @@ static int check_in_graph(struct check *check, const struct shape *shape, PyObje
     return is_valid;
 }
 
-static int check_bare(PyObject *value)
+static int check_bare(const struct shape *shape, PyObject *value)
 {
+    if (shape->function) {
+        PyObject *new_result = PyObject_CallOneArg(shape->function, value);
+        Py_XDECREF(new_result);
+        return new_result != NULL;
+    }
     if (!PyDict_GET_SIZE(attributes_of(value)))
         return 1;
     PyErr_Format(PyExc_TypeError, "a %s is stored without attributes, and this one has some: keep them in another object",
@@ -327,7 +332,7 @@ static int check_bare(PyObject *value)
 
 static int check_inside(struct check *check, const struct shape *shape, PyObject *value, size_t depth)
 {
-    if (shape->traits & STAYS_BARE && !check_bare(value))
+    if (shape->traits & STAYS_BARE && !check_bare(shape, value))
         return 0;
     if (shape->kind == LEAF)
         return 1;

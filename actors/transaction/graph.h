@@ -62,6 +62,11 @@ PyObject *new_empty(PyTypeObject *class);
 void watch_dict(PyObject *dict, owner_id owner);
 /* Fail a handler that gives attributes to a value which is stored without them. */
 void keep_bare(PyObject *value);
+/* Whether it is a constant, or a function that is stored by its name alone. */
+int is_kept_by_module(PyObject *value);
+/* Any other function has an identity, and belongs to one actor. 0: to none yet. */
+owner_id owner_of_function(PyObject *function);
+int set_owner_of_function(PyObject *function, owner_id owner);
 /* The members of any set as a new list, in the order that a loop in a handler would give them. */
 PyObject *ordered_members(PyObject *set);
 /* `object.__dict__ = dict` for an undeclared object whose writes are logged. */

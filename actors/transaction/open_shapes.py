@@ -31,7 +31,7 @@ from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
 from . import cached_results
 from .attributes import check_attributes, is_undeclared
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
-from .tracked_collections import check_counter
+from .tracked_collections import check_counter, refuse_attributes
 
 READING_METHODS = frozenset(
     (
@@ -75,9 +75,11 @@ class OpenShapes(dict[type, Shape | None]):
             set: member_order.ordered,
             frozenset: _check_frozen,
         }
+        traits = {defaultdict: Trait.HAS_FACTORY}
         for cls in kinds.CONTAINERS:
             parts = (self._item,) * (2 if issubclass(cls, dict) else 1)
-            self[cls] = self._new(shape_kinds[cls], cls, parts, checks.get(cls))  # pyright: ignore
+            self[cls] = self._new(shape_kinds[cls], cls, parts, checks.get(cls), traits.get(cls, 0))  # pyright: ignore
+        self[FunctionType] = self._new(Kind.LEAF, None, (), self._check_function, Trait.STAYS_BARE)
         for cls in MethodType, BuiltinFunctionType:
             self[cls] = self._new(Kind.METHOD, cls, (self._item,), method_parts)
 
@@ -157,6 +159,13 @@ class OpenShapes(dict[type, Shape | None]):
         if cls is partial or (cls not in SENTINELS and self[cls] is not None):
             _native.mark_constant(constant)
 
+    def keep_functions(self) -> None:
+        """From now on, a command that gives attributes to a function of a module fails. One that has
+        some already uses them as globals, as a decorator's counter does."""
+        outer = (each for each in self.names.functions if "<" not in each.__qualname__)
+        for function in (*(each for each in outer if not vars(each)), *self.names.kept_functions):
+            _native.keep_bare(function)
+
     def refusal_of(self, cls: type) -> str:
         """Why no instance of a class can be stored as an object or a leaf; empty if they can."""
         if "__actor__" in vars(cls):
@@ -204,6 +213,11 @@ class OpenShapes(dict[type, Shape | None]):
             self.names.name_of(value)  # It is a constant of another app in this process.
         return value
 
+    def _check_function(self, function: FunctionType) -> None:
+        self.names.name_of(function)
+        if not _native.is_kept_by_module(function):
+            refuse_attributes(function, vars(function))
+
     def _check_factory(self, mapping: defaultdict[Any, Any]) -> None:
         factory: Any = mapping.default_factory
         while empty := EmptyCollection.made_by(factory):
@@ -217,7 +231,8 @@ class OpenShapes(dict[type, Shape | None]):
                 "a class, or a function or a lambda that uses no local variable, as in "
                 "defaultdict(lambda: deque(maxlen=2))"
             )
-        self.names.name_of(factory)
+        check = self._check_function if type(factory) is FunctionType else self.names.name_of
+        check(factory)
 
 
 def _check_seeded(value: object) -> None:

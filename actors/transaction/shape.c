@@ -213,13 +213,13 @@ static int open_place(struct shape *self, PyObject *shapes)
 
 static PyObject *shape_extend(PyObject *object, PyObject *arguments, PyObject *named)
 {
-    static char *parameters[] = {"traits", "open_shapes", "open_dict", "declared_count", "guarded_field", "caches", NULL};
+    static char *parameters[] = {"traits", "open_shapes", "open_dict", "declared_count", "guarded_field", "caches", "factory", NULL};
     struct shape *self = (struct shape *)object;
-    PyObject *open_shapes = NULL, *open_dict = NULL, *caches = NULL;
+    PyObject *open_shapes = NULL, *open_dict = NULL, *caches = NULL, *factory = NULL;
     unsigned int traits = 0;
     Py_ssize_t declared_count = self->declared_count, guarded = -1;
-    if (!PyArg_ParseTupleAndKeywords(arguments, named, "|$IO!O!nnO!", parameters, &traits, &PyDict_Type, &open_shapes, shape_type,
-                                     &open_dict, &declared_count, &guarded, &PyList_Type, &caches))
+    if (!PyArg_ParseTupleAndKeywords(arguments, named, "|$IO!O!nnO!O", parameters, &traits, &PyDict_Type, &open_shapes, shape_type,
+                                     &open_dict, &declared_count, &guarded, &PyList_Type, &caches, &factory))
         return NULL;
     if (declared_count < 0 || declared_count > self->count || guarded >= self->count)
         return PyErr_Format(PyExc_ValueError, "the shape has no such part");
@@ -229,6 +229,8 @@ static PyObject *shape_extend(PyObject *object, PyObject *arguments, PyObject *n
         self->parts[guarded].is_guarded = 1;
     if (caches)
         Py_XSETREF(self->caches, Py_NewRef(caches));
+    if (factory)
+        Py_XSETREF(self->factory, Py_NewRef(factory));
     if (open_shapes && !open_place(self, open_shapes))
         return NULL;
     if (open_dict && open_dict != object)
@@ -404,6 +406,7 @@ static int shape_traverse(PyObject *object, visitproc visit, void *arg)
     Py_VISIT(self->constraint);
     Py_VISIT(self->open_shapes);
     Py_VISIT(self->caches);
+    Py_VISIT(self->factory);
     if (self->open_dict != self)
         Py_VISIT((PyObject *)self->open_dict);
     Py_VISIT((PyObject *)self->tracked);
@@ -421,6 +424,7 @@ static void shape_end(PyObject *object)
     Py_XDECREF(self->constraint);
     Py_XDECREF(self->open_shapes);
     Py_XDECREF(self->caches);
+    Py_XDECREF(self->factory);
     free(self->open_cache);
     if (self->open_dict != self)
         Py_XDECREF((PyObject *)self->open_dict);

@@ -43,6 +43,7 @@ enum {
     STAYS_BARE = 16,    /* it is such a value, with a __dict__ that is not stored */
     IS_GUARDED = 32,    /* it may lie in a field that a record's hook or validator sees */
     HAS_NO_PARTS = 64,  /* it is a value that the garbage collector tracks, although it refers to no object */
+    HAS_FACTORY = 128,  /* it is a defaultdict in an open place, whose factory is stored */
 };
 
 /* So large that an app's classes rarely displace each other. */
@@ -55,12 +56,13 @@ struct shape {
     unsigned int holds;    /* of a PLACE: the plain values that need no further check (message_codec.h). OBJECT: its flag */
     PyTypeObject *type;    /* the class of the values, as a snapshot gives them back. PLACE: datetime, or NULL */
     PyTypeObject *tracked; /* the class of a list, dict or set while it is in the state */
-    PyObject *function;    /* PLACE: converts a value, or raises. LEAF: the allowed values. Others: validates one */
+    PyObject *function;    /* PLACE: converts a value, or raises. A declared LEAF: the allowed values. Others: validates one */
     PyObject *constraint;  /* of a PLACE or a container: a StateCheck (fields/constraints.py), or NULL */
     unsigned int traits;
     PyObject *open_shapes;   /* of an open PLACE: the shapes by class, or NULL */
     struct cached_shape *open_cache; /* OPEN_CACHE_SIZE of those, which never change */
     PyObject *caches;        /* of the dict in an open place: a list of the cached methods of stored classes, or NULL */
+    PyObject *factory;       /* of a declared defaultdict: what replaces an alike factory in the state, or NULL */
     struct shape *open_dict; /* of an undeclared value: the shape of a dict in an open place, or NULL */
     Py_ssize_t declared_count; /* of a PLACE: its parts after these are subclasses that it does not name */
     Py_ssize_t length_min, length_max, count;
@@ -250,8 +252,10 @@ int adopt_items(const struct shape *declared, PyObject *list, Py_ssize_t start, 
 int adopt_entry(const struct shape *declared, PyObject *mapping, PyObject *key, size_t depth);
 /* The keys and values of a dict or a Table, or the members of a set. */
 int adopt_keys(const struct shape *shape, PyObject *container, size_t depth);
-/* A shallow copy of a container, or of an object's fields. */
+/* A shallow copy of a container, of an object's fields, or of a function. */
 PyObject *copy_of(const struct shape *shape, PyObject *value);
+/* Of a defaultdict, even if it is tracked. */
+int set_factory(PyObject *dict, PyObject *factory);
 void set_tracked(const struct shape *shape, PyObject *container, int tracks);
 /* Track the containers in an object that was just decoded, or stop tracking those of one in the state. */
 int set_tracking(const struct shape *shape, PyObject *value, int tracks, size_t depth);

@@ -21,6 +21,7 @@ from .. import _native
 from .._native import Shape
 from ..codec import member_order
 from ..codec.containers import (
+    Collection,
     DequeType,
     MappingType,
     NamedTupleType,
@@ -103,6 +104,7 @@ class Shapes:
         self._class_flags: dict[type, int] = {}
         self._keys: list[Shape] = []
         """The places of the keys of dicts."""
+        self._collections: dict[Shape, type[Collection]] = {}
         classes = list(classes)
         self._is_state = not any("__boxed__" in vars(cls) for cls in classes)
         for info in inspect.multi_type_info(classes):
@@ -111,6 +113,8 @@ class Shapes:
         if names is not None:
             self._guard_fields()
             self._prepare_own_code()
+        if self.has_open_places:
+            self._settle_collections()
 
     def __deepcopy__(self, _memo: object) -> Shapes:
         return self  # Old logs hold the error that a handler got from copying its context.
@@ -229,6 +233,13 @@ class Shapes:
                     cls.__setattr__ = setter
                 elif is_handwritten(cls.__setattr__):
                     watch_own_setter(cls)
+
+    def _settle_collections(self) -> None:
+        """A stored defaultdict gets its field's very factory, as after a restart, since a copy of it
+        may reach an open place."""
+        for shape, collection in self._collections.items():
+            if collection.factory is not None:
+                shape.extend(factory=collection.factory)
 
     def _prepare_own_code(self) -> None:
         if self.has_open_places:
@@ -368,6 +379,8 @@ class Shapes:
             self._converted.add(shape)
         collection = info.collection if isinstance(info, DequeType | MappingType) else None
         check = collection.check if collection and collection.is_state else None
+        if collection and collection.is_state:
+            self._collections[shape] = collection
         if check and cls is Counter:
             check = check_counter
         return self._define(shape, kind, cls, parts, function=check, lengths=lengths)

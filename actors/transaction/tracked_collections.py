@@ -138,12 +138,17 @@ def check_counter(counter: Counter[Any]) -> None:
     replicas that have not restarted would have what older rules let in."""
     if type(counter) not in NEW_COUNTERS or not RUNNING_ENTRY.rules.collections_stay_bare:
         return
-    for name in vars(counter):
-        if name != "__orig_class__":  # `Counter[str]()` sets it.
-            raise TypeError(
-                f"a Counter is stored without attributes, and this one has `{name}`: keep that in "
-                "another object"
-            )
+    # `Counter[str]()` sets the one that is left out.
+    refuse_attributes(counter, (name for name in vars(counter) if name != "__orig_class__"))
+
+
+def refuse_attributes(value: object, names: Iterable[str]) -> None:
+    """Raise TypeError for the first of these attributes of a value, which a restart would lose."""
+    for name in names:
+        raise TypeError(
+            f"a {value.__class__.__name__} is stored without attributes, and this one has `{name}`: "
+            "keep that in another object"
+        )
 
 
 class Counts(Counter[Any]):
