@@ -36,6 +36,8 @@ class Leaf(NamedTuple):
     """Takes the class and the parts."""
     is_total: bool = True
     """Whether `parts` takes every value."""
+    is_global: bool = False
+    """Whether its values belong to the process, so that their attributes are no state."""
 
 
 def _is_parsed_zone(cls: type) -> bool:
@@ -157,7 +159,9 @@ def leaves() -> dict[type, Leaf]:
     """By class. Few apps need it, so its modules are imported late."""
     zone = Leaf(zone_parts, lambda _, parts: zone_from(parts), is_total=False)
     getter = Leaf(_getter_parts, lambda cls, parts: cls(*parts), is_total=False)
-    logger = Leaf(_logger_name, lambda _, name: logging.getLogger(name), is_total=False)
+    logger = Leaf(
+        _logger_name, lambda _, name: logging.getLogger(name), is_total=False, is_global=True
+    )
     hints: Any = type(_Generic[int]), GenericAlias, Union
     addresses = ipaddress.IPv4Address, ipaddress.IPv6Address
     networks = ipaddress.IPv4Network, ipaddress.IPv6Network
@@ -183,8 +187,10 @@ def leaves() -> dict[type, Leaf]:
         logging.RootLogger: logger,
         operator.attrgetter: getter,
         operator.itemgetter: getter,
-        TypeVar: Leaf(operator.attrgetter("__name__", "__infer_variance__"), _variable),
-        **dict.fromkeys(hints, Leaf(_hint_parts, _hint, is_total=False)),
+        TypeVar: Leaf(
+            operator.attrgetter("__name__", "__infer_variance__"), _variable, is_global=True
+        ),
+        **dict.fromkeys(hints, Leaf(_hint_parts, _hint, is_total=False, is_global=True)),
         **dict.fromkeys((*addresses, *networks, *interfaces), Leaf(str, _called)),
         PurePosixPath: Leaf(lambda path: _text(str(path)), _called, is_total=False),
     }
@@ -224,7 +230,7 @@ def base_of(cls: type) -> type:
 def leaf_of(cls: type) -> Leaf | None:
     """The row of a class, or of its nearest base that has one."""
     if issubclass(cls, enum.Flag):
-        return Leaf(_flag_parts, _flags)
+        return Leaf(_flag_parts, _flags, is_global=True)
     if issubclass(cls, enum.Enum):
-        return Leaf(_member_parts, _member, is_total=False)
+        return Leaf(_member_parts, _member, is_total=False, is_global=True)
     return leaves().get(base_of(cls)) or _pydantic_leaf(cls)

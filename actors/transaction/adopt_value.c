@@ -194,7 +194,7 @@ void set_tracked(const struct shape *shape, PyObject *container, int tracks)
         set_table_shape(container, tracks ? (struct shape *)shape : NULL);
     else if (shape->tracked)
         set_class(container, tracks ? shape->tracked : shape->type);
-    if (tracks && shape->traits & IS_UNDECLARED && shape->type->tp_dictoffset)
+    if (tracks && shape->traits & STAYS_BARE)
         strip_counter(container);
     if (tracks && shape->factory && !set_factory(container, shape->factory))
         Py_FatalError("no memory for the factory of a defaultdict");
@@ -259,14 +259,24 @@ static int adopt_converted(const struct shape *declared, PyObject *value, size_t
     return done;
 }
 
+/* Watching one that a module has too would fail the writes to that, but only until a restart. */
+static int adopt_bare_leaf(const struct shape *shape, PyObject *leaf, PyObject **new_value)
+{
+    int is_complete = is_kept_bare(leaf) || !PyDict_GET_SIZE(attributes_of(leaf));
+    if (is_complete && Py_REFCNT(leaf) == 1)
+        return 1;
+    *new_value = PyObject_CallOneArg(shape->function, leaf);
+    return *new_value || ignore_wrong_value();
+}
+
 static int adopt_bare(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
 {
     if (PyFunction_Check(value))
         return !adoption.owner || adopt_with_identity(shape, value, value, depth, new_value);
-    if (shape->kind != LEAF && !adopt_tuple(shape, value, depth + 1, new_value))
-        return 0;
-    keep_bare(*new_value ? *new_value : value);
-    return 1;
+    int done = shape->kind == LEAF ? adopt_bare_leaf(shape, value, new_value) : adopt_tuple(shape, value, depth + 1, new_value);
+    if (done)
+        keep_bare(*new_value ? *new_value : value);
+    return done;
 }
 
 int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value)
@@ -279,7 +289,7 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
         int needs_conversion = declared->open_shapes ? adoption.owner && has_stand_in(value) : !is_placeholder(value);
         return !needs_conversion || adopt_converted(declared, value, depth, new_value);
     }
-    if (shape->traits & STAYS_BARE)
+    if (shape->traits & STAYS_BARE && !has_identity(shape))
         return adopt_bare(shape, value, depth, new_value);
     /* It is in no cycle, and the collector's visits would each miss the cache. */
     if (shape->traits & HAS_NO_PARTS && Py_TYPE(value) == shape->type)

@@ -318,6 +318,8 @@ static int check_in_graph(struct check *check, const struct shape *shape, PyObje
 
 static int check_bare(const struct shape *shape, PyObject *value)
 {
+    if (shape->kind == DICT || is_kept_bare(value)) /* `check_container` looks at a Counter */
+        return 1;
     if (shape->function) {
         PyObject *new_result = PyObject_CallOneArg(shape->function, value);
         Py_XDECREF(new_result);

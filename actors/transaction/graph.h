@@ -62,6 +62,7 @@ PyObject *new_empty(PyTypeObject *class);
 void watch_dict(PyObject *dict, owner_id owner);
 /* Fail a handler that gives attributes to a value which is stored without them. */
 void keep_bare(PyObject *value);
+int is_kept_bare(PyObject *value);
 /* Whether it is a constant, or a function that is stored by its name alone. */
 int is_kept_by_module(PyObject *value);
 /* Any other function has an identity, and belongs to one actor. 0: to none yet. */

@@ -30,8 +30,9 @@ from ..graphs.names import CODE, SENTINELS, Names
 from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
 from . import cached_results
 from .attributes import check_attributes, is_undeclared
+from .bare_values import copy_of_library_value, copy_of_subclass, refuse_attributes
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
-from .tracked_collections import check_counter, refuse_attributes
+from .tracked_collections import check_counter
 
 READING_METHODS = frozenset(
     (
@@ -67,7 +68,6 @@ class OpenShapes(dict[type, Shape | None]):
         self.dict.extend(caches=self._caches)
         self._item: Part = self.place, "", None
         self._leaf = self._new(Kind.LEAF, None)
-        self._bare_leaf = self._new(Kind.LEAF, None, traits=Trait.STAYS_BARE)
         shape_kinds = CONTAINERS | {tuple: Kind.SEQUENCE, frozenset: Kind.FROZENSET}
         checks = {
             Counter: check_counter,
@@ -75,7 +75,7 @@ class OpenShapes(dict[type, Shape | None]):
             set: member_order.ordered,
             frozenset: _check_frozen,
         }
-        traits = {defaultdict: Trait.HAS_FACTORY}
+        traits = {Counter: Trait.STAYS_BARE, defaultdict: Trait.HAS_FACTORY}
         for cls in kinds.CONTAINERS:
             parts = (self._item,) * (2 if issubclass(cls, dict) else 1)
             self[cls] = self._new(shape_kinds[cls], cls, parts, checks.get(cls), traits.get(cls, 0))  # pyright: ignore
@@ -117,8 +117,10 @@ class OpenShapes(dict[type, Shape | None]):
             return None
         has_dict = cls.__dictoffset__ != 0
         if leaf := leaf_of(cls):
-            is_bare = has_dict and not has_own_row(cls) and not issubclass(cls, enum.Enum)
-            return self._bare_leaf if is_bare else self._leaf if leaf.is_total else None
+            if has_dict and not leaf.is_global:
+                copy = copy_of_library_value if has_own_row(cls) else copy_of_subclass
+                return self._new(Kind.LEAF, None, (), partial(copy, leaf), Trait.STAYS_BARE)
+            return self._leaf if leaf.is_total else None
         if issubclass(cls, tuple):
             return self._new(
                 Kind.SEQUENCE, cls, (self._item,), traits=Trait.STAYS_BARE if has_dict else 0

@@ -226,6 +226,8 @@ void watch_dict(PyObject *dict, owner_id owner)
 
 void keep_bare(PyObject *value) { watch_dict(attributes_of(value), CONSTANT); }
 
+int is_kept_bare(PyObject *value) { return owner_number(attributes_of(value)) == CONSTANT; }
+
 /* Functions. Freeing one goes past the hook that would clear its number, so that is the note of its __dict__. */
 
 static int is_inner(PyObject *function)
@@ -255,6 +257,15 @@ int set_owner_of_function(PyObject *function, owner_id owner)
     keep_bare(function);
     PyObject *new_note = PyFloat_FromDouble(owner); /* stored_keys.c takes an int for an address */
     return new_note && set_note(attributes_of(function), new_note);
+}
+
+/* Python audits the assignments to its code and its defaults, which are not in its __dict__. */
+static int check_function_write(PyObject *function, PyObject *name)
+{
+    if (!active_log || !owner_of_function(function))
+        return 1;
+    PyErr_Format(PyExc_AttributeError, "%S cannot be set on a function in the state: store another function, or a partial", name);
+    return 0;
 }
 
 /* Assignments to __dict__ */
@@ -332,6 +343,8 @@ static int on_audit_event(const char *event, PyObject *arguments, void *Py_UNUSE
     if (strcmp(event, "object.__setattr__") != 0 || PyTuple_GET_SIZE(arguments) != 3)
         return 0;
     PyObject *object = PyTuple_GET_ITEM(arguments, 0), *name = PyTuple_GET_ITEM(arguments, 1), *class = PyTuple_GET_ITEM(arguments, 2);
+    if (PyFunction_Check(object))
+        return check_function_write(object, name) ? 0 : -1;
     if (!PyType_Check(class) || !PyUnicode_Check(name) || !PyUnicode_EqualToUTF8(name, "__class__"))
         return 0;
     free_alike(Py_TYPE(object), (PyTypeObject *)class);

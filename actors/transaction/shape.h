@@ -40,7 +40,7 @@ enum {
     HAS_ATTRIBUTES = 2, /* it is such an object, with a __dict__ */
     HAS_ENTRIES = 4,    /* it is such an object, and derives from dict */
     IS_CHANGELESS = 8,  /* it is such an object, and is frozen */
-    STAYS_BARE = 16,    /* it is such a value, with a __dict__ that is not stored */
+    STAYS_BARE = 16,    /* its __dict__ is not stored. The function of such a LEAF checks one, and may copy it (bare_values.py) */
     IS_GUARDED = 32,    /* it may lie in a field that a record's hook or validator sees */
     HAS_NO_PARTS = 64,  /* it is a value that the garbage collector tracks, although it refers to no object */
     HAS_FACTORY = 128,  /* it is a defaultdict in an open place, whose factory is stored */
@@ -56,7 +56,7 @@ struct shape {
     unsigned int holds;    /* of a PLACE: the plain values that need no further check (message_codec.h). OBJECT: its flag */
     PyTypeObject *type;    /* the class of the values, as a snapshot gives them back. PLACE: datetime, or NULL */
     PyTypeObject *tracked; /* the class of a list, dict or set while it is in the state */
-    PyObject *function;    /* PLACE: converts a value, or raises. A declared LEAF: the allowed values. Others: validates one */
+    PyObject *function;    /* PLACE: converts a value, or raises. LEAF: the allowed values, or see STAYS_BARE. Others: validates one */
     PyObject *constraint;  /* of a PLACE or a container: a StateCheck (fields/constraints.py), or NULL */
     unsigned int traits;
     PyObject *open_shapes;   /* of an open PLACE: the shapes by class, or NULL */

@@ -236,10 +236,12 @@ class Shapes:
 
     def _settle_collections(self) -> None:
         """A stored defaultdict gets its field's very factory, as after a restart, since a copy of it
-        may reach an open place."""
+        may reach an open place. Only an app with such places can watch a Counter's attributes."""
         for shape, collection in self._collections.items():
             if collection.factory is not None:
                 shape.extend(factory=collection.factory)
+            if collection.cls is Counter:
+                shape.extend(traits=Trait.STAYS_BARE)
 
     def _prepare_own_code(self) -> None:
         if self.has_open_places:

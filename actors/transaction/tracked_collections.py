@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, SupportsIndex
 
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
+from .bare_values import refuse_attributes
 
 NEW_COUNTERS: set[type | None] = {Counter}
 """The classes of a Counter that no commit has stored yet. shapes.py adds the one of savepoint.c."""
@@ -140,15 +141,6 @@ def check_counter(counter: Counter[Any]) -> None:
         return
     # `Counter[str]()` sets the one that is left out.
     refuse_attributes(counter, (name for name in vars(counter) if name != "__orig_class__"))
-
-
-def refuse_attributes(value: object, names: Iterable[str]) -> None:
-    """Raise TypeError for the first of these attributes of a value, which a restart would lose."""
-    for name in names:
-        raise TypeError(
-            f"a {value.__class__.__name__} is stored without attributes, and this one has `{name}`: "
-            "keep that in another object"
-        )
 
 
 class Counts(Counter[Any]):

@@ -1,6 +1,5 @@
 """A lambda or an inner function is an object like any other, whether or not a replica has restarted."""
 
-# ruff: noqa: RUF012 (each actor gets a copy of a mutable default)
 from collections import defaultdict
 from dataclasses import field
 from functools import cache, partial
@@ -8,8 +7,9 @@ from typing import Any
 
 import pytest
 from samples.object_worlds import restart
+from samples.restart_moments import STEPS, agreed_replies, store
 
-from leftfold import Actor, ActorFailed, App, Folded, command, query
+from leftfold import Actor, App, Folded, command, query
 
 
 def new_lambda():
@@ -33,7 +33,6 @@ class Rules:
 
 RULES = {"a": lambda: 0, "b": lambda: 0, "others": [lambda: 0, Rules(lambda: 0)]}
 MADE = new_lambda(), new_lambda(), new_inner(), partial(lambda: 0), frozenset([lambda: 0])
-STEPS = []
 
 
 def all_kept():
@@ -91,31 +90,8 @@ class Till(Actor[str]):
         return repr(STEPS[step](self))
 
 
-def results(*steps):
-    """What the steps return. Replicas that restart after any one of them must agree, also in state."""
-    outcomes = []
-    for restart_after in range(-1, len(steps)):
-        STEPS[:] = ()
-        fold, replies = Folded(App(actors=[Till]), strict=False), []
-        STEPS[:] = steps
-        for at in range(len(steps)):
-            try:
-                replies.append(fold.at(Till, "t").run(at))
-            except ActorFailed as error:
-                replies.append(f"failed: {error}")
-            if at == restart_after:
-                restart(fold)
-                cached_lambda.cache_clear()
-        outcomes.append((replies, fold.machine.state_digest()))
-    assert outcomes == [outcomes[0]] * len(outcomes)
-    return outcomes[0][0]
-
-
 cached_lambda = cache(new_lambda)
-
-
-def store(field, make):
-    return lambda till: setattr(till, field, make(till))
+results = partial(agreed_replies, Till, at_restart=cached_lambda.cache_clear)
 
 
 def are_one(till):

@@ -1,0 +1,50 @@
+"""The values that have a `__dict__`, and are stored without it: no restart may lose an attribute.
+
+A command fails if it stores one with an attribute that its class has not given it. From then on, each
+write to its `__dict__` fails too (`keep_bare` in graph.h).
+"""
+
+from collections.abc import Iterable
+from functools import cache, cached_property
+
+from .. import _native
+from ..graphs.leaves import Leaf, has_own_row
+
+
+def refuse_attributes(value: object, names: Iterable[str]) -> None:
+    """Raise TypeError for the first of these attributes of a value, which a restart would lose."""
+    for name in names:
+        raise TypeError(
+            f"a {value.__class__.__name__} is stored without attributes, and this one has `{name}`: "
+            "keep that in another object"
+        )
+
+
+def copy_of_subclass(leaf: Leaf, value: object) -> object:
+    """What the state holds for an instance of the app's subclass of a leaf. Raises TypeError."""
+    refuse_attributes(value, vars(value))
+    return leaf.build(type(value), leaf.parts(value))
+
+
+def copy_of_library_value(leaf: Leaf, value: object) -> object:
+    """The same for a value whose class gives it attributes of its own, such as an IP network."""
+    copy = leaf.build(type(value), leaf.parts(value))
+    _complete(copy)
+    refuse_attributes(value, (name for name in vars(value) if name not in vars(copy)))
+    return copy
+
+
+def _complete(value: object) -> None:
+    """Its caches are filled now, since no handler may do that later."""
+    for name in _cached_names(type(value)):
+        getattr(value, name)
+    for part in vars(value).values():
+        if type(part).__dictoffset__ and has_own_row(type(part)):  # The network of an interface.
+            _complete(part)
+            _native.keep_bare(part)
+
+
+@cache
+def _cached_names(cls: type) -> list[str]:
+    members = (item for base in cls.__mro__ for item in vars(base).items())
+    return [name for name, member in members if type(member) is cached_property]
