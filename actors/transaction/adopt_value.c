@@ -150,14 +150,18 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
     if (shape->kind == TUPLE && Py_SIZE(tuple) != shape->count)
         return 1;
     int is_shared = Py_REFCNT(tuple) > 1, done = 1;
-    int needs_copy = is_shared && copies_constants && shape->type != &PyTuple_Type;
+    /* A restart gives each place its own, which `is` would tell. Declared plain tuples stay shared. */
+    int has_one_place = shape->traits & IS_UNDECLARED || (copies_constants && shape->type != &PyTuple_Type && Py_SIZE(tuple));
+    int needs_copy = is_shared && has_one_place;
+    if (needs_copy && !(*new_value = PyTuple_New(Py_SIZE(tuple))))
+        return 0;
     for (Py_ssize_t at = 0, filled = 0; done && at < Py_SIZE(tuple); at++) {
         PyObject *new_item, *item = PyTuple_GetItem(tuple, at);
         PyObject *new_second_reference = is_shared ? Py_NewRef(item) : NULL;
         int may_change = Py_REFCNT(item) == 1 && !kind_of(item);
         done = adopt_value(shape->parts[shape->kind == TUPLE ? at : 0].shape, item, depth, &new_item);
         Py_XDECREF(new_second_reference);
-        if (done && !*new_value && (new_item || may_change || needs_copy))
+        if (done && !*new_value && (new_item || may_change))
             done = (*new_value = PyTuple_New(Py_SIZE(tuple))) != NULL;
         for (; done && *new_value && filled <= at; filled++)
             PyTuple_SetItem(*new_value, filled, Py_NewRef(filled == at && new_item ? new_item : PyTuple_GetItem(tuple, filled)));
