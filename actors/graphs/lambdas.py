@@ -1,8 +1,8 @@
 """Names the lambdas of a module, and the functions that are defined inside of others.
 
 A lambda is named by its scope and its text, since a release may put another in its place. A function has
-Python's qualified name, if it is the only one with that. None is numbered, since a release that swapped
-two would swap their meanings.
+Python's qualified name, if it is the only one with that. No position is a part of a name, since a release
+that swapped two would swap their meanings.
 """
 
 import ast

@@ -18,7 +18,7 @@ from typing import Any
 MAPPINGS = (dict, defaultdict, OrderedDict, frozendict, MappingProxyType)
 CONTAINERS = frozenset((*MAPPINGS, list, tuple, deque, set, frozenset))
 WRAPPERS = staticmethod, classmethod, property, cached_property, partial, partialmethod, MethodType
-HOLDERS = (*CONTAINERS, *WRAPPERS, CellType, SimpleNamespace)
+HOLDERS: Any = (*CONTAINERS, *WRAPPERS, CellType, SimpleNamespace)
 
 
 def items_in(
@@ -65,7 +65,9 @@ def functions_kept_by(
         elif issubclass(cls, set | frozenset):  # Its order may depend on addresses.
             in_sets += (each for each in gc.get_referents(value) if type(each) is FunctionType)
         elif holding[id(cls)]:
-            waiting += filter(gc.is_tracked, gc.get_referents(value))
+            # The collector visits these two backward, so appending an item would renumber the rest.
+            parts = value if cls is list or cls is tuple else gc.get_referents(value)
+            waiting += filter(gc.is_tracked, parts)
     return [*filter(is_own, dict.fromkeys((*found, *in_sets)))]
 
 

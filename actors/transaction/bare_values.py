@@ -39,7 +39,8 @@ def _complete(value: object) -> None:
     for name in _cached_names(type(value)):
         getattr(value, name)
     for part in vars(value).values():
-        if type(part).__dictoffset__ and has_own_row(type(part)):  # The network of an interface.
+        cls: Any = part.__class__
+        if cls.__dictoffset__ and has_own_row(cls):  # The network of an interface.
             _complete(part)
             _native.keep_bare(part)
 

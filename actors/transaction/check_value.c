@@ -320,13 +320,14 @@ static int check_bare(const struct shape *shape, PyObject *value)
 {
     if (shape->kind == DICT || is_kept_bare(value)) /* `check_container` looks at a Counter */
         return 1;
+    int is_empty = !PyDict_GET_SIZE(attributes_of(value));
+    if (is_empty && (!shape->function || shape->traits & IS_TOTAL))
+        return 1;
     if (shape->function) {
         PyObject *new_result = PyObject_CallOneArg(shape->function, value);
         Py_XDECREF(new_result);
         return new_result != NULL;
     }
-    if (!PyDict_GET_SIZE(attributes_of(value)))
-        return 1;
     PyErr_Format(PyExc_TypeError, "a %s is stored without attributes, and this one has some: keep them in another object",
                  Py_TYPE(value)->tp_name);
     return 0;

@@ -20,7 +20,7 @@ enum { NESTING_MAX = 100 };
 /* How many of them one may hold, each counted in all its places, since that is how it is stored. Also replicated state. */
 enum { NESTED_MAX = 2000000 };
 
-/* Whether such a value stays itself in all its places. Others are copied, as a snapshot copies them. */
+/* Whether such a value stays itself in all its places. Others, except functions, are copied as a snapshot copies them. */
 static inline int has_identity(const struct shape *shape)
 {
     if (shape->kind == OBJECT)

@@ -79,7 +79,7 @@ class OpenShapes(dict[type, Shape | None]):
         for cls in kinds.CONTAINERS:
             parts = (self._item,) * (2 if issubclass(cls, dict) else 1)
             self[cls] = self._new(shape_kinds[cls], cls, parts, checks.get(cls), traits.get(cls, 0))  # pyright: ignore
-        self[FunctionType] = self._new(Kind.LEAF, None, (), self._check_function, Trait.STAYS_BARE)
+        self[FunctionType] = self._new(Kind.LEAF, None, (), self._check_code, Trait.STAYS_BARE)
         for cls in MethodType, BuiltinFunctionType:
             self[cls] = self._new(Kind.METHOD, cls, (self._item,), method_parts)
 
@@ -119,7 +119,8 @@ class OpenShapes(dict[type, Shape | None]):
         if leaf := leaf_of(cls):
             if has_dict and not leaf.is_global:
                 copy = copy_of_library_value if has_own_row(cls) else copy_of_subclass
-                return self._new(Kind.LEAF, None, (), partial(copy, leaf), Trait.STAYS_BARE)
+                traits = Trait.STAYS_BARE | (Trait.IS_TOTAL if leaf.is_total else 0)
+                return self._new(Kind.LEAF, None, (), partial(copy, leaf), traits)
             return self._leaf if leaf.is_total else None
         if issubclass(cls, tuple):
             return self._new(
@@ -215,10 +216,10 @@ class OpenShapes(dict[type, Shape | None]):
             self.names.name_of(value)  # It is a constant of another app in this process.
         return value
 
-    def _check_function(self, function: FunctionType) -> None:
-        self.names.name_of(function)
-        if not _native.is_kept_by_module(function):
-            refuse_attributes(function, vars(function))
+    def _check_code(self, code: object) -> None:
+        self.names.name_of(code)
+        if type(code) is FunctionType and not _native.is_kept_by_module(code):
+            refuse_attributes(code, vars(code))
 
     def _check_factory(self, mapping: defaultdict[Any, Any]) -> None:
         factory: Any = mapping.default_factory
@@ -233,8 +234,7 @@ class OpenShapes(dict[type, Shape | None]):
                 "a class, or a function or a lambda that uses no local variable, as in "
                 "defaultdict(lambda: deque(maxlen=2))"
             )
-        check = self._check_function if type(factory) is FunctionType else self.names.name_of
-        check(factory)
+        self._check_code(factory)
 
 
 def _check_seeded(value: object) -> None:

@@ -44,6 +44,7 @@ enum {
     IS_GUARDED = 32,    /* it may lie in a field that a record's hook or validator sees */
     HAS_NO_PARTS = 64,  /* it is a value that the garbage collector tracks, although it refers to no object */
     HAS_FACTORY = 128,  /* it is a defaultdict in an open place, whose factory is stored */
+    IS_TOTAL = 256,     /* it is a LEAF that stays bare, and any value without attributes can be stored */
 };
 
 /* So large that an app's classes rarely displace each other. */

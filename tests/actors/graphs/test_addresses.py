@@ -187,9 +187,9 @@ def test_the_cache_of_a_method_outlasts_no_change_and_no_rollback(restarts):
     fold.check_replay()
 
 
-def test_a_replay_reveals_an_identity_of_tuples_that_no_source_shows():
+def test_a_replay_reveals_an_identity_of_strings_that_no_source_shows():
     fold = Folded(app)
-    keep(fold, lambda _: [tuple(range(2))] * 2)
+    keep(fold, lambda _: [str(range(2))] * 2)
     assert keep(fold, lambda pair: pair[0] is pair[1])
     with pytest.raises(AssertionError, match="the state differs"):
         fold.check_replay()

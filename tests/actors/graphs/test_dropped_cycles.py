@@ -250,6 +250,7 @@ def test_searches_between_commands_change_nothing_and_miss_nothing(searcher, see
         number = rng.randrange(1 << 30)
         holder.step(number, False)
         scramble(plain, number)
+        gc.collect(0)  # The originals of what the commit has copied may be cycles that hold state.
         gc.freeze()
         if not searcher.cycles.is_searching:
             searcher.cycles.search()

@@ -187,6 +187,16 @@ def test_a_stored_lambda_never_becomes_another(build):
     assert released(fold, replaced).item.default_factory is int
 
 
+def test_a_lambda_that_its_module_no_longer_keeps_stays_one_object(build):
+    fill = "self.item = [*RULES, RULES[1]]"
+    old = build("RULES = [lambda: 0, lambda: 0]", OPEN, fill=fill)
+    fold = filled(old)
+    new = build("RULES = [lambda: 0]", OPEN, fill=fill)
+    kept, dropped, again = released(fold, new).item
+    assert kept is new.RULES[0] is not dropped
+    assert dropped is again is not fold.actor(new.Shop, "a").item[1]
+
+
 # Keys
 
 

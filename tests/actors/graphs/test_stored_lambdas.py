@@ -1,12 +1,12 @@
 """A lambda or an inner function is an object like any other, whether or not a replica has restarted."""
 
 from collections import defaultdict
-from dataclasses import field
+from dataclasses import dataclass, field
 from functools import cache, partial
 from typing import Any
 
 import pytest
-from samples.object_worlds import restart
+from samples.object_worlds import Thing, restart
 from samples.restart_moments import STEPS, agreed_replies, store
 
 from leftfold import Actor, App, Folded, command, query
@@ -21,6 +21,11 @@ def new_inner():
 
     inner.__defaults__ = None
     return inner
+
+
+@dataclass(frozen=True)
+class Rule:
+    function: Any
 
 
 class Rules:
@@ -126,6 +131,14 @@ def test_keys_may_differ_in_nothing_else(wrap):
     second = store("second", lambda till: {wrap(each): at for at, each in enumerate(till.first)})
     look_up = lambda till: [till.second[wrap(each)] for each in till.first]
     assert results(first, second, look_up)[-1] == "[0, 1]"
+
+
+def test_they_stay_keys_when_an_object_changes_its_class():
+    """That adopts the whole actor again."""
+    first = store("first", lambda _: [one := new_lambda(), {one}, {Rule(one): 1}, Thing()])
+    change = lambda till: setattr(till.first[3], "__class__", Rules)
+    look_up = lambda till: (till.first[0] in till.first[1], till.first[2][Rule(till.first[0])])
+    assert results(first, change, look_up)[-1] == "(True, 1)"
 
 
 def test_those_that_a_module_keeps_come_back_as_themselves():

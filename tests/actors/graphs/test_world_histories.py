@@ -11,10 +11,11 @@ from samples import object_worlds
 from samples.object_worlds import new_world, restart, scramble
 from samples.world_releases import LAST, has_attributes_of, pictured, source
 
-from leftfold import Folded, Rejected
+from leftfold import ActorFailed, Folded, Rejected
 
 pytestmark = pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
 STEPS = 60
+KINDS = *["step"] * 4, "around", "fail", "mislabel", "restart", "release", "roll back"
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +38,10 @@ def compare(builds, seed):
     fold.at(builds[0].Holder, "k").begin()
     for _ in range(STEPS):
         holder, number = fold.at(builds[active].Holder, "k"), rng.getrandbits(30)
-        match rng.choice(["step"] * 4 + ["around", "fail", "restart", "release", "roll back"]):
+        match rng.choice(KINDS):
+            case "mislabel":
+                with pytest.raises(ActorFailed, match="label"):
+                    holder.mislabel(number)
             case "fail":
                 with pytest.raises(Rejected):
                     holder.step(number, True)
@@ -55,6 +59,7 @@ def compare(builds, seed):
         world = fold.actor(builds[active].Holder, "k").world
         assert pictured(builds[active], world) == pictured(object_worlds, plain)
         assert has_attributes_of(active, world)
+        assert not builds[active].shares_tuples(world)
     fold.check_replay(every=10)
 
 

@@ -10,7 +10,9 @@ from datetime import datetime
 from decimal import Decimal
 from fractions import Fraction
 from functools import cached_property, partial
+from ipaddress import IPv4Network
 from itertools import count
+from types import FunctionType
 from typing import Any
 from zoneinfo import ZoneInfo
 
@@ -60,15 +62,20 @@ class Named:
 
 
 class Cents(int):
-    pass
+    rounded = staticmethod(lambda: 0)
 
 
 NIL = Thing()
+RULES = Cents.rounded, lambda: 0, lambda: 0
 NAMES = "abcdefghijklmnopqrstuvw"
 
 
 def negated(number: int) -> int:
     return -number
+
+
+def new_rule() -> Any:
+    return lambda: 0
 
 
 def new_world() -> Thing:
@@ -79,6 +86,7 @@ def new_world() -> Thing:
     world.prices, world.record = world.ladder.keys(), world.things[0].note
     world.queue._reset(4)
     world.ids, world.dice, world.later = count(5, 2), random.Random(1), partial(world.record)
+    world.rules, world.pair, world.site = [new_rule()], (0, 0), IPv4Network("10.0.0.0/8")
     return world
 
 
@@ -88,9 +96,10 @@ def scramble(world: Any, seed: int) -> None:
         thing, name, number = rng.choice(world.things), rng.choice(NAMES), rng.randrange(40)
         zoned = datetime(2030, 10, 27, 2, 30, fold=number % 2, tzinfo=ZoneInfo("Europe/Berlin"))
         leaves = [number, 1 << 70, Decimal("1.10"), Fraction(1, 3), Cents(5), zoned, NIL, negated]
-        leaves.append(frozenset((number, 1)))
+        rule = rng.choice([new_rule(), rng.choice(RULES), *world.rules])
+        leaves += frozenset((number, 1)), rule, defaultdict(rule), world.pair, world.site
         value = rng.choice([*leaves, *world.things, Thing(to=thing), (1, [thing]), thing.note])
-        match rng.randrange(27):
+        match rng.randrange(31):
             case 0:
                 setattr(thing, name, value)
             case 1:
@@ -150,25 +159,44 @@ def scramble(world: Any, seed: int) -> None:
                 world.later = thing.later = partial(Thing.note, Thing(to=value), value=[value])
             case 25:
                 world.later(value=value)
+            case 26:
+                world.rules[number % 3 :] = rule, new_rule()
+            case 27:
+                world.by_thing[rng.choice([rule, (rule, 1), world.pair])] = value
+            case 28:
+                thing.pair = world.pair = rng.choice([(number, 1), ((number, thing), 1)])
+            case 29:
+                following = (int(world.site.broadcast_address) + 1) % 2**32
+                world.site = IPv4Network((following, 8 + number % 9), strict=False)
             case _:
                 thing.note(value)
 
 
-def picture(root: Any) -> list[Any]:
-    """Equal for graphs with the same values, classes, order and sharing. It does not use the codec."""
-    numbers: dict[int, int] = {id(NIL): -1}
+def label(world: Any, seed: int) -> None:
+    """Plain Python allows it, and a command must fail."""
+    random.Random(seed).choice([world.site, *world.rules, world.groups.default_factory]).label = 1
+
+
+def picture(root: Any, tuples: list[Any] | None = None) -> list[Any]:
+    """Equal for graphs with the same values, classes, order and sharing. It does not use the codec.
+    `tuples` gets each tuple once for each of its places."""
+    numbers = {id(each): -1 - at for at, each in enumerate((NIL, *RULES))}
     waiting, found = [], []
 
     def name(value: Any) -> Any:
         if isinstance(value, tuple):
+            if value and tuples is not None:
+                tuples.append(value)
             return [*map(name, value)]
         if hasattr(value, "__self__"):
             return name(value.__self__), value.__name__
         if isinstance(value, frozenset):
             return sorted(value)
-        if callable(value) and not isinstance(value, partial):
+        if callable(value) and not isinstance(value, partial) and value.__name__ != "<lambda>":
             return value.__qualname__
-        if value is None or isinstance(value, int | str | Decimal | Fraction | datetime):
+        if value is None or isinstance(
+            value, int | str | Decimal | Fraction | datetime | IPv4Network
+        ):
             return type(value), repr(value)
         if id(value) not in numbers:
             numbers[id(value)] = len(numbers)
@@ -179,6 +207,10 @@ def picture(root: Any) -> list[Any]:
     for value in waiting:
         if isinstance(value, Thing | Named):
             parts = [*vars(value).items()]
+        elif isinstance(value, FunctionType):
+            parts = [value.__qualname__]
+        elif isinstance(value, defaultdict):
+            parts = [value.default_factory, *value.items()]
         elif isinstance(value, Slotted):
             parts = [getattr(value, slot, "unset") for slot in Slotted.__slots__]
         elif isinstance(value, partial):
@@ -193,6 +225,12 @@ def picture(root: Any) -> list[Any]:
     return found
 
 
+def shares_tuples(root: Any) -> bool:
+    """Plain Python does. The state must not, since a restart would end it."""
+    picture(root, tuples := [])
+    return len({*map(id, tuples)}) < len(tuples)
+
+
 class Holder(Actor[str]):
     world: Any = None
 
@@ -205,6 +243,11 @@ class Holder(Actor[str]):
         scramble(self.world, seed)
         if fails:
             raise Rejected("undone")
+
+    @command
+    def mislabel(self, seed: int) -> None:
+        scramble(self.world, seed)
+        label(self.world, seed)
 
     @command
     def around(self, seed: int) -> None:
