@@ -6,6 +6,7 @@ write to its `__dict__` fails too (`keep_bare` in graph.h).
 
 from collections.abc import Iterable
 from functools import cache, cached_property
+from typing import Any
 
 from .. import _native
 from ..graphs.leaves import Leaf, has_own_row
