@@ -4,7 +4,7 @@
 #include "msgpack_reader.h"
 
 /* As `Kind` in graphs/kinds.py. The first four are written where they occur, and the others are entries. */
-enum stored_kind { A_LEAF, A_TUPLE, A_FROZENSET, A_VALUE, AN_OBJECT, A_LIST, A_DEQUE, A_SET, AN_ORDERED_SET, A_DICT, A_TABLE, KINDS_COUNT };
+enum stored_kind { A_LEAF, A_TUPLE, A_FROZENSET, A_VALUE, AN_OBJECT, A_LIST, A_DEQUE, A_SET, AN_ORDERED_SET, A_DICT, A_TABLE, A_FUNCTION, KINDS_COUNT };
 
 /* A reference to an entry is a msgpack extension of this type, with the entry's number in four bytes. */
 enum { REFERENCE_HEAD = 0xd6, REFERENCE_TYPE = 0 };
@@ -48,7 +48,7 @@ struct layout {
     PyTypeObject *class;
     Py_ssize_t count;    /* of attributes */
     struct shape *shape; /* a part for each attribute; or that of an ordered set; or NULL */
-    PyObject *function;  /* makes a leaf or a tuple from its parts, or is given an object and its attributes; or NULL */
+    PyObject *function;  /* makes a leaf, a tuple or a function from its parts, or is given an object and its attributes; or NULL */
 };
 
 enum need { NOTHING, FROZENSETS = 1, KEYS = 2 };

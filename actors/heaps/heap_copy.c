@@ -127,6 +127,8 @@ static int empty_counterpart(struct heap_copy *self, size_t number)
         return 0;
     }
     PyObject *counterpart = counterpart_of(self, number);
+    if (former->kind == A_FUNCTION)
+        return 1;
     return former->kind == AN_OBJECT ? remove_attributes(former, counterpart) : empty_container(counterpart);
 }
 
@@ -147,13 +149,13 @@ static int is_declared_container(PyObject *value)
     return PyObject_TypeCheck(value, table_type) || (is_tracked(value) && !(shape_of(value)->traits & IS_UNDECLARED));
 }
 
-/* NULL for a part of the border. */
+/* NULL for a part of the border, and for a function, which its holder adopts. */
 static const struct shape *undeclared_shape(const struct heap_copy *self, size_t number)
 {
     if (number == 0 || is_declared_container(original_of(self, number)))
         return NULL;
     const struct shape *shape = open_shape_of(self->place, counterpart_of(self, number));
-    return shape && shape->traits & IS_UNDECLARED ? shape : NULL;
+    return shape && shape->traits & IS_UNDECLARED && shape->kind != LEAF ? shape : NULL;
 }
 
 static int is_claimed(const struct shape *shape, PyObject *counterpart)

@@ -122,6 +122,8 @@ PyObject *copy_of(const struct shape *shape, PyObject *value)
         return PySet_New(value);
     case TABLE:
         return table_copy(value, NULL);
+    case LEAF:
+        return PyFunction_New(PyFunction_GET_CODE(value), PyFunction_GET_GLOBALS(value));
     default:
         return copy_object(shape, value);
     }
@@ -148,14 +150,18 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
     if (shape->kind == TUPLE && Py_SIZE(tuple) != shape->count)
         return 1;
     int is_shared = Py_REFCNT(tuple) > 1, done = 1;
-    int needs_copy = is_shared && copies_constants && shape->type != &PyTuple_Type;
+    /* A restart gives each place its own, which `is` would tell. Declared plain tuples stay shared. */
+    int has_one_place = shape->traits & IS_UNDECLARED || (copies_constants && shape->type != &PyTuple_Type && Py_SIZE(tuple));
+    int needs_copy = is_shared && has_one_place;
+    if (needs_copy && !(*new_value = PyTuple_New(Py_SIZE(tuple))))
+        return 0;
     for (Py_ssize_t at = 0, filled = 0; done && at < Py_SIZE(tuple); at++) {
         PyObject *new_item, *item = PyTuple_GetItem(tuple, at);
         PyObject *new_second_reference = is_shared ? Py_NewRef(item) : NULL;
         int may_change = Py_REFCNT(item) == 1 && !kind_of(item);
         done = adopt_value(shape->parts[shape->kind == TUPLE ? at : 0].shape, item, depth, &new_item);
         Py_XDECREF(new_second_reference);
-        if (done && !*new_value && (new_item || may_change || needs_copy))
+        if (done && !*new_value && (new_item || may_change))
             done = (*new_value = PyTuple_New(Py_SIZE(tuple))) != NULL;
         for (; done && *new_value && filled <= at; filled++)
             PyTuple_SetItem(*new_value, filled, Py_NewRef(filled == at && new_item ? new_item : PyTuple_GetItem(tuple, filled)));
@@ -178,14 +184,24 @@ static void strip_counter(PyObject *counter)
     keep_bare(counter);
 }
 
+int set_factory(PyObject *dict, PyObject *factory)
+{
+    PyObject *new_name = PyUnicode_InternFromString("default_factory");
+    int done = new_name && PyObject_GenericSetAttr(dict, new_name, factory) == 0;
+    Py_XDECREF(new_name);
+    return done;
+}
+
 void set_tracked(const struct shape *shape, PyObject *container, int tracks)
 {
     if (shape->kind == TABLE)
         set_table_shape(container, tracks ? (struct shape *)shape : NULL);
     else if (shape->tracked)
         set_class(container, tracks ? shape->tracked : shape->type);
-    if (tracks && shape->traits & IS_UNDECLARED && shape->type->tp_dictoffset)
+    if (tracks && shape->traits & STAYS_BARE)
         strip_counter(container);
+    if (tracks && shape->factory && !set_factory(container, shape->factory))
+        Py_FatalError("no memory for the factory of a defaultdict");
 }
 
 /* Only its place refers to the value. */
@@ -247,12 +263,24 @@ static int adopt_converted(const struct shape *declared, PyObject *value, size_t
     return done;
 }
 
+/* Watching one that a module has too would fail the writes to that, but only until a restart. */
+static int adopt_bare_leaf(const struct shape *shape, PyObject *leaf, PyObject **new_value)
+{
+    int is_complete = is_kept_bare(leaf) || !PyDict_GET_SIZE(attributes_of(leaf));
+    if (is_complete && Py_REFCNT(leaf) == 1)
+        return 1;
+    *new_value = PyObject_CallOneArg(shape->function, leaf);
+    return *new_value || ignore_wrong_value();
+}
+
 static int adopt_bare(const struct shape *shape, PyObject *value, size_t depth, PyObject **new_value)
 {
-    if (shape->kind != LEAF && !adopt_tuple(shape, value, depth + 1, new_value))
-        return 0;
-    keep_bare(*new_value ? *new_value : value);
-    return 1;
+    if (PyFunction_Check(value))
+        return !adoption.owner || adopt_with_identity(shape, value, value, depth, new_value);
+    int done = shape->kind == LEAF ? adopt_bare_leaf(shape, value, new_value) : adopt_tuple(shape, value, depth + 1, new_value);
+    if (done)
+        keep_bare(*new_value ? *new_value : value);
+    return done;
 }
 
 int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyObject **new_value)
@@ -265,7 +293,7 @@ int adopt_value(const struct shape *declared, PyObject *value, size_t depth, PyO
         int needs_conversion = declared->open_shapes ? adoption.owner && has_stand_in(value) : !is_placeholder(value);
         return !needs_conversion || adopt_converted(declared, value, depth, new_value);
     }
-    if (shape->traits & STAYS_BARE)
+    if (shape->traits & STAYS_BARE && !has_identity(shape))
         return adopt_bare(shape, value, depth, new_value);
     /* It is in no cycle, and the collector's visits would each miss the cache. */
     if (shape->traits & HAS_NO_PARTS && Py_TYPE(value) == shape->type)

@@ -20,7 +20,7 @@ enum { NESTING_MAX = 100 };
 /* How many of them one may hold, each counted in all its places, since that is how it is stored. Also replicated state. */
 enum { NESTED_MAX = 2000000 };
 
-/* Whether such a value stays itself in all its places. Others are copied, as a snapshot copies them. */
+/* Whether such a value stays itself in all its places. Others, except functions, are copied as a snapshot copies them. */
 static inline int has_identity(const struct shape *shape)
 {
     if (shape->kind == OBJECT)
@@ -65,6 +65,12 @@ PyObject *new_empty(PyTypeObject *class);
 void watch_dict(PyObject *dict, owner_id owner);
 /* Fail a handler that gives attributes to a value which is stored without them. */
 void keep_bare(PyObject *value);
+int is_kept_bare(PyObject *value);
+/* Whether it is a constant, or a function that is stored by its name alone. */
+int is_kept_by_module(PyObject *value);
+/* Any other function has an identity, and belongs to one actor. 0: to none yet. */
+owner_id owner_of_function(PyObject *function);
+int set_owner_of_function(PyObject *function, owner_id owner);
 /* The members of any set as a new list, in the order that a loop in a handler would give them. */
 PyObject *ordered_members(PyObject *set);
 /* `object.__dict__ = dict` for an undeclared object whose writes are logged. */

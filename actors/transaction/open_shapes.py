@@ -29,6 +29,7 @@ from ..graphs.leaves import has_own_row, leaf_of
 from ..graphs.names import CODE, SENTINELS, Names
 from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
 from .attributes import check_attributes, is_undeclared
+from .bare_values import copy_of_library_value, copy_of_subclass, refuse_attributes
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
 from .tracked_collections import check_counter
 
@@ -62,7 +63,6 @@ class OpenShapes(dict[type, Shape | None]):
         self.dict = Shape()
         self._item: Part = self.place, "", None
         self._leaf = self._new(Kind.LEAF, None)
-        self._bare_leaf = self._new(Kind.LEAF, None, traits=Trait.STAYS_BARE)
         shape_kinds = CONTAINERS | {tuple: Kind.SEQUENCE, frozenset: Kind.FROZENSET}
         checks = {
             Counter: check_counter,
@@ -70,9 +70,11 @@ class OpenShapes(dict[type, Shape | None]):
             set: member_order.ordered,
             frozenset: _check_frozen,
         }
+        traits = {Counter: Trait.STAYS_BARE, defaultdict: Trait.HAS_FACTORY}
         for cls in kinds.CONTAINERS:
             parts = (self._item,) * (2 if issubclass(cls, dict) else 1)
-            self[cls] = self._new(shape_kinds[cls], cls, parts, checks.get(cls))  # pyright: ignore
+            self[cls] = self._new(shape_kinds[cls], cls, parts, checks.get(cls), traits.get(cls, 0))  # pyright: ignore
+        self[FunctionType] = self._new(Kind.LEAF, None, (), self._check_code, Trait.STAYS_BARE)
         for cls in MethodType, BuiltinFunctionType:
             self[cls] = self._new(Kind.METHOD, cls, (self._item,), method_parts)
 
@@ -110,8 +112,11 @@ class OpenShapes(dict[type, Shape | None]):
             return None
         has_dict = cls.__dictoffset__ != 0
         if leaf := leaf_of(cls):
-            is_bare = has_dict and not has_own_row(cls) and not issubclass(cls, enum.Enum)
-            return self._bare_leaf if is_bare else self._leaf if leaf.is_total else None
+            if has_dict and not leaf.is_global:
+                copy = copy_of_library_value if has_own_row(cls) else copy_of_subclass
+                traits = Trait.STAYS_BARE | (Trait.IS_TOTAL if leaf.is_total else 0)
+                return self._new(Kind.LEAF, None, (), partial(copy, leaf), traits)
+            return self._leaf if leaf.is_total else None
         if issubclass(cls, tuple):
             return self._new(
                 Kind.SEQUENCE, cls, (self._item,), traits=Trait.STAYS_BARE if has_dict else 0
@@ -143,6 +148,13 @@ class OpenShapes(dict[type, Shape | None]):
         cls = type(constant)
         if cls is partial or (cls not in SENTINELS and self[cls] is not None):
             _native.mark_constant(constant)
+
+    def keep_functions(self) -> None:
+        """From now on, a command that gives attributes to a function of a module fails. One that has
+        some already uses them as globals, as a decorator's counter does."""
+        outer = (each for each in self.names.functions if "<" not in each.__qualname__)
+        for function in (*(each for each in outer if not vars(each)), *self.names.kept_functions):
+            _native.keep_bare(function)
 
     def refusal_of(self, cls: type) -> str:
         """Why no instance of a class can be stored as an object or a leaf; empty if they can."""
@@ -191,6 +203,11 @@ class OpenShapes(dict[type, Shape | None]):
             self.names.name_of(value)  # It is a constant of another app in this process.
         return value
 
+    def _check_code(self, code: object) -> None:
+        self.names.name_of(code)
+        if type(code) is FunctionType and not _native.is_kept_by_module(code):
+            refuse_attributes(code, vars(code))
+
     def _check_factory(self, mapping: defaultdict[Any, Any]) -> None:
         factory: Any = mapping.default_factory
         while empty := EmptyCollection.made_by(factory):
@@ -204,7 +221,7 @@ class OpenShapes(dict[type, Shape | None]):
                 "a class, or a function or a lambda that uses no local variable, as in "
                 "defaultdict(lambda: deque(maxlen=2))"
             )
-        self.names.name_of(factory)
+        self._check_code(factory)
 
 
 def _check_seeded(value: object) -> None:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, SupportsIndex
 
 from .. import _native
 from ..protocol.entry_rules import RUNNING_ENTRY
+from .bare_values import refuse_attributes
 
 NEW_COUNTERS: set[type | None] = {Counter}
 """The classes of a Counter that no commit has stored yet. shapes.py adds the one of savepoint.c."""
@@ -138,12 +139,8 @@ def check_counter(counter: Counter[Any]) -> None:
     replicas that have not restarted would have what older rules let in."""
     if type(counter) not in NEW_COUNTERS or not RUNNING_ENTRY.rules.collections_stay_bare:
         return
-    for name in vars(counter):
-        if name != "__orig_class__":  # `Counter[str]()` sets it.
-            raise TypeError(
-                f"a Counter is stored without attributes, and this one has `{name}`: keep that in "
-                "another object"
-            )
+    # `Counter[str]()` sets the one that is left out.
+    refuse_attributes(counter, (name for name in vars(counter) if name != "__orig_class__"))
 
 
 class Counts(Counter[Any]):

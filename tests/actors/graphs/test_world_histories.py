@@ -12,7 +12,7 @@ from samples.object_worlds import new_world, restart, scramble
 from samples.prepared_releases import prepared_release, whole_conversions
 from samples.world_releases import LAST, has_attributes_of, pictured, source
 
-from leftfold import Folded, Rejected
+from leftfold import ActorFailed, Folded, Rejected
 
 pytestmark = pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
 STEPS = 60
@@ -34,7 +34,10 @@ def builds(tmp_path_factory):
 
 def run_step(rng, holder, plain):
     number = rng.getrandbits(30)
-    match rng.choice(["step"] * 4 + ["around", "fail"]):
+    match rng.choice(["step"] * 4 + ["around", "fail", "mislabel"]):
+        case "mislabel":
+            with pytest.raises(ActorFailed, match="label"):
+                holder.mislabel(number)
         case "fail":
             with pytest.raises(Rejected):
                 holder.step(number, True)
@@ -60,7 +63,7 @@ def compare(builds, seed):
     fold.at(builds[0].Holder, "k").begin()
     for _ in range(STEPS):
         holder = fold.at(builds[active].Holder, "k")
-        match rng.choice(["step"] * 6 + ["restart", "release", "roll back"]):
+        match rng.choice(["step"] * 7 + ["restart", "release", "roll back"]):
             case "restart":
                 restart(fold)
             case "release" if active < LAST:
@@ -78,6 +81,7 @@ def compare(builds, seed):
         world = fold.actor(builds[active].Holder, "k").world
         assert pictured(builds[active], world) == pictured(object_worlds, plain)
         assert has_attributes_of(active, world)
+        assert not builds[active].shares_tuples(world)
     fold.check_replay(every=10)
     return early_copies
 
