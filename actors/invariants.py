@@ -22,7 +22,7 @@ from attrs import frozen
 
 from . import _native
 from .app import App
-from .codec.message_codec import CLASSES_MAX
+from .codec.records import CLASSES_MAX
 from .errors import ActorsError, DefinitionError
 from .fields.text_keys import Key
 from .protocol.plain_text import str_of

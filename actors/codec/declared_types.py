@@ -9,7 +9,8 @@ from msgspec import inspect
 from ..table import table_hint
 from .field_types import BY_INFO, has_only_scalars
 from .json_input import alternatives, type_info
-from .message_codec import CLASSES_MAX, MOMENT
+from .message_codec import MOMENT
+from .records import CLASSES_MAX
 
 _MAY_BE_DATETIMES = (inspect.DateTimeType, inspect.AnyType, inspect.CustomType)
 

@@ -29,10 +29,9 @@ from .containers import is_collection, is_encoded_deque
 from .declared_types import may_hold_datetimes
 from .extensions import BY_CODE, Typed, encodable, restored
 from .former_names import Renamer, current_name, oldest_name, renamer_for
-from .message_codec import CLASSES_MAX
 from .model_texts import is_model_text
 from .object_keys import decode_with_object_keys
-from .records import is_record, written_names
+from .records import CLASSES_MAX, is_record, written_names
 from .set_order import convert_sorted, in_order
 from .unions import TaggedUnion, decode_member, is_tagged_union, tagged
 

@@ -25,8 +25,8 @@ from .containers import is_collection
 from .datetimes import read_text_with_zone, zone_named
 from .field_types import FIELD_TYPES, constants
 from .former_names import current_name, renamer_for
-from .message_codec import CLASSES_MAX
 from .model_texts import is_model_text
+from .records import CLASSES_MAX
 from .unions import TAG, decode_member, expanded, is_expanded, tag_of
 
 T = TypeVar("T")

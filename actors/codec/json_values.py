@@ -32,8 +32,7 @@ from .datetimes import MOMENTS, rfc_3339, text_with_zone
 from .extensions import MASK, Given, Typed, is_secret, is_url, ordinary
 from .field_types import SCALARS
 from .integers import encode_64_bits
-from .message_codec import CLASSES_MAX
-from .records import field_names, is_record
+from .records import CLASSES_MAX, field_names, is_record
 from .set_order import in_order
 from .unfolding import unfolded
 from .unions import TAG, tag_of, tagged

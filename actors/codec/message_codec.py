@@ -23,7 +23,7 @@ from .. import _native
 from ..table import dict_hint
 from .field_types import BY_NAME
 from .former_names import former_names_of
-from .records import field_names, is_model, is_record, slots_of
+from .records import CLASSES_MAX, field_names, is_model, is_record, slots_of
 
 KINDS: Final[dict[type, int]] = {NoneType: 1, bool: 2, int: 4, float: 8, str: 16, bytes: 32}
 TABLE_DEPTH_MAX = 3
@@ -34,10 +34,6 @@ OWN = ("__new__", "__setattr__", "__getattribute__")
 CONSTRAINTS_KEY = "constraints"
 """In the `extra` of a `msgspec.Meta`, which carries them to msgspec's description of a type."""
 CONSTRAINT_LIBRARIES = ("annotated_types", "pydantic")
-CLASSES_MAX = 1 << 18
-"""Results are cached by class: every machine needs them, and a simulation makes thousands. Each machine
-asks for all classes in turn, so a cache that is too small never hits. This one holds two builds that use
-every id."""
 MOMENT: Any = BY_NAME["datetime"].cls  # freezegun replaces the name `datetime`.
 MOMENTS = (MOMENT, Annotated[MOMENT, msgspec.Meta(tz=True)])
 LEAVES: tuple[Any, ...] = (*MOMENTS, *(BY_NAME[name].cls for name in ("date", "timedelta", "UUID")))

@@ -12,6 +12,10 @@ from ..protocol.rules import Definitions
 
 HOOKS = ("__attrs_post_init__", "__post_init__")
 """What msgspec calls when it has decoded a record."""
+CLASSES_MAX = 1 << 18
+"""Results are cached by class: every machine needs them, and a simulation makes thousands. Each machine
+asks for all classes in turn, so a cache that is too small never hits. This one holds two builds that use
+every id."""
 GIVEN = "__given__"
 """The hidden field in which a model's `model_fields_set` travels (fields/models.py)."""
 _ABSENT = object()

@@ -13,8 +13,7 @@ from typing import Any, cast, get_origin
 from msgspec import inspect
 
 from .json_input import alternatives, item_types, type_info
-from .message_codec import CLASSES_MAX
-from .records import HOOKS, field_names, is_record
+from .records import CLASSES_MAX, HOOKS, field_names, is_record
 from .unions import UNTOUCHED
 
 

@@ -14,8 +14,7 @@ import msgspec.inspect
 
 from ..table import Table, table_hint
 from .containers import described, is_encoded_deque
-from .message_codec import CLASSES_MAX
-from .records import GIVEN, written_names
+from .records import CLASSES_MAX, GIVEN, written_names
 
 TAG = "$type"
 DATES: dict[type, msgspec.inspect.Type] = {

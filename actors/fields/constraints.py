@@ -25,8 +25,8 @@ from msgspec import inspect
 from ..codec.containers import TypedDictType
 from ..codec.declared_types import parts_of
 from ..codec.field_types import BY_INFO, class_of_values, has_only_scalars, limits_of
-from ..codec.message_codec import CLASSES_MAX, CONSTRAINT_LIBRARIES, CONSTRAINTS_KEY
-from ..codec.records import is_record
+from ..codec.message_codec import CONSTRAINT_LIBRARIES, CONSTRAINTS_KEY
+from ..codec.records import CLASSES_MAX, is_record
 from ..codec.unions import TAG, expanded, tag_of
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.plain_text import shown

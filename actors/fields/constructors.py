@@ -18,8 +18,7 @@ from ..app_modules.class_scope import signature_of
 from ..codec.containers import NamedTupleType, TypedDictType, is_named_tuple
 from ..codec.field_types import has_only_scalars
 from ..codec.json_input import type_info
-from ..codec.message_codec import CLASSES_MAX
-from ..codec.records import GIVEN, HOOKS, field_names, is_pydantic_field
+from ..codec.records import CLASSES_MAX, GIVEN, HOOKS, field_names, is_pydantic_field
 from .constraints import all_members
 from .default_values import DefaultValue
 

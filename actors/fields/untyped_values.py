@@ -23,8 +23,7 @@ from ..codec.extensions import COLLECTIONS, KINDS, Typed, is_url
 from ..codec.former_names import former_names_of
 from ..codec.integers import encode
 from ..codec.json_input import alternatives, item_types, record_type, type_info
-from ..codec.message_codec import CLASSES_MAX
-from ..codec.records import copy_as, field_names, is_record
+from ..codec.records import CLASSES_MAX, copy_as, field_names, is_record
 from ..codec.unions import UNTOUCHED
 from ..table import Table
 from .aliases import alias_in

@@ -20,7 +20,8 @@ from msgspec import inspect
 from .. import _native
 from ..codec.field_types import class_of_values, scalar_class
 from ..codec.json_input import alternatives
-from ..codec.message_codec import CLASSES_MAX, MOMENT
+from ..codec.message_codec import MOMENT
+from ..codec.records import CLASSES_MAX
 from ..errors import ContextMisuse
 from ..fields.required_fields import Unset
 from ..protocol.entry_rules import RUNNING_ENTRY

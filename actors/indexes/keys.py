@@ -16,7 +16,7 @@ import msgspec
 from msgspec import inspect
 
 from .. import _native
-from ..codec.message_codec import CLASSES_MAX
+from ..codec.records import CLASSES_MAX
 from ..codec.unions import expanded
 from ..fields.text_keys import text_key_of, text_of_key
 from ..limits import Limits

@@ -27,7 +27,8 @@ from ..codec.integers import (
     output_form,
 )
 from ..codec.json_values import to_plain
-from ..codec.message_codec import CLASSES_MAX, codec_for
+from ..codec.message_codec import codec_for
+from ..codec.records import CLASSES_MAX
 from ..errors import Rejected, annotated_fields, is_field_name
 from ..fields.field_rules import check_types
 from ..message import make_message

@@ -21,9 +21,8 @@ from ..codec.field_types import has_only_scalars
 from ..codec.former_names import former_names_of
 from ..codec.integers import Encode, encode_zoneless, map_head
 from ..codec.json_input import alternatives, type_info
-from ..codec.message_codec import CLASSES_MAX
 from ..codec.object_keys import ARRAY_STARTS, MAP_STARTS, head_of, split_array, split_map
-from ..codec.records import GIVEN, has_other_slots, is_open
+from ..codec.records import CLASSES_MAX, GIVEN, has_other_slots, is_open
 from ..codec.unions import TAG
 from ..transaction.definitions import OTHER_ATTRIBUTE, OTHER_RECORD
 from ..transaction.shapes import message_shape

@@ -19,8 +19,7 @@ from msgspec import inspect
 from ..codec.containers import NamedTupleType, TypedDictType
 from ..codec.field_types import has_only_scalars
 from ..codec.json_input import alternatives, item_types, type_info
-from ..codec.message_codec import CLASSES_MAX
-from ..codec.records import copy_as, is_record
+from ..codec.records import CLASSES_MAX, copy_as, is_record
 from ..codec.unions import UNTOUCHED, expanded
 from ..fields.constraints import all_members
 from ..fields.constructors import EMPTY_FACTORIES, needs_constructors

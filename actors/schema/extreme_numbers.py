@@ -25,8 +25,7 @@ from ..access.web_options import Unbounded
 from ..codec.containers import is_collection, is_typed_dict
 from ..codec.field_types import has_only_scalars, scalar_class
 from ..codec.json_input import type_info
-from ..codec.message_codec import CLASSES_MAX
-from ..codec.records import field_names, holds_any, is_record
+from ..codec.records import CLASSES_MAX, field_names, holds_any, is_record
 from ..codec.unions import is_tagged_union
 from ..fields.constraints import all_members
 from ..protocol.entry_rules import RUNNING_ENTRY

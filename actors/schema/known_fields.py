@@ -20,8 +20,8 @@ from ..codec.field_types import has_only_scalars
 from ..codec.former_names import MARKED_NAME_HEAD
 from ..codec.integers import decode_any, decode_untyped, encode
 from ..codec.json_input import type_info
-from ..codec.message_codec import CLASSES_MAX
 from ..codec.object_keys import decode_with_object_keys
+from ..codec.records import CLASSES_MAX
 from ..codec.unknown_fields import UnknownField, unknown_fields
 from ..errors import UnreadableVersion
 from ..fields.constraints import all_members

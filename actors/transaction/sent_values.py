@@ -15,7 +15,7 @@ from msgspec import inspect
 from ..codec.field_types import has_only_scalars
 from ..codec.integers import Encode, decoder, encode, encode_zoneless, output_form, sender_encoder
 from ..codec.json_input import type_info
-from ..codec.message_codec import CLASSES_MAX
+from ..codec.records import CLASSES_MAX
 from ..codec.subclasses import refuse_subclasses
 from ..fields.constraints import all_members
 from ..protocol.plain_text import shown

@@ -30,8 +30,8 @@ from ..codec.containers import (
     described,
 )
 from ..codec.field_types import class_of_values, limits_of, scalar_class
-from ..codec.message_codec import CLASSES_MAX, KINDS, MOMENT
-from ..codec.records import holds_any, holds_models, is_frozen
+from ..codec.message_codec import KINDS, MOMENT
+from ..codec.records import CLASSES_MAX, holds_any, holds_models, is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
 from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, members

@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Any
 
 from ...actors import _native
-from ...actors.codec.message_codec import CLASSES_MAX
+from ...actors.codec.records import CLASSES_MAX
 
 CACHE: Any = type(lru_cache(str))
 

@@ -10,7 +10,7 @@ from msgspec import inspect
 
 from ... import _native
 from ...app import App
-from ...codec.message_codec import CLASSES_MAX
+from ...codec.records import CLASSES_MAX
 from ...fields.constraints import all_members, checker
 from ...fields.constructors import (
     class_of,

@@ -17,8 +17,8 @@ from typing import Any, cast
 
 from ... import _native
 from ...app import App
-from ...codec.message_codec import CLASSES_MAX, KINDS
-from ...codec.records import field_names, is_record
+from ...codec.message_codec import KINDS
+from ...codec.records import CLASSES_MAX, field_names, is_record
 from ...codec.set_order import in_order
 from ...errors import StrictViolation
 from ...indexes.sortable import is_nan

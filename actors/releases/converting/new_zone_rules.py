@@ -15,7 +15,7 @@ from ... import _native
 from ...codec.datetimes import values_in
 from ...codec.declared_types import leads_to_datetime, parts_of
 from ...codec.json_input import type_info
-from ...codec.message_codec import CLASSES_MAX
+from ...codec.records import CLASSES_MAX
 from ...codec.unions import UNTOUCHED
 from ...errors import BuildRefused
 from ...fields.constraints import all_members

@@ -10,8 +10,7 @@ from typing import Any
 from msgspec import inspect
 
 from ....actors.codec.json_input import alternatives, item_types, record_type, type_info
-from ....actors.codec.message_codec import CLASSES_MAX
-from ....actors.codec.records import holds_models, is_model
+from ....actors.codec.records import CLASSES_MAX, holds_models, is_model
 from ....actors.fields.constraints import all_members
 
 Renaming = Callable[[Any, str], tuple[str, str]]

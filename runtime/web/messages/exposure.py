@@ -19,8 +19,8 @@ from ....actors.codec.extensions import ordinary
 from ....actors.codec.field_types import scalar_class
 from ....actors.codec.integers import decode_any, encode_only_fields, encode_sorted, output_form
 from ....actors.codec.json_input import type_info
-from ....actors.codec.message_codec import CLASSES_MAX, codec_for
-from ....actors.codec.records import holds_any, holds_models, may_hold_open_records
+from ....actors.codec.message_codec import codec_for
+from ....actors.codec.records import CLASSES_MAX, holds_any, holds_models, may_hold_open_records
 from ....actors.fields.constraints import all_members
 from ....actors.message import is_boxed
 from ....actors.protocol.rejection import details_in, without_details

@@ -15,8 +15,7 @@ from msgspec.inspect import DateTimeType
 
 from ....actors.codec.integers import decode_any, encode_sorted
 from ....actors.codec.json_input import type_info
-from ....actors.codec.message_codec import CLASSES_MAX
-from ....actors.codec.records import holds_any
+from ....actors.codec.records import CLASSES_MAX, holds_any
 from ....actors.codec.unknown_fields import unknown_field
 from ....actors.errors import Rejected
 from ....actors.fields.arguments import built_from_msgpack
