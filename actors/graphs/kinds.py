@@ -211,6 +211,13 @@ def field_default(cls: Any, name: str, instance: object) -> object:
     return attrs.NOTHING if field.default is dataclasses.MISSING else field.default
 
 
+def has_computed_default(cls: Any, name: str) -> bool:
+    """Whether the factory of a field gets the other fields of its object."""
+    if is_model(cls):
+        return bool(cls.model_fields[name].default_factory_takes_validated_data)
+    return attrs.has(cls) and getattr(attrs.fields_dict(cls)[name].default, "takes_self", False)
+
+
 def is_changeless(cls: Any) -> bool:
     """Whether it refuses assignments to its instances."""
     if is_model(cls):

@@ -3,6 +3,7 @@
 heap_format.py    the format, and how each class is written
 heap_writer.c     writes the entries          heap_reader.c     reads them
 loading.py        gives stored objects the classes of a build, which may be a later one
+adaptation.py     fits them to classes whose attributes have changed
 upcasting.py      runs a release's upcasters on them
 plain_fields.py   gives an actor's upcaster its declared fields as plain values
 sharing.py        keeps shared objects shared through upcasters

@@ -20,6 +20,7 @@ from ..table import Table
 from ..transaction.conversion import creation
 from ..transaction.shapes import Shapes
 from ..versions import Versions
+from .adaptation import Unreadable
 from .early_copy import EarlyCopy
 from .heap_format import (
     BYTES_BEFORE_DATA,
@@ -31,7 +32,7 @@ from .heap_format import (
     Layout,
     layouts_of,
 )
-from .loading import Loading, Reading, Unreadable
+from .loading import Loading, Reading
 from .plain_fields import PlainFields, field_decoder, plain_bodies
 from .upcasting import Upcasting
 
@@ -195,7 +196,7 @@ class Heaps:
         for copy in (each for each in self.early_copies if each.actor is actor):
             instance = copy.finish()
             if instance is not None and self._has_sound_border(instance):
-                self._shape.adopt_loaded(instance)
+                self._adopt(instance, copy.loading)
                 copy.loading.was_early = True
                 return instance, copy.loading
         body = former.write(actor)
@@ -234,6 +235,7 @@ class Heaps:
         read = partial(_native.read_heap, entries, count, readings)
 
         def upcast_all(instance: object) -> tuple[Any, Loading]:
+            loading.compute_defaults()
             loading.before_upcasters = self._written_if_possible(instance) if upcast else b""
             has_own_step = not all(map(versions.class_upcast_from, steps))
             plain = self._plain_fields(instance, former, actor) if has_own_step else None
@@ -254,16 +256,19 @@ class Heaps:
         return _native.with_default_hashes(lambda: upcast_all(read()), classes)
 
     def _adopted(self, instance: object, loading: Loading) -> Any:
-        is_upcast = bool(loading.upcast_classes)
-        if is_upcast:
+        if loading.upcast_classes:
             instance = self._read_again(instance, loading)
         self._check(instance, loading)
         self.check_places(instance)
-        if loading.adaptations and not is_upcast:  # A default may be shared with its class.
+        self._adopt(instance, loading)
+        return instance
+
+    def _adopt(self, instance: object, loading: Loading) -> None:
+        may_share_defaults = loading.adaptations and not loading.upcast_classes  # With its class.
+        if may_share_defaults:
             self._shape.adopt_anew(instance)
         else:
             self._shape.adopt_loaded(instance)
-        return instance
 
     def _read_again(self, instance: object, loading: Loading) -> Any:
         """Upcasters may have changed the hashes of keys, and stored what belongs to a module."""

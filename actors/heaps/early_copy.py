@@ -5,15 +5,16 @@ The first round runs before the switch, and leaves a copy that mixes the states 
 object is hashed until the last round, which runs at the switch. Then the copy equals what one heap of the
 final actor would give. Each round also copies the *border*: the actor, and the values that it declares.
 
-This only saves time. If an object has to be adapted, or anything is wrong, it gives up, and the ordinary
+This only saves time. If more than the actor's own fields has to be adapted, or anything is wrong, it gives up, and the ordinary
 conversion gives the verdict.
 """
 
 from collections.abc import Callable, Iterator
 
 from .. import _native
+from .adaptation import Unreadable
 from .heap_format import Forms, layouts_of
-from .loading import Loading, Reading, Unreadable
+from .loading import Loading, Reading
 
 STEP_ENTRIES = 1_024
 
@@ -83,6 +84,8 @@ class _Rounds:
             copy.hash_keys()
         for stage in copy.claim, copy.adopt, copy.confirm:
             yield from self._stage(stage, batches)
+        if is_last:
+            self._loading.finish({})
 
     def _stage(self, run: Callable[[list[int]], None], batches: list[list[int]]) -> Iterator[None]:
         for numbers in filter(None, batches):
@@ -91,5 +94,5 @@ class _Rounds:
             yield
 
     def _require_no_adaptation(self) -> None:
-        if not self._loading.is_reusable:
+        if not self._loading.keeps_contents:
             raise Unreadable("the new build does not take all objects as they are")

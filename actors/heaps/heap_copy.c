@@ -105,10 +105,10 @@ static int empty_container(PyObject *container)
     return new_none != NULL;
 }
 
-/* If it is a dict too, filling it removes its entries. */
+/* If it is a dict too, filling it removes its entries. A layout's function replaces all attributes itself. */
 static int remove_attributes(const struct layout *layout, PyObject *object)
 {
-    for (Py_ssize_t at = 0; at < layout->count; at++)
+    for (Py_ssize_t at = 0; !layout->function && at < layout->count; at++)
         if (!set_field(object, &layout->shape->parts[at], NULL))
             return 0;
     return 1;

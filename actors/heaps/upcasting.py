@@ -14,7 +14,8 @@ from .. import _native
 from ..errors import UpcastFailed
 from ..graphs import kinds
 from ..versions import Fields, Versions
-from .loading import Adaptation, Loading, renamed
+from .adaptation import Adaptation
+from .loading import Loading, renamed
 from .object_graph import Anatomy, ObjectGraph
 from .plain_fields import PlainFields
 from .sharing import Sharing

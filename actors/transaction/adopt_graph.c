@@ -346,10 +346,9 @@ int adopt_method(const struct shape *shape, PyObject *method, size_t depth, PyOb
 
 /* Whole actors */
 
-int adopt_as_graph(const struct shape *shape, PyObject *instance)
+int adopt_as_graph(const struct shape *shape, PyObject *instance, owner_id owner)
 {
-    owner_id given = adoption.is_loading ? owner_number(instance) : 0; /* by heaps/heap_copy.c */
-    adoption.owner = given ? given : new_owner();
+    adoption.owner = owner;
     set_owner(instance, adoption.owner);
     return adopt_parts(shape, instance, 0) && adopt_waiting();
 }

@@ -156,8 +156,8 @@ int count_new_key(const struct shape *shape, PyObject *container, PyObject *key)
 int note_after_adoption(PyObject *key);
 /* Adopt what was left for later. Call it before the owner changes. */
 int adopt_waiting(void);
-/* Adopt all that an actor holds under a new number. */
-int adopt_as_graph(const struct shape *shape, PyObject *instance);
+/* Adopt all that an actor holds, except for what has this number already. */
+int adopt_as_graph(const struct shape *shape, PyObject *instance, owner_id owner);
 /* Adopt the counted keys, and forget the copies. After a failure, it only forgets. */
 int end_adoption(int done);
 

@@ -137,7 +137,7 @@ int commit_graphs(struct transaction *self)
         PyObject *instance = live.instances[at];
         const struct shape *shape = class_shape(log, Py_TYPE(instance));
         if (renumbers || !owner_number(instance))
-            done = adopt_as_graph(shape, instance);
+            done = adopt_as_graph(shape, instance, new_owner());
         if (!(flags_inside(shape) & (IS_MUTABLE | NEEDS_OWNER))) /* it could never be more than a tree */
             forget_object(instance);
     }
@@ -194,7 +194,7 @@ int adopt_whole(const struct shape *shape, PyObject *instance)
     PyObject *new_actors = Py_BuildValue("[(OOO)]", Py_TYPE(instance), shape, instance);
     int done = new_actors && check_places(new_actors);
     Py_XDECREF(new_actors);
-    done = end_adoption(done && adopt_as_graph(shape, instance));
+    done = end_adoption(done && adopt_as_graph(shape, instance, new_owner()));
     for (Py_ssize_t at = 0; at < shape->count; at++) {
         PyObject *wrong = PyList_GET_ITEM(new_wrong, at);
         if (wrong != Py_None)

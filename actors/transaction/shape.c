@@ -309,7 +309,8 @@ static PyObject *adopt_read(struct shape *self, PyObject *instance, int is_unsha
     struct undo_log *log = active_log;
     active_log = NULL;
     adoption.is_loading = is_unshared;
-    int done = end_adoption(adopt_as_graph(self, instance));
+    owner_id owner = owner_number(instance); /* an early copy has one */
+    int done = end_adoption(adopt_as_graph(self, instance, owner ? owner : new_owner()));
     active_log = log;
     return done ? Py_NewRef(Py_None) : NULL;
 }

@@ -14,7 +14,8 @@ from ...codec.integers import encode
 from ...codec.message_codec import KINDS
 from ...codec.records import field_names
 from ...fields.hooks import hook_of
-from ...heaps.loading import Loading, Loss, Unreadable
+from ...heaps.adaptation import Loss, Unreadable
+from ...heaps.loading import Loading
 from ...schema.field_compatibility import Schema
 from ...schema.routes import ActorType
 from ...transaction.hook_runs import is_validated

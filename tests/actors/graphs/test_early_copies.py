@@ -100,10 +100,32 @@ VALIDATED = "counts: list[int] = attrs.field(factory=list, validator=attrs.valid
 HARMLESS = {
     "nothing": ("# order", ""),
     "a default": ("# order", "fee = 0"),
+    "a new field": (
+        "    pairs: Any = None\n",
+        "    pairs: Any = None\n    notes: list[int] = [1]\n",
+    ),
+    "a new model": (
+        "    pairs: Any = None\n",
+        "    pairs: Any = None\n    other: Book = field(default_factory=Book)\n",
+    ),
+    "a removed field": (
+        "    names: set[str] = set()\n",
+        "",
+        "self.pairs, self.names =",
+        "self.pairs, _ =",
+        '"market")',
+        '"market", removed=["Market.names"])',
+    ),
     "a wider type": ("counts: list[int]", "counts: list[int | str]"),
     "an opened place": ("counts: list[int]", "counts: Any"),
 }
 HARMFUL = {
+    "a lost field": (
+        "    names: set[str] = set()\n",
+        "",
+        "self.pairs, self.names =",
+        "self.pairs, _ =",
+    ),
     "a wrong item": ("counts: list[int]", "counts: list[str]"),
     "a wrong object": ("dict[int, Order]", "dict[int, int]"),
     "a shared list gets a type": ("sizes: Any", "sizes: list[int] | None"),
@@ -219,10 +241,10 @@ def test_a_declared_record_inside_of_an_undeclared_object_ends_the_first_round(b
     assert released(build, **changes, is_prepared=True) == unprepared
 
 
-@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("change", (*CHANGES, "self.other.orders[0].price += 1"))
 def test_a_command_on_the_copy_is_undone(build, change):
     fold, _ = opened(build)
-    new = build()
+    new = build(*HARMLESS["a new model"])
     with prepared_release(fold, new.app):
         complete(fold)
     heaps = fold.app.actor_type(new.Market).heaps
