@@ -43,7 +43,7 @@ class Leftovers:
             count -= cost_of(objects)
             if count <= 0 or is_huge:
                 break
-        if is_huge and "__holds_undeclared__" in vars(type(instances[keys[-1]])):
+        if is_huge and _is_always_heap(instances[keys[-1]]):
             self._dismantled.append(instances[keys[-1]])
         batch = Instances()
         batch.extend(keys, map(instances.pop, keys))
@@ -52,3 +52,8 @@ class Leftovers:
         if not instances:
             self._waiting.pop()
         return is_huge and not self._dismantled
+
+
+def _is_always_heap(instance: object) -> bool:
+    """Any other actor may have passed its containers to the new build."""
+    return "__holds_undeclared__" in vars(type(instance))
