@@ -150,10 +150,8 @@ class OpenShapes(dict[type, Shape | None]):
             _native.mark_constant(constant)
 
     def keep_functions(self) -> None:
-        """From now on, a command that gives attributes to a function of a module fails. One that has
-        some already uses them as globals, as a decorator's counter does."""
-        outer = (each for each in self.names.functions if "<" not in each.__qualname__)
-        for function in (*(each for each in outer if not vars(each)), *self.names.kept_functions):
+        """From now on, the lambdas and inner functions that the modules keep are stored by name."""
+        for function in self.names.kept_functions:
             _native.keep_bare(function)
 
     def refusal_of(self, cls: type) -> str:

@@ -24,15 +24,12 @@ class Account(BaseModel):
     site: HttpUrl
 
 
-def helper():
-    pass
+def squares():
+    if not hasattr(squares, "memo"):
+        squares.memo = [0, 1, 4]
+    return squares.memo
 
 
-def counted():
-    counted.calls += 1
-
-
-counted.calls = 0
 KEPT = {"lambda": lambda: 0, "network": ip_network("10.0.0.0/8"), "tag": Tag("a")}
 NEW = {
     "network": lambda _: ip_network("10.0.0.0/8"),
@@ -44,7 +41,7 @@ NEW = {
     "subclass": lambda _: Tag("a"),
     "lambda": lambda _: lambda: 0,
 }
-NAMED = {"function": lambda _: helper, "kept lambda": lambda _: KEPT["lambda"]}
+NAMED = {"kept lambda": lambda _: KEPT["lambda"]}
 
 
 class Safe(Actor[str]):
@@ -139,10 +136,10 @@ def test_the_original_in_a_module_is_not_watched(kind):
     assert results(store("value", lambda _: KEPT[kind]), write) == ["None", "'a'"]
 
 
-def test_a_logger_and_a_function_with_attributes_of_its_own_are_exempt():
+def test_the_attributes_of_a_logger_and_of_a_modules_function_are_globals():
     def use(safe):
         safe.value[0].setLevel(logging.ERROR)
         safe.value[1]()
 
-    make = lambda _: (logging.getLogger("safe"), counted)
+    make = lambda _: (logging.getLogger("safe"), squares)
     assert results(store("value", make), use) == ["None", "None"]
