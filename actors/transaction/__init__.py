@@ -29,6 +29,7 @@ owners.c           which actor holds an object
 open_shapes.py     the shapes of undeclared values
 open_values.c      logs the writes to plain objects, and visits their parts
 bare_values.py     refuses the attributes of values that are stored without any
+bare_values.c      watches such values once they are stored, and knows a function's actor
 shallow_conversion.py  converts a container, and leaves its items what they are
 own_code.py        prepares the app's own modules and classes for the next two
 addresses.c        keeps `id()` and `hash()` from giving a handler an address

@@ -63,14 +63,6 @@ PyObject *bound_object(PyObject *method);
 PyObject *new_empty(PyTypeObject *class);
 /* Log the writes to a dict, whoever makes them. With the owner 0, stop. */
 void watch_dict(PyObject *dict, owner_id owner);
-/* Fail a handler that gives attributes to a value which is stored without them. */
-void keep_bare(PyObject *value);
-int is_kept_bare(PyObject *value);
-/* Whether it is a constant, or a function that is stored by its name alone. */
-int is_kept_by_module(PyObject *value);
-/* Any other function has an identity, and belongs to one actor. 0: to none yet. */
-owner_id owner_of_function(PyObject *function);
-int set_owner_of_function(PyObject *function, owner_id owner);
 /* The members of any set as a new list, in the order that a loop in a handler would give them. */
 PyObject *ordered_members(PyObject *set);
 /* `object.__dict__ = dict` for an undeclared object whose writes are logged. */
@@ -81,6 +73,20 @@ int add_open_values(PyObject *module);
  * Whoever calls this holds a reference to the value. */
 typedef int (*part_visitor)(void *context, const struct shape *place, PyObject *part, const struct part *field);
 int visit_parts_of(const struct shape *shape, PyObject *value, part_visitor visit, void *context);
+
+/* bare_values.c */
+
+/* Fail a handler that gives attributes to a value which is stored without them. */
+void keep_bare(PyObject *value);
+int is_kept_bare(PyObject *value);
+/* Whether it is a constant, or a function that is stored by its name alone. */
+int is_kept_by_module(PyObject *value);
+/* Any other function has an identity, and belongs to one actor. 0: to none yet. */
+owner_id owner_of_function(PyObject *function);
+int set_owner_of_function(PyObject *function, owner_id owner);
+/* For the assignments that Python audits: those to the code and the defaults, which are not in the __dict__. */
+int check_function_write(PyObject *function, PyObject *name);
+int add_bare_values(PyObject *module);
 
 /* stored_keys.c */
 

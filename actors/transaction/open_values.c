@@ -224,50 +224,6 @@ void watch_dict(PyObject *dict, owner_id owner)
     }
 }
 
-void keep_bare(PyObject *value) { watch_dict(attributes_of(value), CONSTANT); }
-
-int is_kept_bare(PyObject *value) { return owner_number(attributes_of(value)) == CONSTANT; }
-
-/* Functions. Freeing one goes past the hook that would clear its number, so that is the note of its __dict__. */
-
-static int is_inner(PyObject *function)
-{
-    PyObject *name = ((PyFunctionObject *)function)->func_qualname;
-    return PyUnicode_FindChar(name, '<', 0, PY_SSIZE_T_MAX, 1) >= 0;
-}
-
-int is_kept_by_module(PyObject *value)
-{
-    if (!PyFunction_Check(value))
-        return owner_number(value) == CONSTANT;
-    PyObject *dict = ((PyFunctionObject *)value)->func_dict;
-    int is_marked = dict && owner_number(dict) == CONSTANT && !note_of(dict);
-    return is_marked || !is_inner(value);
-}
-
-owner_id owner_of_function(PyObject *function)
-{
-    PyObject *dict = ((PyFunctionObject *)function)->func_dict;
-    PyObject *note = dict ? note_of(dict) : NULL;
-    return note && PyFloat_CheckExact(note) ? (owner_id)PyFloat_AS_DOUBLE(note) : 0;
-}
-
-int set_owner_of_function(PyObject *function, owner_id owner)
-{
-    keep_bare(function);
-    PyObject *new_note = PyFloat_FromDouble(owner); /* stored_keys.c takes an int for an address */
-    return new_note && set_note(attributes_of(function), new_note);
-}
-
-/* Python audits the assignments to its code and its defaults, which are not in its __dict__. */
-static int check_function_write(PyObject *function, PyObject *name)
-{
-    if (!active_log || !owner_of_function(function))
-        return 1;
-    PyErr_Format(PyExc_AttributeError, "%S cannot be set on a function in the state: store another function, or a partial", name);
-    return 0;
-}
-
 /* Assignments to __dict__ */
 
 static int undo_replaced_attributes(struct change *change) { return PyObject_GenericSetDict(change->owner, change->old, NULL) == 0; }
@@ -368,25 +324,6 @@ static PyObject *prepare_graphs(PyObject *Py_UNUSED(module), PyObject *function)
     Py_RETURN_NONE;
 }
 
-static PyObject *mark_constant(PyObject *Py_UNUSED(module), PyObject *object)
-{
-    if (!PyType_IS_GC(Py_TYPE(object)) || is_actors(owner_number(object)))
-        Py_RETURN_NONE;
-    set_owner(object, CONSTANT);
-    if (Py_TYPE(object)->tp_dictoffset)
-        keep_bare(object);
-    Py_RETURN_NONE;
-}
-
-static PyObject *keep_bare_from_python(PyObject *Py_UNUSED(module), PyObject *value)
-{
-    if (Py_TYPE(value)->tp_dictoffset)
-        keep_bare(value);
-    Py_RETURN_NONE;
-}
-
-static PyObject *is_kept_from_python(PyObject *Py_UNUSED(module), PyObject *value) { return PyBool_FromLong(is_kept_by_module(value)); }
-
 static PyObject *runs_open_app(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
 {
     return PyBool_FromLong(active_log && active_log->open_dict);
@@ -413,14 +350,11 @@ int add_open_values(PyObject *module)
     static PyMethodDef functions[] = {
         {"prepare_graphs", prepare_graphs, METH_O, "(function that lists a set's members in order): install the hooks."},
         {"set_stand_ins", set_stand_ins, METH_O, "(dict): the classes whose instances replace those of others in the state."},
-        {"mark_constant", mark_constant, METH_O, "(object): the state refers to it by name, and no handler may change it."},
-        {"keep_bare", keep_bare_from_python, METH_O, "(value): no handler may change its attributes. A function is then stored by name."},
-        {"is_kept_by_module", is_kept_from_python, METH_O, "(value): whether it is a constant, or a function that is stored by name."},
         {"is_undeclared_container", is_undeclared_container, METH_O, "(value): whether it is a container in an open place."},
         {"is_plain_object", is_plain_object, METH_O, "(value): whether it is stored as its __dict__, and not as declared fields."},
         {"attributes_of", attributes_from_python, METH_O, "(object): its __dict__, past any descriptor; or an empty dict."},
         {"runs_open_app", runs_open_app, METH_NOARGS, "Whether a handler of an app with open places is running."},
         {NULL, NULL, 0, NULL},
     };
-    return PyModule_AddFunctions(module, functions) == 0;
+    return PyModule_AddFunctions(module, functions) == 0 && add_bare_values(module);
 }

@@ -46,6 +46,8 @@ static PyObject *noted_for(PyObject *owner)
         return NULL;
     if (!PyDict_CheckExact(owner))
         return owner;
+    if (owner_number(owner) == CONSTANT) /* any write fails, and the note may be no address (bare_values.c) */
+        return NULL;
     PyObject *object = PyLong_AsVoidPtr(note);
     note = note_of(object); /* it has none if it was freed */
     return note && PyLong_CheckExact(note) ? object : NULL;

@@ -1,0 +1,85 @@
+/* Marks the values that are stored without their attributes: constants, functions and those of bare_values.py.
+ *
+ * The __dict__ of such a value is watched under the number CONSTANT, so a write to it fails the command.
+ */
+#include "graph.h"
+
+void keep_bare(PyObject *value) { watch_dict(attributes_of(value), CONSTANT); }
+
+int is_kept_bare(PyObject *value) { return owner_number(attributes_of(value)) == CONSTANT; }
+
+/* Functions. Freeing one would not clear a number, so the note of its __dict__ holds that of its actor. */
+
+/* Borrowed. NULL: the function is not kept bare. */
+static PyObject *watched_attributes(PyObject *function)
+{
+    PyObject *dict = ((PyFunctionObject *)function)->func_dict;
+    return dict && owner_number(dict) == CONSTANT ? dict : NULL;
+}
+
+owner_id owner_of_function(PyObject *function)
+{
+    PyObject *dict = watched_attributes(function);
+    PyObject *note = dict ? note_of(dict) : NULL;
+    return note ? (owner_id)PyLong_AsUnsignedLong(note) : 0;
+}
+
+int set_owner_of_function(PyObject *function, owner_id owner)
+{
+    keep_bare(function);
+    PyObject *new_note = PyLong_FromUnsignedLong(owner);
+    return new_note && set_note(attributes_of(function), new_note);
+}
+
+static int is_inner(PyObject *function)
+{
+    PyObject *name = ((PyFunctionObject *)function)->func_qualname;
+    return PyUnicode_FindChar(name, '<', 0, PY_SSIZE_T_MAX, 1) >= 0;
+}
+
+int is_kept_by_module(PyObject *value)
+{
+    if (!PyFunction_Check(value))
+        return owner_number(value) == CONSTANT;
+    return watched_attributes(value) ? !owner_of_function(value) : !is_inner(value);
+}
+
+int check_function_write(PyObject *function, PyObject *name)
+{
+    if (!active_log || !owner_of_function(function))
+        return 1;
+    PyErr_Format(PyExc_AttributeError, "%S cannot be set on a function in the state: store another function, or a partial", name);
+    return 0;
+}
+
+/* For Python */
+
+static PyObject *mark_constant(PyObject *Py_UNUSED(module), PyObject *object)
+{
+    if (!PyType_IS_GC(Py_TYPE(object)) || is_actors(owner_number(object)))
+        Py_RETURN_NONE;
+    set_owner(object, CONSTANT);
+    if (Py_TYPE(object)->tp_dictoffset)
+        keep_bare(object);
+    Py_RETURN_NONE;
+}
+
+static PyObject *keep_bare_from_python(PyObject *Py_UNUSED(module), PyObject *value)
+{
+    if (Py_TYPE(value)->tp_dictoffset)
+        keep_bare(value);
+    Py_RETURN_NONE;
+}
+
+static PyObject *is_kept_from_python(PyObject *Py_UNUSED(module), PyObject *value) { return PyBool_FromLong(is_kept_by_module(value)); }
+
+int add_bare_values(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"mark_constant", mark_constant, METH_O, "(object): the state refers to it by name, and no handler may change it."},
+        {"keep_bare", keep_bare_from_python, METH_O, "(value): no handler may change its attributes. A function is then stored by name."},
+        {"is_kept_by_module", is_kept_from_python, METH_O, "(value): whether it is a constant, or a function that is stored by name."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}
