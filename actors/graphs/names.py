@@ -21,6 +21,7 @@ from random import Random
 from types import BuiltinFunctionType, CodeType, FunctionType, ModuleType, NoneType
 from typing import Any
 
+from .. import _native
 from ..codec.records import field_names, is_record
 from .kinds import is_compiled, why_not_plain
 from .lambdas import inner_functions, is_same_lambda, source_of
@@ -175,7 +176,8 @@ class Names:
 
     def _name_of_inner(self, function: FunctionType) -> str:
         has_variables = function.__closure__ or function.__defaults__ or function.__kwdefaults__
-        name = self.inner_functions.get(function.__code__, {}).get(function.__module__)
+        module = function.__globals__.get("__name__", "")  # A handler can set `__module__`.
+        name = self.inner_functions.get(function.__code__, {}).get(module)
         if has_variables or name is None:
             reason = (
                 "keeps variables of its surroundings" if has_variables else "has no lasting name"
@@ -225,7 +227,7 @@ class Names:
             return known[0]
         if id(value) in self.constants:
             name = self._name_of_constant(value)
-        elif type(value) is FunctionType and "<" in value.__qualname__:
+        elif is_inner_function(value):
             return self.kept_functions.get(value) or self._name_of_inner(value)
         elif not isinstance(value, CODE):
             raise TypeError(
@@ -316,6 +318,13 @@ class Names:
 def written_name(code: Any) -> str:
     """The name that a class or a function claims."""
     return f"{code.__module__}:{code.__qualname__}"
+
+
+def is_inner_function(value: object) -> bool:
+    """Or a lambda. A stored one is kept bare, and stays one even if a handler renames it."""
+    if type(value) is not FunctionType:
+        return False
+    return "<" in value.__qualname__ or _native.is_kept_bare(value)
 
 
 def _equals_only_itself(value: object) -> bool:

@@ -71,14 +71,17 @@ static PyObject *keep_bare_from_python(PyObject *Py_UNUSED(module), PyObject *va
     Py_RETURN_NONE;
 }
 
-static PyObject *is_kept_from_python(PyObject *Py_UNUSED(module), PyObject *value) { return PyBool_FromLong(is_kept_by_module(value)); }
+static PyObject *is_kept_bare_from_python(PyObject *Py_UNUSED(module), PyObject *value)
+{
+    return PyBool_FromLong(Py_TYPE(value)->tp_dictoffset && is_kept_bare(value));
+}
 
 int add_bare_values(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"mark_constant", mark_constant, METH_O, "(object): the state refers to it by name, and no handler may change it."},
         {"keep_bare", keep_bare_from_python, METH_O, "(value): no handler may change its attributes. A function is then stored by name."},
-        {"is_kept_by_module", is_kept_from_python, METH_O, "(value): whether it is a constant, or a function that is stored by name."},
+        {"is_kept_bare", is_kept_bare_from_python, METH_O, "(value): whether no handler may change its attributes."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

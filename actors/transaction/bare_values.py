@@ -6,10 +6,14 @@ write to its `__dict__` fails too (`keep_bare` in graph.h).
 
 from collections.abc import Iterable
 from functools import cache, cached_property
+from types import FunctionType
 from typing import Any
 
 from .. import _native
 from ..graphs.leaves import Leaf, has_own_row
+
+LABELS = "__name__", "__qualname__", "__module__", "__doc__"
+"""The attributes that a function has outside of its `__dict__`, and gets from its definition."""
 
 
 def refuse_attributes(value: object, names: Iterable[str]) -> None:
@@ -19,6 +23,14 @@ def refuse_attributes(value: object, names: Iterable[str]) -> None:
             f"a {value.__class__.__name__} is stored without attributes, and this one has `{name}`: "
             "keep that in another object"
         )
+
+
+def check_new_function(function: FunctionType) -> None:
+    """Raise TypeError if it has an attribute that its definition has not given it."""
+    refuse_attributes(function, vars(function))
+    restored = FunctionType(function.__code__, function.__globals__)
+    changed = (name for name in LABELS if getattr(function, name) != getattr(restored, name))
+    refuse_attributes(function, changed)
 
 
 def copy_of_subclass(leaf: Leaf, value: object) -> object:

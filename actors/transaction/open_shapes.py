@@ -26,10 +26,10 @@ from ..determinism.logged_sources import SEEDED
 from ..fields.collection_hints import EmptyCollection
 from ..graphs import kinds
 from ..graphs.leaves import has_own_row, leaf_of
-from ..graphs.names import CODE, SENTINELS, Names
+from ..graphs.names import CODE, SENTINELS, Names, is_inner_function
 from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
 from .attributes import check_attributes, is_undeclared
-from .bare_values import copy_of_library_value, copy_of_subclass, refuse_attributes
+from .bare_values import check_new_function, copy_of_library_value, copy_of_subclass
 from .definitions import CONTAINERS, OPEN_FLAGS, Kind, Part, Trait, define
 from .tracked_collections import check_counter
 
@@ -201,10 +201,10 @@ class OpenShapes(dict[type, Shape | None]):
             self.names.name_of(value)  # It is a constant of another app in this process.
         return value
 
-    def _check_code(self, code: object) -> None:
+    def _check_code(self, code: Any) -> None:
         self.names.name_of(code)
-        if type(code) is FunctionType and not _native.is_kept_by_module(code):
-            refuse_attributes(code, vars(code))
+        if is_inner_function(code) and not _native.is_kept_bare(code):
+            check_new_function(code)
 
     def _check_factory(self, mapping: defaultdict[Any, Any]) -> None:
         factory: Any = mapping.default_factory

@@ -171,3 +171,22 @@ def test_copies_of_declared_defaultdicts_have_the_same_factories_everywhere():
 
 def test_one_has_nothing_that_a_restart_would_drop():
     results(store("first", lambda _: new_inner()), lambda till: till.first.__annotations__)
+
+
+@pytest.mark.parametrize("label", ["__name__", "__module__", "__doc__"])
+def test_one_with_a_new_label_is_not_stored(label):
+    def labeled(_):
+        function = new_lambda()
+        setattr(function, label, "other")
+        return function
+
+    assert f"this one has `{label}`" in results(store("first", labeled))[0]
+
+
+@pytest.mark.parametrize("label", ["__name__", "__qualname__", "__module__", "__doc__"])
+def test_a_stored_one_that_gets_a_new_label_stays_itself(label):
+    first = store("first", lambda _: new_lambda())
+    relabel = lambda till: setattr(till.first, label, "other")
+    second = store("second", lambda till: defaultdict(till.first))
+    compare = lambda till: till.first is till.second.default_factory
+    assert results(first, relabel, second, compare) == ["None", "None", "None", "True"]
