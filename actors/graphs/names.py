@@ -191,7 +191,7 @@ class Names:
     @cached_property
     def kept_functions(self) -> dict[FunctionType, str]:
         """The names of the lambdas and inner functions that the modules keep, which come back as those
-        very objects. Namesakes do the same, so they may be numbered."""
+        very objects. Those with one name have the same code, so a number may tell them apart."""
         found: dict[FunctionType, str] = {}
         counts = Counter[str]()
         for function in (each for each in self.functions if "<" in each.__qualname__):
@@ -202,7 +202,7 @@ class Names:
         return found
 
     def _inner_function(self, numbered: str) -> object:
-        """A new one, if no module keeps it."""
+        """The one that a module keeps under this name, or else a new one with its code."""
         name = NUMBER.sub("", numbered)
         functions = {
             known: (code, module)

@@ -39,7 +39,7 @@ def items_in(
 def functions_kept_by(
     modules: Iterable[ModuleType], is_own: Callable[[object], bool]
 ) -> list[FunctionType]:
-    """The app's own that these lead to, in the same order in each process."""
+    """The app's own functions that the modules hold at any depth, in the same order in each process."""
     waiting = [
         member
         for module in modules
@@ -49,14 +49,14 @@ def functions_kept_by(
     found: list[FunctionType] = []
     in_sets: list[FunctionType] = []
     seen = set[int]()
-    holding: dict[int, bool] = {}
+    is_holder: dict[int, bool] = {}
     for value in waiting:  # It grows.
         if id(value) in seen:
             continue
         seen.add(id(value))
         cls = type(value)
-        if id(cls) not in holding:
-            holding[id(cls)] = issubclass(cls, HOLDERS) or is_own(cls)
+        if id(cls) not in is_holder:
+            is_holder[id(cls)] = issubclass(cls, HOLDERS) or is_own(cls)
         if cls is FunctionType:
             found.append(value)
             waiting += value.__closure__, value.__defaults__, value.__kwdefaults__
@@ -64,8 +64,8 @@ def functions_kept_by(
             waiting += vars(value).values() if is_own(value) else ()
         elif issubclass(cls, set | frozenset):  # Its order may depend on addresses.
             in_sets += (each for each in gc.get_referents(value) if type(each) is FunctionType)
-        elif holding[id(cls)]:
-            # The collector visits these two backward, so appending an item would renumber the rest.
+        elif is_holder[id(cls)]:
+            # The collector visits a list or a tuple backward, so a new last item would renumber the rest.
             parts = value if cls is list or cls is tuple else gc.get_referents(value)
             waiting += filter(gc.is_tracked, parts)
     return [*filter(is_own, dict.fromkeys((*found, *in_sets)))]

@@ -151,10 +151,13 @@ static int adopt_tuple(const struct shape *shape, PyObject *tuple, size_t depth,
         return 1;
     int is_shared = Py_REFCNT(tuple) > 1, done = 1;
     /* A restart gives each place its own, which `is` would tell. Declared plain tuples stay shared. */
-    int has_one_place = shape->traits & IS_UNDECLARED || (copies_constants && shape->type != &PyTuple_Type && Py_SIZE(tuple));
-    int needs_copy = is_shared && has_one_place;
-    if (needs_copy && !(*new_value = PyTuple_New(Py_SIZE(tuple))))
-        return 0;
+    int is_named = shape->type != &PyTuple_Type && Py_SIZE(tuple);
+    int needs_own = shape->traits & IS_UNDECLARED || (copies_constants && is_named);
+    if (is_shared && needs_own) {
+        *new_value = PyTuple_New(Py_SIZE(tuple));
+        if (!*new_value)
+            return 0;
+    }
     for (Py_ssize_t at = 0, filled = 0; done && at < Py_SIZE(tuple); at++) {
         PyObject *new_item, *item = PyTuple_GetItem(tuple, at);
         PyObject *new_second_reference = is_shared ? Py_NewRef(item) : NULL;
@@ -263,7 +266,7 @@ static int adopt_converted(const struct shape *declared, PyObject *value, size_t
     return done;
 }
 
-/* Watching one that a module has too would fail the writes to that, but only until a restart. */
+/* A shared one is copied. If a module's own were watched, the writes to it would fail only until a restart. */
 static int adopt_bare_leaf(const struct shape *shape, PyObject *leaf, PyObject **new_value)
 {
     int is_complete = is_kept_bare(leaf) || !PyDict_GET_SIZE(attributes_of(leaf));

@@ -48,7 +48,7 @@ def copy_of_library_value(leaf: Leaf, value: object) -> object:
 
 
 def _complete(value: object) -> None:
-    """Its caches are filled now, since no handler may do that later."""
+    """Fill its cached properties now, since that would fail a handler later."""
     for name in _cached_names(type(value)):
         getattr(value, name)
     for part in vars(value).values():

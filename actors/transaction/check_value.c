@@ -318,7 +318,9 @@ static int check_in_graph(struct check *check, const struct shape *shape, PyObje
 
 static int check_bare(const struct shape *shape, PyObject *value)
 {
-    if (shape->kind == DICT || is_kept_bare(value)) /* `check_container` looks at a Counter */
+    if (shape->kind == DICT) /* it is a Counter, which `check_container` checks */
+        return 1;
+    if (is_kept_bare(value)) /* a write to it has been logged */
         return 1;
     int is_empty = !PyDict_GET_SIZE(attributes_of(value));
     if (is_empty && (!shape->function || shape->traits & IS_TOTAL))

@@ -20,7 +20,8 @@ enum { NESTING_MAX = 100 };
 /* How many of them one may hold, each counted in all its places, since that is how it is stored. Also replicated state. */
 enum { NESTED_MAX = 2000000 };
 
-/* Whether such a value stays itself in all its places. Others, except functions, are copied as a snapshot copies them. */
+/* Whether such a value stays itself in all its places. Others are copied, as a snapshot copies them. Functions are
+ * the exception: they have a LEAF's shape, and an identity (bare_values.c). */
 static inline int has_identity(const struct shape *shape)
 {
     if (shape->kind == OBJECT)

@@ -62,7 +62,7 @@ struct shape {
     unsigned int traits;
     PyObject *open_shapes;   /* of an open PLACE: the shapes by class, or NULL */
     struct cached_shape *open_cache; /* OPEN_CACHE_SIZE of those, which never change */
-    PyObject *factory;       /* of a declared defaultdict: what replaces an alike factory in the state, or NULL */
+    PyObject *factory;       /* of a declared defaultdict: the one that it gets when it is stored, or NULL */
     struct shape *open_dict; /* of an undeclared value: the shape of a dict in an open place, or NULL */
     Py_ssize_t declared_count; /* of a PLACE: its parts after these are subclasses that it does not name */
     Py_ssize_t length_min, length_max, count;

@@ -235,8 +235,9 @@ class Shapes:
                     watch_own_setter(cls)
 
     def _settle_collections(self) -> None:
-        """A stored defaultdict gets its field's very factory, as after a restart, since a copy of it
-        may reach an open place. Only an app with such places can watch a Counter's attributes."""
+        """A copy of a declared defaultdict may reach an open place, where its factory is stored. So it
+        gets that of its field at once, as it would at a restart. A Counter's attributes are watched,
+        which only an app with open places can do."""
         for shape, collection in self._collections.items():
             if collection.factory is not None:
                 shape.extend(factory=collection.factory)

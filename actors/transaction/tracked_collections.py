@@ -139,7 +139,7 @@ def check_counter(counter: Counter[Any]) -> None:
     replicas that have not restarted would have what older rules let in."""
     if type(counter) not in NEW_COUNTERS or not RUNNING_ENTRY.rules.collections_stay_bare:
         return
-    # `Counter[str]()` sets the one that is left out.
+    # `Counter[str]()` sets `__orig_class__`, which the commit removes.
     refuse_attributes(counter, (name for name in vars(counter) if name != "__orig_class__"))
 
 
