@@ -115,6 +115,8 @@ def _fixed_parts_of(value: Any) -> list[object] | None:
     cls = type(cast(object, value))
     if issubclass(cls, FIXED):
         return gc.get_referents(value)
+    if issubclass(cls, ref):  # A cache for methods may take one, so as not to keep `self` alive.
+        return [value()]
     if kinds.is_compiled(cls):  # Such as a Decimal, which is spared the slow questions.
         return None
     # A plain subclass of a frozen dataclass takes other attributes.

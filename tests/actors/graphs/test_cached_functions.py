@@ -5,6 +5,7 @@ from functools import cache, cached_property, lru_cache, partial, singledispatch
 from threading import Thread
 from typing import Any
 from unittest import mock
+from weakref import WeakMethod, ref
 
 import cachetools
 import pydantic
@@ -136,6 +137,16 @@ def through(read, *arguments):
 
 
 @cache
+def of_weak(reference):
+    return reference().size
+
+
+@cache
+def through_weak(method):
+    return method()()
+
+
+@cache
 def of_first(orders):
     return next(iter(orders)).size
 
@@ -189,6 +200,8 @@ CALLS = {
     "derived from a frozen record": lambda desk: unbounded(desk.derived),
     "its slot wrapper": lambda desk: through(desk.order.__getattribute__, "size"),
     "its method": lambda desk: through(desk.order.read),
+    "a weak reference": lambda desk: of_weak(ref(desk.order)),
+    "a weak method": lambda desk: through_weak(WeakMethod(desk.order.read)),
     "equal to a new one": lambda desk: unbounded(desk.numbered),
     "a frozen record that is forced": lambda desk: unbounded(desk.sealed),
     "a frozen model's private part": lambda desk: unbounded(desk.quote),
