@@ -73,9 +73,11 @@ def _drop(entries: Entries, stale: set[int]) -> None:
 
 def _empty(keeper: ref[Any], lock: Lock | None) -> None:
     cache: Any = keeper()
-    clear = cache.cache_clear if type(cache) is kinds.CACHE else cache.clear
+    if type(cache) is kinds.CACHE:
+        kinds.CACHE.cache_clear(cache)  # An attribute may hide the method.
+        return
     with nullcontext() if lock is None else lock:
-        clear()
+        cache.clear()
 
 
 # Judging keys
@@ -153,7 +155,7 @@ def _watch_functools(function: Any) -> None:
     """It shows its entries only to the garbage collector: after its results, and before its attributes."""
     referents = reversed(gc.get_referents(function))
     entries = next(each for each in _dicts_among(referents) if each is not vars(function))
-    if function.cache_info().maxsize is not None:
+    if kinds.CACHE.cache_info(function).maxsize is not None:  # An attribute may hide the method.
         _note_keeper(entries, function, None)
     _native.watch_keys(entries)
 

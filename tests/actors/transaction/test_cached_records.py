@@ -67,6 +67,13 @@ def remembered(*values):
     return values
 
 
+def with_attributes_of(other, function):
+    """A decorator may pass on the methods of an inner cache, and an outer one then copies them."""
+    function.cache_info = other.cache_info
+    function.cache_clear = other.cache_clear
+    return function
+
+
 class Pricing:
     shared = cachetools.LRUCache(8)
 
@@ -105,6 +112,7 @@ MAPPINGS = {
 CACHES = {
     "cache": cache(size_of),
     "lru_cache": lru_cache(4)(size_of),
+    "with another's methods": with_attributes_of(lru_cache(size_of), lru_cache(size_of)),
     "annotated": annotated,
     "in a large table": lambda record: TABLE["last"](record),
     "in a deque": lambda record: QUEUE[0](record),
