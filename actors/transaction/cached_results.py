@@ -25,8 +25,8 @@ from ..graphs.names import Names
 
 FIXED = (tuple, frozenset, frozendict, MethodType, BuiltinFunctionType, MethodWrapperType)
 """Their parts cannot be replaced."""
-TOOL_IDS = (3, 4, 5, 2, 1, 0)
-"""Of `sys.monitoring`. Python reserves the first two for no kind of tool."""
+TOOL_IDS = (5, 4, 3, 2, 1, 0)
+"""Of `sys.monitoring`, the least wanted first. Hypothesis needs 3, and profilers, coverage and debuggers the rest."""
 
 type Entries = dict[object, object]
 type Lock = AbstractContextManager[object]

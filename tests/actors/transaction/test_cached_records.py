@@ -197,6 +197,11 @@ def test_scalars_never_start_a_sweep():
     assert not sweep.called
 
 
+def test_hypothesis_can_still_explain_a_failure():
+    """It traces only with this id."""
+    assert sys.monitoring.get_tool(3) != "leftfold"
+
+
 def test_a_cache_that_is_older_than_the_import_of_leftfold_is_swept(tmp_path):
     (tmp_path / "early.py").write_text(EARLY)
     output = subprocess.check_output([sys.executable, "early.py"], cwd=tmp_path, text=True)
