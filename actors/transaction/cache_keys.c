@@ -1,26 +1,59 @@
-/* Tells cached_results.py which keys the caches have gained that may hold an object, so that it need not ask each cache.
+/* Tells cached_results.py which *suspect* keys the caches have gained: those that may hold an object which can change.
+ * So a sweep need not ask each cache, and most commands need no sweep.
  *
  * Nothing here runs Python code, so no other thread can change a cache meanwhile. */
 #include "graph.h"
 
-enum { TUPLE_DEPTH_MAX = 4 };
+/* A key that is nested more deeply is left to Python. */
+enum { KEY_DEPTH_MAX = 8 };
 
 int caches_need_sweep;
 static int watcher = -1;
 static PyObject *watched; /* a set of the addresses of dicts */
-/* By such an address: how many keys the dict has gained, from the first that may hold an object on. */
+/* By such an address: how many keys the dict has gained since the last sweep, starting with the first suspect one. */
 static PyObject *new_key_counts;
+/* cached_results.py lists the classes that it has judged in these dicts, by address. */
+static PyObject *fixed_classes, *owned_state_classes;
 
-/* A bare `object` precedes the keyword arguments, and a typed cache adds classes. */
-static int may_hold_object(PyObject *key, int depth)
+struct key_walk {
+    PyObject *whole; /* whose parts it visits; NULL for the key itself */
+    int depth;
+    int knows_owners; /* a new object gets its owner only at the end of a transaction or a restore */
+};
+
+static int is_listed(PyTypeObject *class, PyObject *classes)
 {
-    if (!PyTuple_CheckExact(key) || depth == TUPLE_DEPTH_MAX)
-        return !kind_of(key) && !PyType_Check(key) && !Py_IS_TYPE(key, &PyBaseObject_Type);
-    for (Py_ssize_t at = 0; at < Py_SIZE(key); at++)
-        if (may_hold_object(PyTuple_GET_ITEM(key, at), depth + 1))
-            return 1;
-    return 0;
+    PyObject *new_address = PyLong_FromVoidPtr(class);
+    if (!new_address)
+        Py_FatalError("no memory to judge the key of a cache");
+    int is_there = PyDict_Contains(classes, new_address) > 0;
+    Py_DECREF(new_address);
+    return is_there;
 }
+
+static int is_attributes_of(PyObject *whole, PyObject *part)
+{
+    return PyDict_Check(part) && whole && Py_TYPE(whole)->tp_dictoffset && part == attributes_of(whole);
+}
+
+static int is_suspect_part(PyObject *part, void *key_walk)
+{
+    const struct key_walk *walk = key_walk;
+    PyTypeObject *class = Py_TYPE(part);
+    /* A typed cache adds classes to a key, and a bare `object` precedes the keyword arguments. */
+    if (kind_of(part) || PyType_Check(part) || class == &PyBaseObject_Type)
+        return 0;
+    if (class != &PyTuple_Type && is_listed(class, owned_state_classes))
+        return PyType_IS_GC(class) && (!walk->knows_owners || is_actors(owner_number(part)));
+    int is_fixed = class == &PyTuple_Type || is_attributes_of(walk->whole, part) || is_listed(class, fixed_classes);
+    if (!is_fixed || !PyType_IS_GC(class) || walk->depth == KEY_DEPTH_MAX)
+        return 1;
+    struct key_walk inner = {part, walk->depth + 1, walk->knows_owners};
+    return class->tp_traverse(part, is_suspect_part, &inner);
+}
+
+static int is_suspect_when_added(PyObject *key) { return is_suspect_part(key, &(struct key_walk){.knows_owners = 0}); }
+static int is_suspect_at_sweep(PyObject *key) { return is_suspect_part(key, &(struct key_walk){.knows_owners = 1}); }
 
 static int set_count(PyObject *address, Py_ssize_t count)
 {
@@ -36,7 +69,7 @@ static int count_key(PyObject *address, PyObject *key)
     PyObject *count = PyDict_GetItem(new_key_counts, address);
     if (count)
         return set_count(address, PyLong_AsSsize_t(count) + 1);
-    return !may_hold_object(key, 0) || set_count(address, 1);
+    return !is_suspect_when_added(key) || set_count(address, 1);
 }
 
 static int forget_dict(PyObject *address)
@@ -77,7 +110,7 @@ static PyObject *watch_keys(PyObject *Py_UNUSED(module), PyObject *entries)
     return done ? Py_NewRef(Py_None) : NULL;
 }
 
-/* Those among this many of the newest that may hold an object. */
+/* The suspect ones among the last `count` keys. */
 static PyObject *newest_keys(PyObject *entries, Py_ssize_t count)
 {
     PyObject *new_keys = PyList_New(0);
@@ -85,7 +118,7 @@ static PyObject *newest_keys(PyObject *entries, Py_ssize_t count)
     int done = new_iterator != NULL;
     for (Py_ssize_t left = Py_MIN(count, PyDict_GET_SIZE(entries)); done && left; left--) {
         PyObject *new_key = PyIter_Next(new_iterator);
-        done = new_key && (!may_hold_object(new_key, 0) || PyList_Append(new_keys, new_key) == 0);
+        done = new_key && (!is_suspect_at_sweep(new_key) || PyList_Append(new_keys, new_key) == 0);
         Py_XDECREF(new_key);
     }
     Py_XDECREF(new_iterator);
@@ -119,11 +152,19 @@ int add_cache_keys(PyObject *module)
 {
     static PyMethodDef functions[] = {
         {"watch_keys", watch_keys, METH_O, "(dict of a cache): note its new keys. At first, all of them count as new."},
-        {"take_new_keys", take_new_keys, METH_NOARGS, "[(dict, its new keys that may hold an object)], since the last call."},
+        {"take_new_keys", take_new_keys, METH_NOARGS, "[(dict, its new suspect keys)], since the last call."},
         {"ask_for_sweep", ask_for_sweep, METH_NOARGS, "Before the next transaction. True if a machine that sweeps is running one."},
         {NULL, NULL, 0, NULL},
     };
     watched = PySet_New(NULL);
     new_key_counts = PyDict_New();
-    return watched && new_key_counts && PyModule_AddFunctions(module, functions) == 0;
+    fixed_classes = PyDict_New();
+    owned_state_classes = PyDict_New();
+    if (!watched || !new_key_counts || !fixed_classes || !owned_state_classes)
+        return 0;
+    if (PyModule_AddObjectRef(module, "fixed_classes", fixed_classes) < 0)
+        return 0;
+    if (PyModule_AddObjectRef(module, "owned_state_classes", owned_state_classes) < 0)
+        return 0;
+    return PyModule_AddFunctions(module, functions) == 0;
 }

@@ -99,38 +99,51 @@ def _can_change(key: object, names: Names) -> bool:
 
 
 def _may_be_state(value: object, names: Names) -> bool:
-    cls: Any = type(value)
-    if id(value) in names.constants:
-        return False
-    if _native.has_owner(value) or cls.__hash__ is None:
+    cls = type(value)
+    if _may_be_state_without_owner(cls, names):
+        return id(value) not in names.constants
+    _list_class(cls, _native.owned_state_classes)
+    return _native.has_owner(value)
+
+
+def _may_be_state_without_owner(cls: Any, names: Names) -> bool:
+    if cls.__hash__ is None:
         return True
     if kinds.is_compiled(cls):
         return False
-    if is_record(cls):  # Those of an actor that is a tree have no owner.
+    if is_record(cls):  # The records of an actor that is a tree have no owner.
         return True
-    # A commit copies a new object that a cache holds, and only an `__eq__` could find that again.
+    # A commit stores a copy of a new object that a cache holds. Only an `__eq__` lets that find the key.
     return cls.__eq__ is not object.__eq__ and not leaf_of(cls) and names.is_own(cls)
 
 
 def _fixed_parts_of(value: Any) -> list[object] | None:
-    """None unless it is nothing but parts that cannot be replaced."""
+    """None unless it consists only of parts that cannot be replaced."""
     cls = type(cast(object, value))
-    if issubclass(cls, FIXED):
-        return gc.get_referents(value)
     if issubclass(cls, ref):  # A cache for methods may take one, so as not to keep `self` alive.
         return [value()]
-    if kinds.is_compiled(cls):  # Such as a Decimal, which is spared the slow questions.
+    if not issubclass(cls, FIXED) and not _is_frozen_value(cls):
         return None
-    # A plain subclass of a frozen dataclass takes other attributes.
-    is_plain_heir = is_dataclass(cls) and "__dataclass_fields__" not in vars(cls)
-    if is_plain_heir or not kinds.is_changeless(cls):
-        return None
-    if cls.__eq__ is object.__eq__:
-        return None  # It would still be found after a write through `object.__setattr__`.
+    _list_class(cls, _native.fixed_classes)
+    if issubclass(cls, FIXED):
+        return gc.get_referents(value)
     attributes: dict[str, object] = value.__dict__ if cls.__dictoffset__ else {}
     fields = (getattr(value, name, None) for name in kinds.stored_fields(cls))
     private = value.__pydantic_private__ if is_model(cls) else None  # These are never frozen.
     return [*fields, *attributes.values(), private]
+
+
+def _is_frozen_value(cls: type) -> bool:
+    if is_dataclass(cls) and "__dataclass_fields__" not in vars(cls):
+        return False  # A plain subclass of a frozen dataclass takes other attributes.
+    # Without an `__eq__`, a key would still be found after a write through `object.__setattr__`.
+    return kinds.is_changeless(cls) and cls.__eq__ is not object.__eq__
+
+
+def _list_class(cls: type, classes: dict[int, object]) -> None:
+    """From now on, cache_keys.c judges its instances, which is many times faster."""
+    forget = partial(classes.pop, id(cls))
+    classes[id(cls)] = ref(cls, forget)
 
 
 # Watching caches

@@ -152,6 +152,13 @@ def of_first(orders):
 
 
 @cache
+def of_innermost(value):
+    while isinstance(value, tuple):
+        [value] = value
+    return value.size
+
+
+@cache
 def of_ticket(ticket):
     return ticket.order.size
 
@@ -195,6 +202,7 @@ CALLS = {
     "in a tuple": lambda desk: of_first((desk.order,)),
     "in a frozenset": lambda desk: of_first(frozenset([desk.order])),
     "in a frozen record": lambda desk: of_ticket(Ticket(desk.order)),
+    "deep in tuples": lambda desk: of_innermost((((((((((desk.order,),),),),),),),),)),
     "in a frozendict": lambda desk: of_entry(frozendict(first=desk.order)),
     "behind a frozen record": lambda desk: of_stub(desk.stub),
     "derived from a frozen record": lambda desk: unbounded(desk.derived),
@@ -331,6 +339,7 @@ MISHAPS = {
 def test_nothing_in_a_sweep_fails_a_command_or_spares_a_result(desk, mishap):
     unbounded.cache_clear()
     assert desk.grow("unbounded") == 2
-    unbounded(Touchy(1))
+    # Only the first key of a class is sure to be read.
+    unbounded(dataclass(frozen=True, eq=False)(type("Unknown", (Touchy,), {}))(1))
     with mock.patch.dict(ACTIONS, MISHAPS[mishap]):
         assert [desk.grow("unbounded"), desk.grow("unbounded")] == [3, 4]

@@ -2,12 +2,18 @@
 wherever it is kept, whichever library has made it, and whatever its keys do."""
 
 import copyreg
+import gc
 import subprocess
 import sys
 import threading
 from collections import OrderedDict, UserDict, defaultdict, deque
+from copy import copy
 from dataclasses import dataclass, field
+from datetime import date
+from decimal import Decimal
 from functools import cache, lru_cache
+from http import HTTPStatus
+from ipaddress import IPv4Address
 from unittest import mock
 
 import cachetools
@@ -16,6 +22,7 @@ import pytest
 from samples.object_worlds import restart
 
 from leftfold import Actor, App, Folded, Rejected, command, query
+from leftfold.actors import _native
 from leftfold.actors.protocol.rules import OLDEST_LIVE
 from leftfold.actors.transaction import cached_results
 
@@ -126,6 +133,17 @@ CACHES = {
     "a method of a passing object": lambda record: Pricing().by_class(record),
 }
 
+VALUES = {
+    "a Decimal": Decimal,
+    "a date": date.fromordinal,
+    "an address": IPv4Address,
+    "a member": lambda number: (HTTPStatus.OK, number),
+    "a frozen record": Money,
+    "a frozen record with a dict": lambda number: copy(Money(number)),
+    "a frozenset": lambda number: frozenset([Money(number)]),
+    "a constant": lambda number: (PRICING, number),
+}
+
 
 class Till(Actor[str]):
     line: Line = field(default_factory=Line)
@@ -153,6 +171,10 @@ class Till(Actor[str]):
     @command
     def count(self, number: int) -> None:
         remembered(number, ("a", None), Line)
+
+    @command
+    def remember(self, key: str, number: int) -> None:
+        remembered(VALUES[key](number))
 
 
 def new_till(**options):
@@ -195,6 +217,32 @@ def test_scalars_never_start_a_sweep():
         for number in range(2, 50):
             till.count(number)
     assert not sweep.called
+
+
+@pytest.mark.parametrize("key", VALUES)
+def test_python_judges_only_the_first_values_of_a_class(key):
+    _, till = new_till()
+    remembered.cache_clear()
+    till.remember(key, 1)
+    till.remember(key, 2)
+    with mock.patch.object(cached_results, "_can_change") as can_change:
+        for number in range(3, 10):
+            till.remember(key, number)
+    assert not can_change.called
+    assert remembered.cache_info().currsize == 9
+
+
+def test_a_class_that_was_in_a_key_is_freed_and_forgotten():
+    _, till = new_till()
+    cls = type("Passing", (), {})
+    address = id(cls)
+    remembered(cls())
+    till.count(0)
+    assert address in _native.owned_state_classes
+    remembered.cache_clear()
+    del cls
+    gc.collect()
+    assert address not in _native.owned_state_classes
 
 
 def test_hypothesis_can_still_explain_a_failure():
