@@ -12,8 +12,9 @@ static int watcher = -1;
 static PyObject *watched; /* a set of the addresses of dicts */
 /* By such an address: how many keys the dict has gained since the last sweep, starting with the first suspect one. */
 static PyObject *new_key_counts;
-/* cached_results.py lists the classes that it has judged in these dicts, by address. */
-static PyObject *fixed_classes, *owned_state_classes;
+/* cached_results.py lists the classes that it has judged in these two dicts, by address. */
+static PyObject *fixed_classes;       /* an instance changes only if one of its parts does */
+static PyObject *owned_state_classes; /* an instance is state only if it has an owner */
 
 struct key_walk {
     PyObject *whole; /* whose parts it visits; NULL for the key itself */
@@ -21,11 +22,18 @@ struct key_walk {
     int knows_owners; /* a new object gets its owner only at the end of a transaction or a restore */
 };
 
+/* A new reference. A dict watcher cannot fail, and a key that it missed would let replicas differ. */
+static PyObject *address_of(void *object)
+{
+    PyObject *new_address = PyLong_FromVoidPtr(object);
+    if (!new_address)
+        Py_FatalError("no memory to note the key of a cache");
+    return new_address;
+}
+
 static int is_listed(PyTypeObject *class, PyObject *classes)
 {
-    PyObject *new_address = PyLong_FromVoidPtr(class);
-    if (!new_address)
-        Py_FatalError("no memory to judge the key of a cache");
+    PyObject *new_address = address_of(class);
     int is_there = PyDict_Contains(classes, new_address) > 0;
     Py_DECREF(new_address);
     return is_there;
@@ -57,11 +65,13 @@ static int is_suspect_at_sweep(PyObject *key) { return is_suspect_part(key, &(st
 
 static int set_count(PyObject *address, Py_ssize_t count)
 {
-    PyObject *new_count = PyLong_FromSsize_t(count);
-    int done = new_count && PyDict_SetItem(new_key_counts, address, new_count) == 0;
-    Py_XDECREF(new_count);
     caches_need_sweep = 1;
-    return done;
+    PyObject *new_count = PyLong_FromSsize_t(count);
+    if (!new_count)
+        return 0;
+    int status = PyDict_SetItem(new_key_counts, address, new_count);
+    Py_DECREF(new_count);
+    return status == 0;
 }
 
 static int count_key(PyObject *address, PyObject *key)
@@ -69,21 +79,26 @@ static int count_key(PyObject *address, PyObject *key)
     PyObject *count = PyDict_GetItem(new_key_counts, address);
     if (count)
         return set_count(address, PyLong_AsSsize_t(count) + 1);
-    return !is_suspect_when_added(key) || set_count(address, 1);
+    if (is_suspect_when_added(key))
+        return set_count(address, 1);
+    return 1;
 }
 
 static int forget_dict(PyObject *address)
 {
-    return PySet_Discard(watched, address) >= 0 && PyDict_Pop(new_key_counts, address, NULL) >= 0;
+    if (PySet_Discard(watched, address) < 0)
+        return 0;
+    return PyDict_Pop(new_key_counts, address, NULL) >= 0;
 }
 
 static int on_cache_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key, PyObject *Py_UNUSED(value))
 {
     if (event != PyDict_EVENT_ADDED && event != PyDict_EVENT_DEALLOCATED)
         return 0;
-    PyObject *raised = PyErr_GetRaisedException(); /* a dict may be freed while one passes */
-    PyObject *new_address = PyLong_FromVoidPtr(dict);
-    if (!new_address || !(event == PyDict_EVENT_ADDED ? count_key(new_address, key) : forget_dict(new_address)))
+    PyObject *raised = PyErr_GetRaisedException(); /* a dict may be freed while an exception is on its way */
+    PyObject *new_address = address_of(dict);
+    int done = event == PyDict_EVENT_ADDED ? count_key(new_address, key) : forget_dict(new_address);
+    if (!done)
         Py_FatalError("no memory to note the key of a cache");
     Py_DECREF(new_address);
     PyErr_SetRaisedException(raised);
@@ -92,51 +107,74 @@ static int on_cache_event(PyDict_WatchEvent event, PyObject *dict, PyObject *key
 
 static int start_watching(PyObject *address, PyObject *entries)
 {
+    int is_watched = PySet_Contains(watched, address);
+    if (is_watched)
+        return is_watched > 0;
     if (watcher < 0)
         watcher = PyDict_AddWatcher(on_cache_event);
-    if (watcher < 0 || PyDict_Watch(watcher, entries) < 0 || PySet_Add(watched, address) < 0)
+    if (watcher < 0)
         return 0;
-    return !PyDict_GET_SIZE(entries) || set_count(address, PyDict_GET_SIZE(entries));
+    if (PyDict_Watch(watcher, entries) < 0)
+        return 0;
+    if (PySet_Add(watched, address) < 0)
+        return 0;
+    return PyDict_GET_SIZE(entries) ? set_count(address, PyDict_GET_SIZE(entries)) : 1;
 }
 
 static PyObject *watch_keys(PyObject *Py_UNUSED(module), PyObject *entries)
 {
     if (!PyDict_Check(entries))
         return PyErr_Format(PyExc_TypeError, "it takes a dict");
-    PyObject *new_address = PyLong_FromVoidPtr(entries);
-    int is_watched = new_address ? PySet_Contains(watched, new_address) : -1;
-    int done = is_watched > 0 || (is_watched == 0 && start_watching(new_address, entries));
-    Py_XDECREF(new_address);
+    PyObject *new_address = address_of(entries);
+    int done = start_watching(new_address, entries);
+    Py_DECREF(new_address);
     return done ? Py_NewRef(Py_None) : NULL;
 }
 
 /* The suspect ones among the last `count` keys. */
-static PyObject *newest_keys(PyObject *entries, Py_ssize_t count)
+static PyObject *newest_suspects(PyObject *entries, Py_ssize_t count)
 {
+    /* A subclass's own method might run Python code, or give another order. */
+    PyObject *new_iterator = PyObject_CallMethod((PyObject *)&PyDict_Type, "__reversed__", "O", entries);
+    if (!new_iterator)
+        return NULL;
     PyObject *new_keys = PyList_New(0);
-    PyObject *new_iterator = new_keys ? PyObject_CallMethod((PyObject *)&PyDict_Type, "__reversed__", "O", entries) : NULL;
-    int done = new_iterator != NULL;
-    for (Py_ssize_t left = Py_MIN(count, PyDict_GET_SIZE(entries)); done && left; left--) {
+    for (Py_ssize_t left = Py_MIN(count, PyDict_GET_SIZE(entries)); new_keys && left; left--) {
         PyObject *new_key = PyIter_Next(new_iterator);
-        done = new_key && (!is_suspect_at_sweep(new_key) || PyList_Append(new_keys, new_key) == 0);
+        int done = new_key != NULL;
+        if (done && is_suspect_at_sweep(new_key))
+            done = PyList_Append(new_keys, new_key) == 0;
         Py_XDECREF(new_key);
+        if (!done)
+            Py_CLEAR(new_keys);
     }
-    Py_XDECREF(new_iterator);
-    if (!done)
-        Py_CLEAR(new_keys);
+    Py_DECREF(new_iterator);
     return new_keys;
+}
+
+static int append_suspects(PyObject *list, PyObject *entries, Py_ssize_t count)
+{
+    PyObject *new_keys = newest_suspects(entries, count);
+    if (!new_keys)
+        return 0;
+    if (!PyList_GET_SIZE(new_keys)) {
+        Py_DECREF(new_keys);
+        return 1;
+    }
+    PyObject *new_pair = Py_BuildValue("ON", entries, new_keys);
+    if (!new_pair)
+        return 0;
+    int status = PyList_Append(list, new_pair);
+    Py_DECREF(new_pair);
+    return status == 0;
 }
 
 static PyObject *take_new_keys(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
 {
     PyObject *new_list = PyList_New(0), *address, *count;
-    for (Py_ssize_t at = 0; new_list && PyDict_Next(new_key_counts, &at, &address, &count);) {
-        PyObject *entries = PyLong_AsVoidPtr(address);
-        PyObject *new_pair = Py_BuildValue("ON", entries, newest_keys(entries, PyLong_AsSsize_t(count)));
-        if (!new_pair || PyList_Append(new_list, new_pair) < 0)
+    for (Py_ssize_t at = 0; new_list && PyDict_Next(new_key_counts, &at, &address, &count);)
+        if (!append_suspects(new_list, PyLong_AsVoidPtr(address), PyLong_AsSsize_t(count)))
             Py_CLEAR(new_list);
-        Py_XDECREF(new_pair);
-    }
     if (new_list)
         PyDict_Clear(new_key_counts);
     return new_list;
@@ -153,7 +191,7 @@ int add_cache_keys(PyObject *module)
     static PyMethodDef functions[] = {
         {"watch_keys", watch_keys, METH_O, "(dict of a cache): note its new keys. At first, all of them count as new."},
         {"take_new_keys", take_new_keys, METH_NOARGS, "[(dict, its new suspect keys)], since the last call."},
-        {"ask_for_sweep", ask_for_sweep, METH_NOARGS, "Before the next transaction. True if a machine that sweeps is running one."},
+        {"ask_for_sweep", ask_for_sweep, METH_NOARGS, "Sweep before the next transaction. True inside one whose rules sweep."},
         {NULL, NULL, 0, NULL},
     };
     watched = PySet_New(NULL);

@@ -4,7 +4,8 @@ Such a result would outlast a change or a rollback, but not a restart. So no tra
 any replica. The results for other arguments stay, except in a cache that can evict, which is emptied.
 
 Both libraries call `update_wrapper` for each cache that they make, and `sys.monitoring` reports that. So a
-cache is found wherever it is kept, without a search. No error of a key, and no other thread, fails a sweep.
+cache is found wherever it is kept, without a search. Neither a key that raises nor another thread
+can fail a sweep.
 """
 
 import gc
@@ -26,7 +27,8 @@ from ..graphs.names import Names
 FIXED = (tuple, frozenset, frozendict, MethodType, BuiltinFunctionType, MethodWrapperType)
 """Their parts cannot be replaced."""
 TOOL_IDS = (5, 4, 3, 2, 1, 0)
-"""Of `sys.monitoring`, the least wanted first. Hypothesis needs 3, and profilers, coverage and debuggers the rest."""
+"""Of `sys.monitoring`, the least wanted first. Hypothesis needs 3, and profilers, coverage and debuggers
+have the lower ones."""
 
 type Entries = dict[object, object]
 type Lock = AbstractContextManager[object]
@@ -34,19 +36,21 @@ type Lock = AbstractContextManager[object]
 _unwatched: set[ref[Any]] = set()
 """The cached functions that no sweep has seen yet."""
 _held: list[object] = []
-"""Those of cachetools that the last transaction has made, since their mapping may outlive them."""
+"""The cachetools functions that the last transaction has made. Only they lead to their mappings, which
+may outlive them."""
 _keepers: dict[int, tuple[ref[Any], Lock | None]] = {}
-"""By the `id` of their entries, the caches that also list those elsewhere, each with its lock."""
+"""The caches that must be emptied whole, since they keep track of their entries, as for eviction. Each is
+under the `id` of its entries, with its lock."""
 
 
 def sweep(names: Names) -> None:
-    """transaction.c calls it before a transaction, if there is a new cache or a new key for it."""
+    """transaction.c calls it before a transaction, if there is a new cache, or a cache has a suspect key."""
     if _unwatched:
         _watch_new_caches()
     for entries, keys in _native.take_new_keys():
         stale = {id(key) for key in keys if _can_change(key, names)}
         if stale and not _is_stored(entries):
-            # Another thread may have emptied it, and a key's `__hash__` may refuse to put it back.
+            # Another thread may have emptied the cache, and the `__hash__` of a lasting key may raise.
             with suppress(Exception):
                 _drop(entries, stale)
 
@@ -84,7 +88,7 @@ def _empty(keeper: ref[Any], lock: Lock | None) -> None:
 
 
 def _can_change(key: object, names: Names) -> bool:
-    """Whether a later transaction could find this key, and something in it has changed by then."""
+    """Whether a later transaction could find this key after something in it has changed."""
     waiting, seen = [key], {id(key)}
     for value in waiting:  # It grows.
         try:
@@ -157,7 +161,7 @@ def _watch_new_caches() -> None:
                 _watch_functools(function)
             elif function is not None:
                 _watch_cachetools(function.cache, function.cache_lock)
-        except Exception:  # noqa: BLE001 - Its object, or another thread, has yet to set the cache.
+        except Exception:  # noqa: BLE001 - Its cache may not have been assigned yet.
             _native.ask_for_sweep()
         else:
             _unwatched.discard(noted)
@@ -165,7 +169,7 @@ def _watch_new_caches() -> None:
 
 
 def _watch_functools(function: Any) -> None:
-    """It shows its entries only to the garbage collector: after its results, and before its attributes."""
+    """Only the garbage collector sees its dict of entries: the last dict, apart from its `__dict__`."""
     referents = reversed(gc.get_referents(function))
     entries = next(each for each in _dicts_among(referents) if each is not vars(function))
     if kinds.CACHE.cache_info(function).maxsize is not None:  # An attribute may hide the method.
@@ -201,12 +205,11 @@ def _is_of_cachetools(cls: type) -> bool:
 
 
 def _note(function: object) -> None:
-    """leftfold's own caches get no state, and an app without any should never need a sweep."""
     if str(function.__module__).startswith("leftfold."):
-        return
+        return  # No stored object reaches these caches, so their keys should start no sweep.
     _unwatched.add(ref(function, _unwatched.discard))
-    is_sweep_next = _native.ask_for_sweep()
-    if is_sweep_next and type(function) is not kinds.CACHE:
+    is_in_transaction = _native.ask_for_sweep()
+    if is_in_transaction and type(function) is not kinds.CACHE:
         _held.append(function)
 
 
@@ -217,7 +220,11 @@ def _note_if_cached(_code: object, _offset: int, wrapper: object) -> None:
 
 
 def _find_caches() -> None:
-    """Those that exist already, and all later ones. It runs at the import, while there is no state."""
+    """Note the caches that exist, and arrange to note all later ones.
+
+    The search misses what `gc.freeze` has frozen. So a process that runs transactions must not freeze
+    after it has imported the app, and before it has imported this module.
+    """
     monitoring = sys.monitoring
     tool_id = next(each for each in TOOL_IDS if monitoring.get_tool(each) is None)
     monitoring.use_tool_id(tool_id, "leftfold")
