@@ -103,22 +103,16 @@ def _can_change(key: object, names: Names) -> bool:
 
 
 def _may_be_state(value: object, names: Names) -> bool:
-    cls = type(value)
-    if _may_be_state_without_owner(cls, names):
+    cls: Any = type(value)
+    # The records of an actor that is a tree have no owner.
+    if cls.__hash__ is None or is_record(cls):
         return id(value) not in names.constants
-    _list_class(cls, _native.owned_state_classes)
-    return _native.has_owner(value)
-
-
-def _may_be_state_without_owner(cls: Any, names: Names) -> bool:
-    if cls.__hash__ is None:
-        return True
-    if kinds.is_compiled(cls):
-        return False
-    if is_record(cls):  # The records of an actor that is a tree have no owner.
-        return True
-    # A commit stores a copy of a new object that a cache holds. Only an `__eq__` lets that find the key.
-    return cls.__eq__ is not object.__eq__ and not leaf_of(cls) and names.is_own(cls)
+    if kinds.is_compiled(cls) or cls.__eq__ is object.__eq__ or leaf_of(cls):
+        _list_class(cls, _native.owned_state_classes)
+        return _native.has_owner(value)
+    # A commit stores a copy of a new object that a cache holds, and `__eq__` lets the copy find the key.
+    # This class is never listed, since a release may make it the app's own.
+    return names.is_own(cls) or _native.has_owner(value)
 
 
 def _fixed_parts_of(value: Any) -> list[object] | None:

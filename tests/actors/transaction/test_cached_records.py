@@ -6,7 +6,7 @@ import gc
 import subprocess
 import sys
 import threading
-from collections import OrderedDict, UserDict, defaultdict, deque
+from collections import OrderedDict, UserDict, UserString, defaultdict, deque
 from copy import copy
 from dataclasses import dataclass, field
 from datetime import date
@@ -243,6 +243,13 @@ def test_a_class_that_was_in_a_key_is_freed_and_forgotten():
     del cls
     gc.collect()
     assert address not in _native.owned_state_classes
+
+
+def test_a_class_that_a_release_may_adopt_is_judged_each_time():
+    _, till = new_till()
+    remembered(UserString("a"))
+    till.count(0)
+    assert id(UserString) not in _native.owned_state_classes
 
 
 def test_hypothesis_can_still_explain_a_failure():
