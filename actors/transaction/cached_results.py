@@ -24,7 +24,14 @@ from ..graphs import kinds
 from ..graphs.leaves import leaf_of
 from ..graphs.names import Names
 
-FIXED = (tuple, frozenset, frozendict, MethodType, BuiltinFunctionType, MethodWrapperType)
+FIXED: tuple[type, ...] = (
+    tuple,
+    frozenset,
+    frozendict,
+    MethodType,
+    BuiltinFunctionType,
+    MethodWrapperType,
+)
 """Their parts cannot be replaced."""
 TOOL_IDS = (5, 4, 3, 2, 1, 0)
 """Of `sys.monitoring`, the least wanted first. Hypothesis needs 3, and profilers, coverage and debuggers
@@ -117,13 +124,14 @@ def _may_be_state(value: object, names: Names) -> bool:
 
 def _fixed_parts_of(value: Any) -> list[object] | None:
     """None unless it consists only of parts that cannot be replaced."""
-    cls = type(cast(object, value))
+    cls: Any = type(cast(object, value))
     if issubclass(cls, ref):  # A cache for methods may take one, so as not to keep `self` alive.
         return [value()]
-    if not issubclass(cls, FIXED) and not _is_frozen_value(cls):
+    is_built_in = issubclass(cls, FIXED)
+    if not is_built_in and not _is_frozen_value(cls):
         return None
     _list_class(cls, _native.fixed_classes)
-    if issubclass(cls, FIXED):
+    if is_built_in:
         return gc.get_referents(value)
     attributes: dict[str, object] = value.__dict__ if cls.__dictoffset__ else {}
     fields = (getattr(value, name, None) for name in kinds.stored_fields(cls))
@@ -131,11 +139,12 @@ def _fixed_parts_of(value: Any) -> list[object] | None:
     return [*fields, *attributes.values(), private]
 
 
-def _is_frozen_value(cls: type) -> bool:
+def _is_frozen_value(cls: Any) -> bool:
+    if cls.__eq__ is object.__eq__:
+        return False  # Its key would still be found after a write through `object.__setattr__`.
     if is_dataclass(cls) and "__dataclass_fields__" not in vars(cls):
         return False  # A plain subclass of a frozen dataclass takes other attributes.
-    # Without an `__eq__`, a key would still be found after a write through `object.__setattr__`.
-    return kinds.is_changeless(cls) and cls.__eq__ is not object.__eq__
+    return kinds.is_changeless(cls)
 
 
 def _list_class(cls: type, classes: dict[int, object]) -> None:
