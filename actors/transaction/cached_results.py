@@ -4,7 +4,8 @@ Such a result would outlast a change or a rollback, but not a restart. So no tra
 any replica. The results for other arguments stay, except in a cache that can evict, which is emptied.
 
 Both libraries call `update_wrapper` for each cache that they make, and `sys.monitoring` reports that. So a
-cache is found wherever it is kept, without a search. No error of a key, and no other thread, fails a sweep.
+cache is found wherever it is kept, without a search. Neither a key that raises nor another thread
+can fail a sweep.
 """
 
 import gc
@@ -23,10 +24,18 @@ from ..graphs import kinds
 from ..graphs.leaves import leaf_of
 from ..graphs.names import Names
 
-FIXED = (tuple, frozenset, frozendict, MethodType, BuiltinFunctionType, MethodWrapperType)
+FIXED: tuple[type, ...] = (
+    tuple,
+    frozenset,
+    frozendict,
+    MethodType,
+    BuiltinFunctionType,
+    MethodWrapperType,
+)
 """Their parts cannot be replaced."""
-TOOL_IDS = (3, 4, 5, 2, 1, 0)
-"""Of `sys.monitoring`. Python reserves the first two for no kind of tool."""
+TOOL_IDS = (5, 4, 3, 2, 1, 0)
+"""Of `sys.monitoring`, the least wanted first. Hypothesis needs 3, and profilers, coverage and debuggers
+have the lower ones."""
 
 type Entries = dict[object, object]
 type Lock = AbstractContextManager[object]
@@ -34,19 +43,21 @@ type Lock = AbstractContextManager[object]
 _unwatched: set[ref[Any]] = set()
 """The cached functions that no sweep has seen yet."""
 _held: list[object] = []
-"""Those of cachetools that the last transaction has made, since their mapping may outlive them."""
+"""The cachetools functions that the last transaction has made. Only they lead to their mappings, which
+may outlive them."""
 _keepers: dict[int, tuple[ref[Any], Lock | None]] = {}
-"""By the `id` of their entries, the caches that also list those elsewhere, each with its lock."""
+"""The caches that must be emptied whole, since they keep track of their entries, as for eviction. Each is
+under the `id` of its entries, with its lock."""
 
 
 def sweep(names: Names) -> None:
-    """transaction.c calls it before a transaction, if there is a new cache or a new key for it."""
+    """transaction.c calls it before a transaction, if there is a new cache, or a cache has a suspect key."""
     if _unwatched:
         _watch_new_caches()
     for entries, keys in _native.take_new_keys():
         stale = {id(key) for key in keys if _can_change(key, names)}
         if stale and not _is_stored(entries):
-            # Another thread may have emptied it, and a key's `__hash__` may refuse to put it back.
+            # Another thread may have emptied the cache, and the `__hash__` of a lasting key may raise.
             with suppress(Exception):
                 _drop(entries, stale)
 
@@ -73,16 +84,18 @@ def _drop(entries: Entries, stale: set[int]) -> None:
 
 def _empty(keeper: ref[Any], lock: Lock | None) -> None:
     cache: Any = keeper()
-    clear = cache.cache_clear if type(cache) is kinds.CACHE else cache.clear
+    if type(cache) is kinds.CACHE:
+        kinds.CACHE.cache_clear(cache)  # An attribute may hide the method.
+        return
     with nullcontext() if lock is None else lock:
-        clear()
+        cache.clear()
 
 
 # Judging keys
 
 
 def _can_change(key: object, names: Names) -> bool:
-    """Whether a later transaction could find this key, and something in it has changed by then."""
+    """Whether a later transaction could find this key after something in it has changed."""
     waiting, seen = [key], {id(key)}
     for value in waiting:  # It grows.
         try:
@@ -98,35 +111,46 @@ def _can_change(key: object, names: Names) -> bool:
 
 def _may_be_state(value: object, names: Names) -> bool:
     cls: Any = type(value)
-    if id(value) in names.constants:
-        return False
-    if _native.has_owner(value) or cls.__hash__ is None:
-        return True
-    if kinds.is_compiled(cls):
-        return False
-    if is_record(cls):  # Those of an actor that is a tree have no owner.
-        return True
-    # A commit copies a new object that a cache holds, and only an `__eq__` could find that again.
-    return cls.__eq__ is not object.__eq__ and not leaf_of(cls) and names.is_own(cls)
+    # The records of an actor that is a tree have no owner.
+    if cls.__hash__ is None or is_record(cls):
+        return id(value) not in names.constants
+    if kinds.is_compiled(cls) or cls.__eq__ is object.__eq__ or leaf_of(cls):
+        _list_class(cls, _native.owned_state_classes)
+        return _native.has_owner(value)
+    # A commit stores a copy of a new object that a cache holds, and `__eq__` lets the copy find the key.
+    # This class is never listed, since a release may make it the app's own.
+    return names.is_own(cls) or _native.has_owner(value)
 
 
 def _fixed_parts_of(value: Any) -> list[object] | None:
-    """None unless it is nothing but parts that cannot be replaced."""
-    cls = type(cast(object, value))
-    if issubclass(cls, FIXED):
+    """None unless it consists only of parts that cannot be replaced."""
+    cls: Any = type(cast(object, value))
+    if issubclass(cls, ref):  # A cache for methods may take one, so as not to keep `self` alive.
+        return [value()]
+    is_built_in = issubclass(cls, FIXED)
+    if not is_built_in and not _is_frozen_value(cls):
+        return None
+    _list_class(cls, _native.fixed_classes)
+    if is_built_in:
         return gc.get_referents(value)
-    if kinds.is_compiled(cls):  # Such as a Decimal, which is spared the slow questions.
-        return None
-    # A plain subclass of a frozen dataclass takes other attributes.
-    is_plain_heir = is_dataclass(cls) and "__dataclass_fields__" not in vars(cls)
-    if is_plain_heir or not kinds.is_changeless(cls):
-        return None
-    if cls.__eq__ is object.__eq__:
-        return None  # It would still be found after a write through `object.__setattr__`.
     attributes: dict[str, object] = value.__dict__ if cls.__dictoffset__ else {}
     fields = (getattr(value, name, None) for name in kinds.stored_fields(cls))
     private = value.__pydantic_private__ if is_model(cls) else None  # These are never frozen.
     return [*fields, *attributes.values(), private]
+
+
+def _is_frozen_value(cls: Any) -> bool:
+    if cls.__eq__ is object.__eq__:
+        return False  # Its key would still be found after a write through `object.__setattr__`.
+    if is_dataclass(cls) and "__dataclass_fields__" not in vars(cls):
+        return False  # A plain subclass of a frozen dataclass takes other attributes.
+    return kinds.is_changeless(cls)
+
+
+def _list_class(cls: type, classes: dict[int, object]) -> None:
+    """From now on, cache_keys.c judges its instances, which is many times faster."""
+    forget = partial(classes.pop, id(cls))
+    classes[id(cls)] = ref(cls, forget)
 
 
 # Watching caches
@@ -140,7 +164,7 @@ def _watch_new_caches() -> None:
                 _watch_functools(function)
             elif function is not None:
                 _watch_cachetools(function.cache, function.cache_lock)
-        except Exception:  # noqa: BLE001 - Its object, or another thread, has yet to set the cache.
+        except Exception:  # noqa: BLE001 - Its cache may not have been assigned yet.
             _native.ask_for_sweep()
         else:
             _unwatched.discard(noted)
@@ -148,10 +172,10 @@ def _watch_new_caches() -> None:
 
 
 def _watch_functools(function: Any) -> None:
-    """It shows its entries only to the garbage collector: after its results, and before its attributes."""
+    """Only the garbage collector sees its dict of entries: the last dict, apart from its `__dict__`."""
     referents = reversed(gc.get_referents(function))
     entries = next(each for each in _dicts_among(referents) if each is not vars(function))
-    if function.cache_info().maxsize is not None:
+    if kinds.CACHE.cache_info(function).maxsize is not None:  # An attribute may hide the method.
         _note_keeper(entries, function, None)
     _native.watch_keys(entries)
 
@@ -184,12 +208,11 @@ def _is_of_cachetools(cls: type) -> bool:
 
 
 def _note(function: object) -> None:
-    """leftfold's own caches get no state, and an app without any should never need a sweep."""
     if str(function.__module__).startswith("leftfold."):
-        return
+        return  # No stored object reaches these caches, so their keys should start no sweep.
     _unwatched.add(ref(function, _unwatched.discard))
-    is_sweep_next = _native.ask_for_sweep()
-    if is_sweep_next and type(function) is not kinds.CACHE:
+    is_in_transaction = _native.ask_for_sweep()
+    if is_in_transaction and type(function) is not kinds.CACHE:
         _held.append(function)
 
 
@@ -200,7 +223,11 @@ def _note_if_cached(_code: object, _offset: int, wrapper: object) -> None:
 
 
 def _find_caches() -> None:
-    """Those that exist already, and all later ones. It runs at the import, while there is no state."""
+    """Note the caches that exist, and arrange to note all later ones.
+
+    The search misses what `gc.freeze` has frozen. So a process that runs transactions must not freeze
+    after it has imported the app, and before it has imported this module.
+    """
     monitoring = sys.monitoring
     tool_id = next(each for each in TOOL_IDS if monitoring.get_tool(each) is None)
     monitoring.use_tool_id(tool_id, "leftfold")

@@ -5,6 +5,7 @@ from functools import cache, cached_property, lru_cache, partial, singledispatch
 from threading import Thread
 from typing import Any
 from unittest import mock
+from weakref import WeakMethod, ref
 
 import cachetools
 import pydantic
@@ -136,8 +137,25 @@ def through(read, *arguments):
 
 
 @cache
+def of_weak(reference):
+    return reference().size
+
+
+@cache
+def through_weak(method):
+    return method()()
+
+
+@cache
 def of_first(orders):
     return next(iter(orders)).size
+
+
+@cache
+def of_innermost(value):
+    while isinstance(value, tuple):
+        [value] = value
+    return value.size
 
 
 @cache
@@ -184,11 +202,14 @@ CALLS = {
     "in a tuple": lambda desk: of_first((desk.order,)),
     "in a frozenset": lambda desk: of_first(frozenset([desk.order])),
     "in a frozen record": lambda desk: of_ticket(Ticket(desk.order)),
+    "deep in tuples": lambda desk: of_innermost((((((((((desk.order,),),),),),),),),)),
     "in a frozendict": lambda desk: of_entry(frozendict(first=desk.order)),
     "behind a frozen record": lambda desk: of_stub(desk.stub),
     "derived from a frozen record": lambda desk: unbounded(desk.derived),
     "its slot wrapper": lambda desk: through(desk.order.__getattribute__, "size"),
     "its method": lambda desk: through(desk.order.read),
+    "a weak reference": lambda desk: of_weak(ref(desk.order)),
+    "a weak method": lambda desk: through_weak(WeakMethod(desk.order.read)),
     "equal to a new one": lambda desk: unbounded(desk.numbered),
     "a frozen record that is forced": lambda desk: unbounded(desk.sealed),
     "a frozen model's private part": lambda desk: unbounded(desk.quote),
@@ -318,6 +339,7 @@ MISHAPS = {
 def test_nothing_in_a_sweep_fails_a_command_or_spares_a_result(desk, mishap):
     unbounded.cache_clear()
     assert desk.grow("unbounded") == 2
-    unbounded(Touchy(1))
+    # Only the first key of a class is sure to be read.
+    unbounded(dataclass(frozen=True, eq=False)(type("Unknown", (Touchy,), {}))(1))
     with mock.patch.dict(ACTIONS, MISHAPS[mishap]):
         assert [desk.grow("unbounded"), desk.grow("unbounded")] == [3, 4]
