@@ -145,9 +145,7 @@ class TransactionExecutor(Executor):
             open_dict=app.shapes.open.dict
             if app.shapes.has_open_places and self._keeps_graphs
             else None,
-            sweep_caches=partial(cached_results.sweep, app.shapes.names)
-            if self._rules.caches_swept
-            else None,
+            sweep_caches=cached_results.sweep_for(app.shapes) if self._rules.caches_swept else None,
             freezes_buffers=self._rules.indexed_buffers_frozen,
             fails_lost_calls=self._rules.lost_calls_fail,
             hook_runs=HookRuns() if self._rules.hooks_keep_writes else None,

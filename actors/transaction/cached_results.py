@@ -10,19 +10,19 @@ can fail a sweep.
 
 import gc
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractContextManager, nullcontext, suppress
 from dataclasses import is_dataclass
 from functools import partial, update_wrapper
 from types import BuiltinFunctionType, MethodType, MethodWrapperType
 from typing import Any, cast
-from weakref import ref
+from weakref import WeakSet, ref
 
 from .. import _native
 from ..codec.records import is_model, is_record
 from ..graphs import kinds
 from ..graphs.leaves import leaf_of
-from ..graphs.names import Names
+from .shapes import Shapes
 
 FIXED: tuple[type, ...] = (
     tuple,
@@ -40,6 +40,8 @@ have the lower ones."""
 type Entries = dict[object, object]
 type Lock = AbstractContextManager[object]
 
+_apps = WeakSet[Shapes]()
+"""A sweep judges keys for all of these, since the last transaction may have been another App's."""
 _unwatched: set[ref[Any]] = set()
 """The cached functions that no sweep has seen yet."""
 _held: list[object] = []
@@ -50,12 +52,18 @@ _keepers: dict[int, tuple[ref[Any], Lock | None]] = {}
 under the `id` of its entries, with its lock."""
 
 
-def sweep(names: Names) -> None:
+def sweep_for(app: Shapes) -> Callable[[], None]:
+    """From now on, a sweep drops the results for this App's state too."""
+    _apps.add(app)
+    return sweep
+
+
+def sweep() -> None:
     """transaction.c calls it before a transaction, if there is a new cache, or a cache has a suspect key."""
     if _unwatched:
         _watch_new_caches()
     for entries, keys in _native.take_new_keys():
-        stale = {id(key) for key in keys if _can_change(key, names)}
+        stale = {id(key) for key in keys if _can_change(key)}
         if stale and not _is_stored(entries):
             # Another thread may have emptied the cache, and the `__hash__` of a lasting key may raise.
             with suppress(Exception):
@@ -94,32 +102,51 @@ def _empty(keeper: ref[Any], lock: Lock | None) -> None:
 # Judging keys
 
 
-def _can_change(key: object, names: Names) -> bool:
+def _can_change(key: object) -> bool:
     """Whether a later transaction could find this key after something in it has changed."""
     waiting, seen = [key], {id(key)}
     for value in waiting:  # It grows.
         try:
             parts = _fixed_parts_of(value)
-            if parts is None and _may_be_state(value, names):
+            if parts is None and _may_be_state(value):
                 return True
+            parts = _compared_parts_of(value) if parts is None else parts
         except Exception:  # noqa: BLE001 - A field may be a property. To drop a result is safe.
             return True
-        waiting += (part for part in parts or () if id(part) not in seen)
-        seen.update(map(id, parts or ()))
+        waiting += (part for part in parts if id(part) not in seen)
+        seen.update(map(id, parts))
     return False
 
 
-def _may_be_state(value: object, names: Names) -> bool:
+def _may_be_state(value: object) -> bool:
     cls: Any = type(value)
-    # The records of an actor that is a tree have no owner.
-    if cls.__hash__ is None or is_record(cls):
-        return id(value) not in names.constants
-    if kinds.is_compiled(cls) or cls.__eq__ is object.__eq__ or leaf_of(cls):
+    if cls.__hash__ is None:
+        return not any(id(value) in app.names.constants for app in _apps)
+    if not is_record(cls) and not _has_own_equality(cls):
         _list_class(cls, _native.owned_state_classes)
         return _native.has_owner(value)
-    # A commit stores a copy of a new object that a cache holds, and `__eq__` lets the copy find the key.
-    # This class is never listed, since a release may make it the app's own.
-    return names.is_own(cls) or _native.has_owner(value)
+    # The records of a tree have no owner. Nor has a new object that a cache holds, since the commit stores
+    # a copy, which `__eq__` lets find the key. Such a class is never listed, since the Apps may change.
+    return _native.has_owner(value) or any(_can_store(app, value) for app in _apps)
+
+
+def _has_own_equality(cls: Any) -> bool:
+    return not (kinds.is_compiled(cls) or cls.__eq__ is object.__eq__ or leaf_of(cls))
+
+
+def _can_store(app: Shapes, value: object) -> bool:
+    cls = type(value)
+    is_storable = cls in app.classes or (app.has_open_places and app.names.is_own(cls))
+    return is_storable and id(value) not in app.names.constants
+
+
+def _compared_parts_of(value: object) -> list[object]:
+    """An object that is no state may wrap one that is, and `__eq__` lets the next wrapper find its key."""
+    cls = type(value)
+    if not _has_own_equality(cls) or not any(app.names.is_own(cls) for app in _apps):
+        return []
+    slots = (getattr(value, name, None) for name in kinds.slot_owners(cls))
+    return [*slots, *_native.attributes_of(value).values()]
 
 
 def _fixed_parts_of(value: Any) -> list[object] | None:
@@ -207,7 +234,9 @@ def _is_of_cachetools(cls: type) -> bool:
     return module.startswith("cachetools.") and hasattr(cls, "cache_clear")
 
 
-def _note(function: object) -> None:
+def _note_if_cached(function: object) -> None:
+    if type(function) is not kinds.CACHE and not _is_of_cachetools(type(function)):
+        return
     if str(function.__module__).startswith("leftfold."):
         return  # No stored object reaches these caches, so their keys should start no sweep.
     _unwatched.add(ref(function, _unwatched.discard))
@@ -216,10 +245,8 @@ def _note(function: object) -> None:
         _held.append(function)
 
 
-def _note_if_cached(_code: object, _offset: int, wrapper: object) -> None:
-    cls = type(wrapper)
-    if cls is kinds.CACHE or _is_of_cachetools(cls):
-        _note(wrapper)
+def _on_wrapper(_code: object, _offset: int, wrapper: object) -> None:
+    _note_if_cached(wrapper)
 
 
 def _find_caches() -> None:
@@ -231,13 +258,17 @@ def _find_caches() -> None:
     monitoring = sys.monitoring
     tool_id = next(each for each in TOOL_IDS if monitoring.get_tool(each) is None)
     monitoring.use_tool_id(tool_id, "leftfold")
-    monitoring.register_callback(tool_id, monitoring.events.PY_RETURN, _note_if_cached)
+    monitoring.register_callback(tool_id, monitoring.events.PY_RETURN, _on_wrapper)
     monitoring.set_local_events(tool_id, update_wrapper.__code__, monitoring.events.PY_RETURN)
-    has_cachetools = "cachetools" in sys.modules
-    for each in cast(list[object], gc.get_objects()):
-        cls = type(each)
-        if cls is kinds.CACHE or (has_cachetools and _is_of_cachetools(cls)):
-            _note(each)
+    # `gc.get_objects` would write to every object, and so copy the pages that a fork shares.
+    for each in cast(list[object], gc.get_referrers(kinds.CACHE, *_classes_of_cachetools())):
+        _note_if_cached(each)
+
+
+def _classes_of_cachetools() -> list[type]:
+    modules = [each for name, each in sys.modules.copy().items() if name.startswith("cachetools.")]
+    members = (member for module in modules for member in vars(module).values())
+    return [each for each in members if isinstance(each, type) and _is_of_cachetools(each)]
 
 
 _find_caches()

@@ -29,6 +29,8 @@ from .singletons import singletons_in
 
 WITHOUT_IDENTITY = (tuple, frozenset, *(row.cls for row in SCALARS.values() if row.cls))
 """A restore makes new instances of these, and of records."""
+EMPTY = ()
+"""There is only one."""
 
 
 def refuse_lost_identities(app: DefinedApp, code: AppCode) -> None:
@@ -103,6 +105,8 @@ class _Function:
                     self._check_places(node, left, right)
                     self._check_singleton(node, left, right, fields)
                     self._check_singleton(node, right, left, fields)
+                    self._check_tuple(node, left, right, fields)
+                    self._check_tuple(node, right, left, fields)
                 case ast.Compare(left, [ast.Eq() | ast.NotEq()], [right]):
                     for copy, constant in ((left, right), (right, left)):
                         if _is_unique_record(self._resolver.value_of(constant)):
@@ -143,6 +147,33 @@ class _Function:
         if cls in singletons_in(self._code) and cls not in (type(each) for _, each in constants):
             remedy = f"Create it at the top of the module, as in `ONLY = {ast.unparse(call)}`"
             self._refuse(test, f"a field holds a copy of that {cls.__name__}", remedy)
+
+    def _check_tuple(
+        self, test: ast.Compare, other: ast.expr, constant: ast.expr, fields: set[str]
+    ) -> None:
+        """As `cell is NIL`. Undeclared values have no types to follow, so any may be a stored copy."""
+        value: object = self._resolver.value_of(constant)
+        is_copied = isinstance(value, tuple | frozenset) and not isinstance(value, Enum)
+        if not is_copied or value is EMPTY or not self._shapes.has_open_places:
+            return
+        if self._field_read_by(other, fields):  # `_check_constant` has refused it.
+            return
+        is_local = isinstance(constant, ast.Name) and constant.id in self._resolver.bindings.names
+        if not is_local and not self._is_default_of(other, constant):
+            problem = f"the state would hold a copy of {ast.unparse(constant)}"
+            self._refuse(test, problem, "Compare with `==`, or make it a `sentinel`")
+
+    def _is_default_of(self, node: ast.expr, constant: ast.expr) -> bool:
+        """For a parameter, or for a call such as `prices.get(name, NIL)`."""
+        match self._references.origin(node):
+            case ast.Call(args=[_, *_, last]):
+                return ast.compare(last, constant)
+            case ast.Name(name) if name in self._parameters:
+                arguments = self._definition.args
+                defaults = filter(None, (*arguments.defaults, *arguments.kw_defaults))
+                return any(ast.compare(default, constant) for default in defaults)
+            case _:
+                return False
 
     @property
     def _parameters(self) -> set[str]:

@@ -15,6 +15,7 @@ from functools import cache, lru_cache
 from http import HTTPStatus
 from ipaddress import IPv4Address
 from unittest import mock
+from weakref import WeakSet
 
 import cachetools
 import cachetools.func
@@ -250,6 +251,30 @@ def test_a_class_that_a_release_may_adopt_is_judged_each_time():
     remembered(UserString("a"))
     till.count(0)
     assert id(UserString) not in _native.owned_state_classes
+
+
+class Zone:
+    """No field declares it."""
+
+    def __init__(self, inside):
+        self.inside = inside
+
+    def __eq__(self, other):
+        return self.inside == other.inside
+
+    def __hash__(self):
+        return hash(self.inside)
+
+
+@pytest.mark.parametrize(("inside", "is_kept"), [("north", True), (Line(), False)])
+def test_an_object_that_is_no_state_keeps_its_result_unless_it_wraps_some(inside, is_kept):
+    with mock.patch.object(cached_results, "_apps", WeakSet()):
+        _, till = new_till()
+        cached = cache(lambda zone: 1)
+        cached(Zone(inside))
+        till.count(0)
+
+    assert cached.cache_info().currsize == is_kept
 
 
 def test_hypothesis_can_still_explain_a_failure():

@@ -158,6 +158,14 @@ def raising(top, call):
 
 ONE_RATE, TUPLES = "gives all callers one Rate", "gives each place its own tuple"
 REFUSED = {
+    "a tuple in a list": (
+        model("HOME = (0, 0)", "self.path = [HOME]", "return any(p is HOME for p in self.path)"),
+        "the state would hold a copy of HOME",
+    ),
+    "a tuple that ends a chain": (
+        model("NIL = (None,)", "self.cell = (1, NIL)", "return self.cell[1] is not NIL"),
+        "the state would hold a copy of NIL",
+    ),
     "__new__": (raising(NEW, "Rate()"), ONE_RATE),
     "not stored": (model(NEW, step="return Rate().raised()"), ONE_RATE),
     "flyweight": (raising(rate(FLYWEIGHT), "Rate('a')"), ONE_RATE),
@@ -247,6 +255,11 @@ REFUSED = {
     ),
 }
 ACCEPTED = {
+    "a tuple as a default": model(
+        "NIL = (None,)\ndef bare(cell=NIL):\n    return cell is NIL",
+        "self.cells = {}",
+        "return self.cells.get(1, NIL) is NIL, bare()",
+    ),
     "a singleton of the import": model(
         NEW + "ONLY = Rate()", "self.rate = Rate()", "return self.rate is Rate()"
     ),
