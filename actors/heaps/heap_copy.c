@@ -42,12 +42,18 @@ static void set_copied(PyObject *object)
         *mark_of(object) |= COPIED;
 }
 
+/* No log knows of a write such as `list.append(items, 1)`, so it leaves the mark on. */
+static int has_other_length(PyObject *original, PyObject *counterpart)
+{
+    return is_tracked(original) && PyObject_Size(original) != PyObject_Size(counterpart);
+}
+
 static int is_up_to_date(const struct heap_copy *self, size_t number)
 {
     if (!has_counterpart(self, number) || !owner_number(counterpart_of(self, number)) || self->reader.entries[number].needs)
         return 0;
     PyObject *original = original_of(self, number);
-    return is_copied(original) && is_copied(holder_of_attributes(original));
+    return is_copied(original) && is_copied(holder_of_attributes(original)) && !has_other_length(original, counterpart_of(self, number));
 }
 
 static int write_original(struct heap_copy *self, size_t number)

@@ -211,6 +211,20 @@ def test_the_copy_follows_a_command_or_is_given_up(build, change):
     assert released(build, change=change, is_prepared=True) == (("", digest), conversions)
 
 
+@pytest.mark.parametrize(
+    "change",
+    [
+        "list.append(book.sizes, 3)",
+        "deque.pop(book.rest[0])",
+        "dict.__setitem__(book.rest[2], 'b', 2)",
+    ],
+)
+def test_the_copy_has_an_item_that_was_added_or_removed_past_the_undo_log(build, change):
+    unprepared, _ = released(build, change=change, is_prepared=False)
+
+    assert released(build, change=change, is_prepared=True) == (unprepared, 0)
+
+
 def test_a_declared_record_inside_of_an_undeclared_object_ends_the_first_round(build):
     changes = {"earlier": "order.trade = Trade([1])", "change": "order.trade.sizes.append(2)"}
 
