@@ -10,12 +10,17 @@ conversion gives the verdict.
 """
 
 from collections.abc import Callable, Iterator
+from functools import cached_property
+from opcode import opmap
+from types import FunctionType
 
 from .. import _native
+from ..graphs.kinds import Kind, class_default
 from .heap_format import Forms, layouts_of
 from .loading import Loading, Reading, Unreadable
 
 STEP_ENTRIES = 1_024
+WRITING_CALLS = frozenset(("setattr", "__setattr__", "setdefault"))
 
 
 class EarlyCopy:
@@ -60,6 +65,7 @@ class _Rounds:
 
     def __init__(self, actor: object, forms: Forms, loading: Loading) -> None:
         self.copy = _native.HeapCopy(actor, forms)
+        self._forms = forms
         self._loading = loading
         self._readings: list[Reading] = []
 
@@ -74,6 +80,8 @@ class _Rounds:
             new_layouts = layouts_of(copy.layouts()[len(self._readings) :])
             self._readings += map(self._loading.reading_of, new_layouts)
             self._require_no_adaptation()
+            if new_layouts:
+                self._require_reading_hashes()
             start = end
             yield
         copy.begin_reading(tuple(self._readings), self._loading.shapes.open.place)
@@ -93,3 +101,27 @@ class _Rounds:
     def _require_no_adaptation(self) -> None:
         if not self._loading.is_reusable:
             raise Unreadable("the new build does not take all objects as they are")
+
+    def _require_reading_hashes(self) -> None:
+        """No mark tells what a hash writes outside of a handler. And the last round hashes the keys of
+        dropped containers too, which the ordinary conversion never sees."""
+        old = [cls for cls, (kind, *_) in self._forms.items() if cls and kind == Kind.OBJECT]
+        new = [cls for kind, cls, *_ in self._readings if kind == Kind.OBJECT]
+        if any(map(_has_writing_hash, {*old, *new})):
+            raise Unreadable("hashing an object may change it")
+
+
+def _has_writing_hash(cls: type) -> bool:
+    """Whether `__hash__`, or a member of the class that it uses, assigns an attribute, as for a cache."""
+    names = ["__hash__"]
+    for name in names:  # It grows.
+        member = class_default(cls, name)
+        if name in WRITING_CALLS or isinstance(member, cached_property):
+            return True
+        function = member.fget if isinstance(member, property) else member
+        if isinstance(function, FunctionType):
+            code = function.__code__
+            if opmap["STORE_ATTR"] in code.co_code[::2]:
+                return True
+            names += [each for each in code.co_names if each not in names]
+    return False

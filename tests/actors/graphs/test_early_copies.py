@@ -17,6 +17,7 @@ import enum
 from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass, field
 from decimal import Decimal
+from functools import cached_property
 from typing import Any, NamedTuple
 import attrs
 from sortedcontainers import SortedDict
@@ -49,6 +50,14 @@ class Order:
     # order
 
 class Stop(Order): ...
+
+class Tag:
+    known = None
+    # tag
+
+class Label:
+    def __init__(self, tag): self.tag = tag
+    def __hash__(self): return 1
 
 class Slotted:
     __slots__ = ("first", "second")
@@ -223,6 +232,33 @@ def test_the_copy_has_an_item_that_was_added_or_removed_past_the_undo_log(build,
     unprepared, _ = released(build, change=change, is_prepared=False)
 
     assert released(build, change=change, is_prepared=True) == (unprepared, 0)
+
+
+CACHING_HASHES = {
+    "an attribute": "def __hash__(self):\n        self.known = 1\n        return 1",
+    "a frozen one": "def __hash__(self): return object.__setattr__(self, 'known', 1) or 1",
+    "a property": "def __hash__(self): return self.known[0]\n    known = cached_property(lambda _: [1])",
+}
+
+
+@pytest.mark.parametrize("method", CACHING_HASHES.values(), ids=CACHING_HASHES.keys())
+@pytest.mark.parametrize("is_in_old_build", [True, False])
+def test_a_hash_that_caches_itself_leaves_the_same_state(build, method, is_in_old_build):
+    """A commit hashes the parts of a key, and the last round hashes the keys of a dropped set."""
+    edits = "# tag", method
+    original = (lambda *more: build(*edits, *more)) if is_in_old_build else build
+
+    def after_release(is_prepared):
+        fold, market = opened(original)
+        market.run("book.tag = Tag(); book.dropped = set()")
+        with prepared_release(fold, build(*edits).app):
+            market.run("pass" if is_in_old_build else "book.dropped.add(book.tag)")
+            complete(fold) if is_prepared else fold.machine.stop_preparing()
+            market.run("book.label = Label(book.tag); book.labels = {book.label}")
+            market.run("del book.dropped, book.label, book.labels")
+        return outcome(fold)
+
+    assert after_release(is_prepared=True) == after_release(is_prepared=False)
 
 
 def test_a_declared_record_inside_of_an_undeclared_object_ends_the_first_round(build):
