@@ -1,5 +1,6 @@
 """Apps and releases whose state is hard to convert: shared defaults, hooks, unique indexes, nested and
-recursive classes, and actors that are deleted and created again. conversions.py runs them.
+recursive classes, undeclared objects, and actors that are deleted and created again. conversions.py runs
+them.
 
 Every method takes one number, `x`, from which it derives all that it does.
 """
@@ -45,6 +46,9 @@ ENCODED = {
     "pair: Pair = Pair(0, [])": "self.pair.rest.append(x)",
     "row: Row | None = None": "self.row = {'rest': [str(x)], 'first': x}",
 }
+UNDECLARED = {
+    "knot: Knot | None = None": "self.knot = self.knot or Knot(None, 1 if self.key % 4 else 25); self.knot.tie(x)",
+}
 ADDED = {
     "rank: int = index(7, ordered=True)": "self.rank += x",
     "last_line: Line | None = None": "self.last_line = Line(Decimal(x))",
@@ -57,7 +61,7 @@ ADDED = {
     "grade: Level = 1": "self.grade = Level(1 + x % 2)",
     "badge: int | None = index(None, unique=True)": "self.badge = x % 30",
 }
-WRITES = BUILT_IN | KEPT | ENCODED | ADDED
+WRITES = BUILT_IN | KEPT | ENCODED | UNDECLARED | ADDED
 
 UPCASTERS = (
     ("list[str] = []", "SHARED", "{}.append('x')"),
@@ -110,7 +114,10 @@ def draw_design(rng):
         pool += KEPT
     if rng.random() < 0.3:
         pool += ENCODED
-    return Design(tuple(rng.sample(pool, rng.randint(1, 6))))
+    fields = rng.sample(pool, rng.randint(1, 6))
+    if rng.random() < 0.3:
+        fields += UNDECLARED
+    return Design(tuple(fields))
 
 
 def next_design(design, rng):
@@ -256,6 +263,18 @@ class Pair(NamedTuple):
 class Row(TypedDict):
     first: int
     rest: list[str]
+
+class Knot:
+    def __init__(self, parent, size):
+        self.parent = parent
+        self.turns = 0
+        self.loops = [Knot(self, 0) for _ in range(size)]
+
+    def tie(self, x):
+        self.loops[x % len(self.loops)].turns += x
+
+    def __repr__(self):
+        return repr((self.turns, self.loops))
 
 @effect
 class Mail(Effect[str]):

@@ -194,7 +194,7 @@ class Comparison:
             for twin, share in eagerness.items():
                 if rng.random() < share:
                     twin.preparer.answer(twin.machine, self.rules, goal)
-                    for _ in range(rng.choice((1, 1, 2, 12))):
+                    for _ in range(rng.choice((1, 1, 2, 12, 100))):
                         twin.preparer.work(twin.machine)
             if rng.random() < 0.03:
                 self.restarting.restart()
