@@ -131,10 +131,11 @@ class Deployment:
         for replica in self.rng.sample(cluster.running, len(cluster.running)):
             self.restart(replica)
 
-    def upgrade(self, build):
+    def upgrade(self, build, meanwhile=lambda: None):
         """Roll a build out, and wait for it to take effect by itself. Raises UpgradeRefused."""
         self.roll_out(build)
         for _ in self.attempts("a build is activated or refused", pause_s=0.05):
+            meanwhile()
             if self.is_active(build):
                 return
             if self._is_held_back():

@@ -7,12 +7,15 @@ A cached function must see each change of a declared and of an undeclared object
 """
 
 from contextlib import suppress
+from unittest import mock
 
 from attrs import evolve, frozen
 from samples import object_worlds
 from samples.world_releases import LAST, has_attributes_of, pictured, source
 
 from leftfold import Rejected
+from leftfold.actors.heaps import early_copy
+from leftfold.actors.releases.converting import leftovers, preparation
 from leftfold.actors.system_messages.system_requests import ReadyEffects
 
 from .. import backups
@@ -22,6 +25,8 @@ from ..deployment import Deployment
 from .trial import Trial
 
 STEPS = 24
+HUGE_VALUES = 30
+"""So that a world is copied early for a release, and dismantled after it."""
 KEY = "world"
 PRODUCTION = ""
 """What a worker that serves no copy gives as the copy's id."""
@@ -124,6 +129,9 @@ class Worlds(Trial):
         self.backup = None
         self.last_ns, self.draws = 0, []
 
+    @mock.patch.object(preparation, "HUGE_VALUES", HUGE_VALUES)
+    @mock.patch.object(leftovers, "HUGE_VALUES", HUGE_VALUES)
+    @mock.patch.object(early_copy, "STEP_ENTRIES", 2)
     def run(self, cluster, weather):
         self.cluster, self.weather = cluster, weather
         self.deployment = Deployment(cluster, weather)
@@ -182,10 +190,13 @@ class Worlds(Trial):
             self._changed(seed)
 
     def release(self):
+        self._release(meanwhile=self.change)
+
+    def _release(self, meanwhile):
         self.releases += 1
         number = min(self.expected.number + self.rng.randint(1, 2), LAST)
         build = _build(number, self.releases)
-        self.deployment.upgrade(build)
+        self.deployment.upgrade(build, meanwhile)
         self.previous = self.expected
         self.expected = evolve(self.expected, number=number, build=build)
 
@@ -220,7 +231,7 @@ class Worlds(Trial):
         del stray.host["strays"]
         self.check()
         weather.keep_changing()
-        self.release()
+        self._release(meanwhile=lambda: None)  # Until then, the actor takes no command.
 
     def back_up(self):
         self.weather.settle()
