@@ -21,11 +21,11 @@ static int add_part(PyObject *part, void *context)
     return is_link(part) && !PyDict_Check(part) ? Py_TYPE(part)->tp_traverse(part, add_part, self) : 0;
 }
 
-/* Only the actor itself still has a number here. If anything else holds that, it has to stay whole. */
 static int empty_object(struct dismantling *self, PyObject *object)
 {
     PyTypeObject *class = Py_TYPE(object);
-    if (owner_number(object) && Py_REFCNT(object) > 1)
+    int is_actor = owner_number(object) != 0; /* `add_part` has taken the numbers of all others */
+    if (is_actor && Py_REFCNT(object) > 1) /* something still uses it */
         return 1;
     if (class->tp_traverse(object, add_part, self) < 0)
         return 0;

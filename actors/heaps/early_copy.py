@@ -1,9 +1,9 @@
 """Converts a huge actor for another build in steps, between which commands go on changing it.
 
-A *round* writes, reads and checks each undeclared object that is new or has changed since the round before.
-The first round runs before the switch, and leaves a copy that mixes the states of different times. So no
-object is hashed until the last round, which runs at the switch. Then the copy equals what one heap of the
-final actor would give. Each round also copies the *border*: the actor, and the values that it declares.
+A *round* writes the actor, and reads and checks each object that is new or has changed since the round
+before. The first round runs before the switch, and leaves a copy that mixes the states of different times.
+So no object is hashed until the second round, which runs at the switch. Then the copy equals what one heap
+of the final actor would give. Only then is the *border* checked: the actor, and the values that it declares.
 
 This only saves time. If more than the actor's own fields has to be adapted, or anything is wrong, it gives up, and the ordinary
 conversion gives the verdict.
@@ -20,7 +20,7 @@ STEP_ENTRIES = 1_024
 
 
 class EarlyCopy:
-    """Of one actor. The commits must mark what they change for as long as it is in use."""
+    """Of one actor."""
 
     def __init__(self, actor: object, forms: Forms, loading: Loading) -> None:
         self.actor = actor
@@ -67,32 +67,29 @@ class _Rounds:
     def steps(self, *, is_last: bool) -> Iterator[None]:
         """One round."""
         copy = self.copy
-        batches: list[list[int]] = []
-        start = 0
-        while start < copy.count():  # It grows.
-            end = min(start + STEP_ENTRIES, copy.count())
-            batches.append(copy.write(start, end))
-            new_layouts = layouts_of(copy.layouts()[len(self._readings) :])
-            self._readings += map(self._loading.reading_of, new_layouts)
-            self._require_no_adaptation()
-            start = end
-            yield
+        copy.begin_round()
+        yield from self._stage(self._write)
         copy.begin_reading(tuple(self._readings), self._loading.shapes.open.place)
-        for stage in copy.empty, copy.fill:
-            yield from self._stage(stage, batches)
+        yield from self._stage(copy.empty)
+        yield from self._stage(copy.fill)
         if is_last:
             copy.hash_keys()
-        for stage in copy.claim, copy.adopt, copy.confirm:
-            yield from self._stage(stage, batches)
+        yield from self._stage(copy.claim)
+        yield from self._stage(copy.adopt)
+        yield from self._stage(copy.confirm)
         if is_last:
             self._loading.finish({})
 
-    def _stage(self, run: Callable[[list[int]], None], batches: list[list[int]]) -> Iterator[None]:
-        for numbers in filter(None, batches):
-            run(numbers)
-            self._require_no_adaptation()  # A lost function shows only when it is read.
+    def _stage(self, run: Callable[[int, int], None]) -> Iterator[None]:
+        start = 0
+        while start < self.copy.count():  # It grows while the entries are written.
+            run(start, start + STEP_ENTRIES)
+            start += STEP_ENTRIES
+            if not self._loading.keeps_contents:
+                raise Unreadable("the new build does not take all objects as they are")
             yield
 
-    def _require_no_adaptation(self) -> None:
-        if not self._loading.keeps_contents:
-            raise Unreadable("the new build does not take all objects as they are")
+    def _write(self, start: int, end: int) -> None:
+        self.copy.write(start, end)
+        new_layouts = layouts_of(self.copy.layouts()[len(self._readings) :])
+        self._readings += map(self._loading.reading_of, new_layouts)

@@ -29,7 +29,9 @@ struct writer {
     PyObject *entries;         /* a list */
     struct object_map numbers; /* of the entries */
     size_t inline_depth;       /* how many values without identity, such as tuples, are being written */
-    int may_rewrite;           /* an entry may be written again after the actor has changed */
+    /* Of a writer that may write an entry again after the actor has changed; otherwise NULL. */
+    int (*on_reference)(void *context, size_t number);
+    void *context;
     struct known_class classes[CLASSES_CACHED];
 };
 

@@ -1,21 +1,40 @@
 /* The stages of a round of early_copy.py, which keep a heap's writer and its reader between them.
  *
  * Each entry is an *original* in the writer, and its *counterpart* in the reader. Both keep their number for all rounds, so a
- * counterpart that is filled again stays in all its places. An original that the actor has dropped stays an entry too.
+ * counterpart that is filled again stays in all its places.
  *
- * Writing an original marks it as COPIED, and a commit that changes it takes that mark off. An undeclared counterpart is checked
- * and adopted on its own. The border is left to the caller, since the shape of a declared value depends on its place.
+ * A round writes all that the actor leads to. An entry is *stale* unless its bytes are those of the round before, and only
+ * stale ones are read. So no change can be missed, not even one that no undo log has seen.
+ *
+ * An undeclared counterpart is checked and adopted on its own. The border is left to the caller, since the shape of a declared
+ * value depends on its place.
  */
 #include "heap.h"
+
+enum { CAPACITY_FIRST = 64 };
+
+struct progress {
+    size_t offset, length; /* of the entry's bytes, when it was last stale */
+    uint8_t round;         /* the last that has met it */
+    uint8_t is_stale;
+    uint8_t is_claimed;
+};
 
 struct heap_copy {
     PyObject_HEAD
     struct writer writer;
     struct heap reader;
-    PyObject *readings;  /* from which the reader borrows */
-    struct shape *place; /* an open one of the new build */
-    owner_id owner;      /* of the counterparts */
+    uint8_t *bytes;            /* which the reader was given last */
+    PyObject *readings;        /* from which the reader borrows */
+    struct shape *place;       /* an open one of the new build */
+    owner_id owner;            /* of the counterparts */
+    uint8_t round;             /* from 1 */
+    struct progress *progress; /* by number */
+    uint32_t *met;             /* the numbers that this round has met, in order */
+    size_t met_count, known_count, capacity;
 };
+
+typedef int (*stage)(struct heap_copy *self, size_t number);
 
 static PyObject *original_of(const struct heap_copy *self, size_t number) { return PyList_GET_ITEM(self->writer.entries, number); }
 
@@ -26,80 +45,79 @@ static int has_counterpart(const struct heap_copy *self, size_t number)
     return self->reader.objects && number < (size_t)Py_SIZE(self->reader.objects);
 }
 
+static int is_dropped(const struct heap_copy *self, size_t number) { return self->progress[number].round != self->round; }
+
 /* Writing */
 
-/* The writes to an object's attributes are logged as those to its __dict__. An object without one stands for that too. */
-static PyObject *holder_of_attributes(PyObject *original)
+static int grow(struct heap_copy *self)
 {
-    return Py_TYPE(original)->tp_dictoffset && !is_tracked(original) ? attributes_of(original) : original;
+    size_t capacity = self->capacity ? 2 * self->capacity : CAPACITY_FIRST;
+    struct progress *progress = realloc(self->progress, capacity * sizeof *progress);
+    if (!progress)
+        return PyErr_NoMemory() != NULL;
+    self->progress = progress;
+    uint32_t *met = realloc(self->met, capacity * sizeof *met);
+    if (!met)
+        return PyErr_NoMemory() != NULL;
+    self->met = met;
+    self->capacity = capacity;
+    return 1;
 }
 
-static int is_copied(PyObject *object) { return owner_number(object) && *mark_of(object) & COPIED; }
-
-static void set_copied(PyObject *object)
+/* The writer's `on_reference`. */
+static int meet(void *context, size_t number)
 {
-    if (owner_number(object))
-        *mark_of(object) |= COPIED;
+    struct heap_copy *self = context;
+    if (number == self->known_count) {
+        if (number == self->capacity && !grow(self))
+            return 0;
+        self->progress[number] = (struct progress){0};
+        self->known_count++;
+    }
+    if (self->progress[number].round != self->round) {
+        self->progress[number].round = self->round;
+        self->met[self->met_count] = (uint32_t)number;
+        self->met_count++;
+    }
+    return 1;
 }
 
-static int is_up_to_date(const struct heap_copy *self, size_t number)
+static int is_up_to_date(const struct heap_copy *self, size_t number, const uint8_t *bytes, size_t length)
 {
-    if (!has_counterpart(self, number) || !owner_number(counterpart_of(self, number)) || self->reader.entries[number].needs)
+    if (!has_counterpart(self, number) || self->reader.entries[number].needs)
         return 0;
-    PyObject *original = original_of(self, number);
-    return is_copied(original) && is_copied(holder_of_attributes(original));
+    const struct progress *progress = &self->progress[number];
+    return progress->length == length && memcmp(self->bytes + progress->offset, bytes, length) == 0;
 }
 
+/* Only the bytes of stale entries stay in the writer. */
 static int write_original(struct heap_copy *self, size_t number)
 {
-    PyObject *original = original_of(self, number);
-    set_copied(original);
-    set_copied(holder_of_attributes(original));
-    return write_entry(&self->writer, original);
-}
-
-static PyObject *write_changed(PyObject *object, PyObject *arguments)
-{
-    struct heap_copy *self = (struct heap_copy *)object;
-    Py_ssize_t start, end;
-    if (!PyArg_ParseTuple(arguments, "nn", &start, &end))
-        return NULL;
-    PyObject *new_numbers = PyList_New(0);
-    for (size_t number = (size_t)start; new_numbers && number < (size_t)end; number++)
-        if (!is_up_to_date(self, number))
-            append_or_clear(&new_numbers, write_original(self, number) ? PyLong_FromSize_t(number) : NULL);
-    return new_numbers;
-}
-
-static PyObject *count_entries(PyObject *object, PyObject *Py_UNUSED(unused))
-{
-    return PyLong_FromSsize_t(Py_SIZE(((struct heap_copy *)object)->writer.entries));
-}
-
-static PyObject *list_layouts(PyObject *object, PyObject *Py_UNUSED(unused))
-{
-    return PyDict_Keys(((struct heap_copy *)object)->writer.layouts);
+    struct writer *writer = &self->writer;
+    size_t offset = (size_t)(writer->at - writer->start);
+    if (!write_entry(writer, original_of(self, number)))
+        return 0;
+    uint8_t *bytes = writer->start + offset;
+    size_t length = (size_t)(writer->at - bytes);
+    struct progress *progress = &self->progress[number];
+    progress->is_stale = !is_up_to_date(self, number, bytes, length);
+    if (progress->is_stale) {
+        progress->offset = offset;
+        progress->length = length;
+    } else {
+        writer->at = bytes;
+    }
+    return 1;
 }
 
 /* Reading */
 
-static PyObject *begin_reading(PyObject *object, PyObject *arguments)
+static int empty_container(struct heap_copy *self, size_t number)
 {
-    struct heap_copy *self = (struct heap_copy *)object;
-    PyObject *readings, *place;
-    if (!PyArg_ParseTuple(arguments, "O!O!", &PyTuple_Type, &readings, shape_type, &place))
-        return NULL;
-    Py_XSETREF(self->readings, Py_NewRef(readings));
-    Py_XSETREF(self->place, (struct shape *)Py_NewRef(place));
-    struct reader bytes = {self->writer.start, self->writer.at};
-    self->writer.at = self->writer.start; /* for the next round */
-    return start_reader(&self->reader, bytes, (size_t)Py_SIZE(self->writer.entries), readings) ? Py_NewRef(Py_None) : NULL;
-}
-
-static int empty_container(PyObject *container)
-{
+    PyObject *container = counterpart_of(self, number);
     if (is_tracked(container))
         set_tracked(shape_of(container), container, 0);
+    self->progress[number].is_claimed = 0;
     PyObject *new_none = PyObject_CallMethod(container, "clear", NULL);
     Py_XDECREF(new_none);
     return new_none != NULL;
@@ -117,29 +135,23 @@ static int remove_attributes(const struct layout *layout, PyObject *object)
 static int empty_counterpart(struct heap_copy *self, size_t number)
 {
     struct heap *reader = &self->reader;
+    if (!self->progress[number].is_stale)
+        return 1;
     if (!has_counterpart(self, number))
         return make_empty(reader, number);
     const struct layout *former = &reader->layouts[reader->entries[number].layout];
     if (!locate_entry(reader, number))
         return 0;
-    if (reader->layouts[reader->entries[number].layout].class != former->class) {
-        PyErr_SetString(PyExc_TypeError, "an object has got another class");
+    if (reader->layouts[reader->entries[number].layout].class != former->class || former->kind == A_FUNCTION) {
+        PyErr_SetString(PyExc_TypeError, "an object has got another class or name");
         return 0;
     }
-    PyObject *counterpart = counterpart_of(self, number);
-    if (former->kind == A_FUNCTION)
-        return 1;
-    return former->kind == AN_OBJECT ? remove_attributes(former, counterpart) : empty_container(counterpart);
+    return former->kind == AN_OBJECT ? remove_attributes(former, counterpart_of(self, number)) : empty_container(self, number);
 }
 
-static int fill_counterpart(struct heap_copy *self, size_t number) { return fill_entry(&self->reader, number, 0); }
-
-static PyObject *hash_keys(PyObject *object, PyObject *Py_UNUSED(unused))
+static int fill_counterpart(struct heap_copy *self, size_t number)
 {
-    struct heap *reader = &((struct heap_copy *)object)->reader;
-    if (!meet_needs(reader, (size_t)Py_SIZE(reader->objects)))
-        return NULL;
-    return reader->has_misplaced_key ? PyErr_Format(PyExc_ValueError, "a key is not found") : Py_NewRef(Py_None);
+    return !self->progress[number].is_stale || fill_entry(&self->reader, number, 0);
 }
 
 /* Adopting. All undeclared counterparts are claimed first, so that the check and the adoption of one lead to no other. */
@@ -149,36 +161,29 @@ static int is_declared_container(PyObject *value)
     return PyObject_TypeCheck(value, table_type) || (is_tracked(value) && !(shape_of(value)->traits & IS_UNDECLARED));
 }
 
-/* NULL for a part of the border, and for a function, which its holder adopts. */
-static const struct shape *undeclared_shape(const struct heap_copy *self, size_t number)
-{
-    if (number == 0 || is_declared_container(original_of(self, number)))
-        return NULL;
-    const struct shape *shape = open_shape_of(self->place, counterpart_of(self, number));
-    return shape && shape->traits & IS_UNDECLARED && shape->kind != LEAF ? shape : NULL;
-}
-
-static int is_claimed(const struct shape *shape, PyObject *counterpart)
-{
-    return owner_number(counterpart) && (shape->kind == OBJECT || has_shape(shape, counterpart));
-}
-
+/* A function is left for its holder to adopt. */
 static int claim_counterpart(struct heap_copy *self, size_t number)
 {
-    PyObject *counterpart = counterpart_of(self, number);
-    const struct shape *shape = undeclared_shape(self, number);
-    if (!shape || is_claimed(shape, counterpart))
+    struct progress *progress = &self->progress[number];
+    if (number == 0 || !progress->is_stale || progress->is_claimed || is_declared_container(original_of(self, number)))
         return 1;
-    struct check check = {.is_whole = 1}; /* once a container is tracked, a check skips its own conditions */
-    return (shape->kind == OBJECT || check_container(&check, shape, counterpart)) && claim(shape, counterpart, counterpart);
+    PyObject *counterpart = counterpart_of(self, number);
+    const struct shape *shape = open_shape_of(self->place, counterpart);
+    if (!shape || !(shape->traits & IS_UNDECLARED) || shape->kind == LEAF)
+        return 1;
+    struct check check = {.is_whole = 1};
+    if (shape->kind != OBJECT && !check_container(&check, shape, counterpart)) /* it asks less of a tracked one */
+        return 0;
+    progress->is_claimed = 1;
+    return claim(shape, counterpart, counterpart);
 }
 
 static int adopt_counterpart(struct heap_copy *self, size_t number)
 {
-    PyObject *counterpart = counterpart_of(self, number);
-    const struct shape *shape = undeclared_shape(self, number);
-    if (!shape || !is_claimed(shape, counterpart))
+    if (!self->progress[number].is_stale || !self->progress[number].is_claimed)
         return 1;
+    PyObject *counterpart = counterpart_of(self, number);
+    const struct shape *shape = open_shape_of(self->place, counterpart);
     struct graph_check graph = {.stops_at_border = 1};
     struct check check = {.is_whole = 1, .graph = &graph};
     int is_valid = check_parts(&check, shape, counterpart);
@@ -189,36 +194,97 @@ static int adopt_counterpart(struct heap_copy *self, size_t number)
 /* The caller's walks along the border would not get to a part of it that lies inside of an undeclared object. */
 static int confirm_border(struct heap_copy *self, size_t number)
 {
-    if (undeclared_shape(self, number) || !owner_number(counterpart_of(self, number)))
+    if (self->progress[number].is_claimed || !owner_number(counterpart_of(self, number)))
         return 1;
     PyErr_SetString(PyExc_TypeError, "an undeclared object holds a declared one");
     return 0;
 }
 
+/* Their cycles are too old for the garbage collector's usual visits. */
+static void free_dropped_counterparts(struct heap_copy *self)
+{
+    for (size_t number = 0; has_counterpart(self, number); number++) {
+        PyObject *counterpart = counterpart_of(self, number);
+        if (is_dropped(self, number) && Py_TYPE(counterpart)->tp_clear)
+            Py_TYPE(counterpart)->tp_clear(counterpart);
+    }
+    end_reader(&self->reader);
+}
+
 /* For Python */
 
-static PyObject *run_stage(PyObject *object, PyObject *numbers, int (*stage)(struct heap_copy *, size_t))
+static PyObject *run_stage(PyObject *object, PyObject *arguments, stage run)
 {
     struct heap_copy *self = (struct heap_copy *)object;
+    Py_ssize_t start, end;
+    if (!PyArg_ParseTuple(arguments, "nn", &start, &end))
+        return NULL;
     adoption = (struct adoption){.owner = self->owner, .is_loading = 1};
     int done = 1;
-    for (Py_ssize_t at = 0; done && at < Py_SIZE(numbers); at++)
-        done = stage(self, PyLong_AsSize_t(PyList_GET_ITEM(numbers, at)));
+    for (size_t at = (size_t)start; done && at < (size_t)end && at < self->met_count; at++)
+        done = run(self, self->met[at]);
     return end_adoption(done) ? Py_NewRef(Py_None) : NULL;
 }
 
-static PyObject *empty_all(PyObject *object, PyObject *numbers) { return run_stage(object, numbers, empty_counterpart); }
-static PyObject *fill_all(PyObject *object, PyObject *numbers) { return run_stage(object, numbers, fill_counterpart); }
-static PyObject *claim_all(PyObject *object, PyObject *numbers) { return run_stage(object, numbers, claim_counterpart); }
-static PyObject *adopt_all(PyObject *object, PyObject *numbers) { return run_stage(object, numbers, adopt_counterpart); }
-static PyObject *confirm_all(PyObject *object, PyObject *numbers) { return run_stage(object, numbers, confirm_border); }
+static PyObject *write_some(PyObject *object, PyObject *arguments) { return run_stage(object, arguments, write_original); }
+static PyObject *empty_some(PyObject *object, PyObject *arguments) { return run_stage(object, arguments, empty_counterpart); }
+static PyObject *fill_some(PyObject *object, PyObject *arguments) { return run_stage(object, arguments, fill_counterpart); }
+static PyObject *claim_some(PyObject *object, PyObject *arguments) { return run_stage(object, arguments, claim_counterpart); }
+static PyObject *adopt_some(PyObject *object, PyObject *arguments) { return run_stage(object, arguments, adopt_counterpart); }
+static PyObject *confirm_some(PyObject *object, PyObject *arguments) { return run_stage(object, arguments, confirm_border); }
+
+static PyObject *begin_round(PyObject *object, PyObject *Py_UNUSED(unused))
+{
+    struct heap_copy *self = (struct heap_copy *)object;
+    assert(self->round < 2); /* a third would need the bytes of both others */
+    self->round++;
+    self->met_count = 0;
+    return meet(self, 0) ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *count_met(PyObject *object, PyObject *Py_UNUSED(unused)) { return PyLong_FromSize_t(((struct heap_copy *)object)->met_count); }
+
+static PyObject *list_layouts(PyObject *object, PyObject *Py_UNUSED(unused)) { return PyDict_Keys(((struct heap_copy *)object)->writer.layouts); }
+
+static PyObject *begin_reading(PyObject *object, PyObject *arguments)
+{
+    struct heap_copy *self = (struct heap_copy *)object;
+    PyObject *readings, *place;
+    if (!PyArg_ParseTuple(arguments, "O!O!", &PyTuple_Type, &readings, shape_type, &place))
+        return NULL;
+    Py_XSETREF(self->readings, Py_NewRef(readings));
+    Py_XSETREF(self->place, (struct shape *)Py_NewRef(place));
+    struct reader bytes = {self->writer.start, self->writer.at};
+    free(self->bytes);
+    self->bytes = self->writer.start;
+    self->writer.start = self->writer.at = self->writer.end = NULL;
+    return start_reader(&self->reader, bytes, self->known_count, readings) ? Py_NewRef(Py_None) : NULL;
+}
+
+static PyObject *hash_keys(PyObject *object, PyObject *Py_UNUSED(unused))
+{
+    struct heap_copy *self = (struct heap_copy *)object;
+    struct heap *reader = &self->reader;
+    unsigned int needs = NOTHING;
+    for (size_t number = 0; number < self->known_count; number++) {
+        if (is_dropped(self, number))
+            reader->entries[number].needs = NOTHING;
+        needs |= reader->entries[number].needs;
+    }
+    /* A `__hash__` may cache something in any object, which then has to be adopted again. */
+    for (size_t number = 0; needs && number < self->known_count; number++)
+        self->progress[number].is_stale = 1;
+    if (!meet_needs(reader, self->known_count))
+        return NULL;
+    return reader->has_misplaced_key ? PyErr_Format(PyExc_ValueError, "a key is not found") : Py_NewRef(Py_None);
+}
 
 static PyObject *take_actor(PyObject *object, PyObject *Py_UNUSED(unused))
 {
     struct heap_copy *self = (struct heap_copy *)object;
     PyObject *new_actor = Py_NewRef(counterpart_of(self, 0));
     set_owner(new_actor, self->owner);
-    end_reader(&self->reader);
+    free_dropped_counterparts(self);
     return new_actor;
 }
 
@@ -231,23 +297,22 @@ static PyObject *new_heap_copy(PyTypeObject *class, PyObject *arguments, PyObjec
     if (!new_copy)
         return NULL;
     new_copy->owner = new_owner();
-    new_copy->writer.may_rewrite = 1;
+    new_copy->writer.on_reference = meet;
+    new_copy->writer.context = new_copy;
     if (!start_writer(&new_copy->writer, forms, actor))
         Py_CLEAR(new_copy);
     return (PyObject *)new_copy;
 }
 
-/* Unless they were taken, the counterparts are garbage whose cycles no collection would find: they are too old. */
 static void end_heap_copy(PyObject *object)
 {
     struct heap_copy *self = (struct heap_copy *)object;
-    for (size_t number = 0; has_counterpart(self, number); number++) {
-        PyObject *counterpart = counterpart_of(self, number);
-        if (Py_TYPE(counterpart)->tp_clear)
-            Py_TYPE(counterpart)->tp_clear(counterpart);
-    }
-    end_reader(&self->reader);
+    self->round = 0; /* so all counterparts that were not taken count as dropped */
+    free_dropped_counterparts(self);
     end_writer(&self->writer);
+    free(self->bytes);
+    free(self->progress);
+    free(self->met);
     Py_XDECREF(self->readings);
     Py_XDECREF(self->place);
     end_instance(object);
@@ -256,16 +321,17 @@ static void end_heap_copy(PyObject *object)
 int add_heap_copy(PyObject *module)
 {
     static PyMethodDef methods[] = {
-        {"count", count_entries, METH_NOARGS, "How many entries have been found."},
-        {"layouts", list_layouts, METH_NOARGS, "Those that have been found, as `write_heap` lists them."},
-        {"write", write_changed, METH_VARARGS, "(start, end): write those of these entries that are not up to date. Returns their numbers."},
+        {"begin_round", begin_round, METH_NOARGS, "It has met only the actor so far."},
+        {"count", count_met, METH_NOARGS, "How many entries this round has met. Each stage takes a range of those."},
+        {"layouts", list_layouts, METH_NOARGS, "Those of all rounds, as `write_heap` lists them."},
+        {"write", write_some, METH_VARARGS, "(start, end): write them, and meet those that they refer to."},
         {"begin_reading", begin_reading, METH_VARARGS, "(a reading for each layout, an open place): all entries are written."},
-        {"empty", empty_all, METH_O, "(numbers, as they were written): give each an empty counterpart."},
-        {"fill", fill_all, METH_O, "(numbers): fill their counterparts, except for keys that hold an entry."},
+        {"empty", empty_some, METH_VARARGS, "(start, end): give each stale one an empty counterpart. Call it in order."},
+        {"fill", fill_some, METH_VARARGS, "(start, end): fill those, except for the keys that hold an entry."},
         {"hash_keys", hash_keys, METH_NOARGS, "Add all such keys, in the last round."},
-        {"claim", claim_all, METH_O, "(numbers): track their undeclared counterparts."},
-        {"adopt", adopt_all, METH_O, "(numbers): check and adopt the parts of those."},
-        {"confirm", confirm_all, METH_O, "(numbers): raise if that has adopted a part of the border."},
+        {"claim", claim_some, METH_VARARGS, "(start, end): track the undeclared ones."},
+        {"adopt", adopt_some, METH_VARARGS, "(start, end): check and adopt their parts."},
+        {"confirm", confirm_some, METH_VARARGS, "(start, end): raise if that has adopted a part of the border."},
         {"take", take_actor, METH_NOARGS, "The actor's counterpart, for `adopt_loaded`. It ends the last round."},
         {NULL, NULL, 0, NULL},
     };

@@ -227,7 +227,7 @@ static int write_reference(struct writer *self, PyObject *object)
 {
     size_t number = (size_t)Py_SIZE(self->entries);
     int is_new = 1;
-    if (Py_REFCNT(object) > 1 || self->inline_depth || self->may_rewrite) {
+    if (Py_REFCNT(object) > 1 || self->inline_depth || self->on_reference) {
         size_t count = self->numbers.count;
         struct mapped *entry = map_object(&self->numbers, object, 0, NULL);
         if (!entry)
@@ -238,6 +238,8 @@ static int write_reference(struct writer *self, PyObject *object)
         number = entry->number;
     }
     if ((is_new && PyList_Append(self->entries, object) < 0) || !reserve(self, SCALAR_BYTES_MAX))
+        return 0;
+    if (self->on_reference && !self->on_reference(self->context, number))
         return 0;
     *self->at++ = REFERENCE_HEAD;
     return write_number(&self->at, self->end, REFERENCE_TYPE, number, 4);

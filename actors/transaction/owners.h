@@ -2,7 +2,7 @@
  *
  * Most actors are trees of declared types, and have no number. One that is a *graph* has a number, and so has everything in
  * it that can change. The numbers are kept in a map with four bytes for each 32 of the address space, whose pages exist only
- * where such objects are. Freeing an object clears its number. A fifth byte is its *mark*.
+ * where such objects are. Freeing an object clears its number. A fifth byte is its *mark*, for unreached.c.
  *
  * The numbers are no state. Replicas differ in them, and in which trees have become graphs, so they only save work: no
  * verdict depends on them.
@@ -25,7 +25,6 @@ enum mark {
     UPPER_HALF = 2, /* of the grain is where it begins */
     PARITY = 4,     /* that of the last search that has seen it */
     TRIED = 8,      /* that search did not reach it */
-    COPIED = 16,    /* it has not changed since heaps/heap_copy.c wrote it */
 };
 
 struct region {
@@ -54,9 +53,6 @@ static inline owner_id owner_number(const void *object)
 }
 
 static inline int is_actors(owner_id owner) { return owner && owner < CONSTANT; }
-
-/* Of an object that has a number. */
-static inline uint8_t *mark_of(const void *object) { return &regions[region_of(object)]->marks[grain_of(object)]; }
 
 /* Freeing the object must clear it. This arranges that for instances, and the classes of containers do it themselves. */
 void set_owner(PyObject *object, owner_id owner);

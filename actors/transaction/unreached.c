@@ -24,12 +24,14 @@ static struct {
     size_t grain;
 } cursor;
 
+static uint8_t *mark_of(const void *object) { return &regions[region_of(object)]->marks[grain_of(object)]; }
+
 static int is_listed(PyObject *object) { return is_actors(owner_number(object)) && *mark_of(object) & LISTED; }
 
 /* Whether this search has neither reached nor tried the object. */
 static int is_unseen(uint8_t mark) { return mark & LISTED && (mark & PARITY) != search_parity; }
 
-static void set_seen(uint8_t *mark, uint8_t how) { *mark = (uint8_t)((*mark & (LISTED | UPPER_HALF | COPIED)) | search_parity | how); }
+static void set_seen(uint8_t *mark, uint8_t how) { *mark = (uint8_t)((*mark & (LISTED | UPPER_HALF)) | search_parity | how); }
 
 /* The listed object in the grain of this address. */
 static PyObject *object_near(uintptr_t address)

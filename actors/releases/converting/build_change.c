@@ -339,9 +339,6 @@ static int is_first_visit(const struct transaction *self, const struct visit *vi
 
 int mark_touched(struct transaction *self)
 {
-    for (const struct change *change = self->log.changes; change < self->log.changes + self->log.count; change++)
-        if (owner_number(change->owner))
-            *mark_of(change->owner) &= (uint8_t)~COPIED;
     for (size_t at = 0; at < self->touched.count; at++) {
         const struct visit *visit = &self->touched.all[at];
         PyObject *marks = PyDict_GetItem(self->marks, visit->actors->id);

@@ -29,7 +29,8 @@ class Leftovers:
 
     def free(self, count: int) -> bool:
         """Free up to this many actors, of which a large graph counts as several. The next collection
-        of the youngest generation frees their cycles. Returns whether some may need a search."""
+        of the youngest generation frees their cycles. Returns True once a huge one is gone, since it
+        may have left cycles that only a search can find (machine/dropped_cycles.py)."""
         if self._dismantled:
             _native.dismantle(self._dismantled, count * VALUES_PER_ACTOR)
             return not self._dismantled

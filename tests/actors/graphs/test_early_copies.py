@@ -168,14 +168,12 @@ CHANGES = (
     "self.lists['b'].append(2); self.trades[0].sizes.append(2); self.trades.append(Trade([]))",
     "self.trades *= 2",
     "self.book = Book()",
+    "book.orders.pop().note.text = Trade([1])",
+    "order.__class__ = Stop",
     "order.price = 7; raise Rejected('undone')",
     "Other.at('o').kept = book.orders.pop().note",
 )
-BEYOND_THE_COPY = (
-    "order.__class__ = Stop",
-    "order.trade = Trade([1])",
-    "book.orders.pop().note.text = Trade([1])",
-)
+BEYOND_THE_COPY = ("order.trade = Trade([1])",)
 
 
 @pytest.fixture
@@ -248,9 +246,11 @@ def test_the_copy_follows_a_command_or_is_given_up(build, change):
         "list.append(book.sizes, 3)",
         "deque.pop(book.rest[0])",
         "dict.__setitem__(book.rest[2], 'b', 2)",
+        "list.__setitem__(book.sizes, 0, 9)",
+        "defaultdict.__setattr__(book.groups, 'default_factory', set)",
     ],
 )
-def test_the_copy_has_an_item_that_was_added_or_removed_past_the_undo_log(build, change):
+def test_the_copy_follows_a_write_past_the_undo_log(build, change):
     unprepared, _ = released(build, change=change, is_prepared=False)
 
     assert released(build, change=change, is_prepared=True) == (unprepared, 0)
@@ -306,7 +306,7 @@ def test_a_command_on_the_copy_is_undone(build, change):
     assert heaps.write(fold.actor(new.Market, "m")) == before
 
 
-def test_the_switch_neither_writes_nor_checks_what_has_stayed(build, monkeypatch):
+def test_the_switch_neither_reads_nor_checks_what_has_stayed(build, monkeypatch):
     fold, market = opened(build)
     market.run("book.orders += [Order(book) for _ in range(100)]")
     checked = []
