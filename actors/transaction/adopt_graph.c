@@ -4,6 +4,9 @@
  * places, so no cache, constant or message of this process can lead into the state.
  *
  * Keys come last, since a copy may have another hash than its original.
+ *
+ * A commit also adopts what a command has written to an object that it has dropped, where a key's hash may raise. Whatever
+ * leads to such a key is garbage, or the check would have found it. So the commit ignores the error, and goes on with the rest.
  */
 #include "graph.h"
 
@@ -198,11 +201,13 @@ int adopt_parts(const struct shape *shape, PyObject *value, size_t depth)
     }
 }
 
+int may_go_on(int done) { return done || (adoption.is_commit && ignore_wrong_value()); }
+
 int adopt_waiting(void)
 {
     int done = 1;
     for (Py_ssize_t at = 0; done && waiting && at < Py_SIZE(waiting); at += 2)
-        done = adopt_parts((struct shape *)PyList_GET_ITEM(waiting, at), PyList_GET_ITEM(waiting, at + 1), 0);
+        done = may_go_on(adopt_parts((struct shape *)PyList_GET_ITEM(waiting, at), PyList_GET_ITEM(waiting, at + 1), 0));
     Py_CLEAR(waiting);
     return done;
 }
@@ -356,7 +361,7 @@ int adopt_as_graph(const struct shape *shape, PyObject *instance, owner_id owner
 int end_adoption(int done)
 {
     for (Py_ssize_t at = 0; done && keyed && at < Py_SIZE(keyed); at++)
-        done = adopt_newest_keys(PyList_GET_ITEM(keyed, at));
+        done = may_go_on(adopt_newest_keys(PyList_GET_ITEM(keyed, at))) && adopt_waiting();
     for (Py_ssize_t at = 0; done && unnoted && at < Py_SIZE(unnoted); at++)
         done = note_hashes(PyList_GET_ITEM(unnoted, at));
     adoption = (struct adoption){0};

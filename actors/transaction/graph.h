@@ -146,6 +146,7 @@ int add_placement(PyObject *module);
 extern struct adoption {
     owner_id owner; /* of the place that gets the value; 0 while trees are adopted */
     int is_loading; /* nothing outside of the actor refers to its objects */
+    int is_commit;  /* it may meet garbage */
 } adoption;
 
 /* What `adopt_value` does for a value with identity. `original` differs from `value` if it was converted. */
@@ -161,6 +162,8 @@ int adopt_attributes(const struct shape *shape, PyObject *object, size_t depth);
 int count_new_key(const struct shape *shape, PyObject *container, PyObject *key);
 /* Have `end_adoption` call `note_hashes`. */
 int note_after_adoption(PyObject *key);
+/* Whether a step has succeeded, or has failed only for garbage. */
+int may_go_on(int done);
 /* Adopt what was left for later. Call it before the owner changes. */
 int adopt_waiting(void);
 /* Adopt all that an actor holds, except for what has this number already. */

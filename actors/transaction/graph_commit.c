@@ -129,6 +129,7 @@ int commit_graphs(struct transaction *self)
 {
     struct undo_log *log = &self->log;
     int renumbers = log->renumbers;
+    adoption.is_commit = 1;
     int done = prepare_keys(log);
     done = commit_changes(log) && done;
     copies_constants = 1;

@@ -146,7 +146,7 @@ static int adopt_change(struct undo_log *log, struct change *change)
         return change->kind->adopt(log, change);
     /* Any other owner is new, or its actor is adopted as a whole. */
     adoption.owner = owner_number(change->owner);
-    return !is_actors(adoption.owner) || log->renumbers || (change->kind->adopt(log, change) && adopt_waiting());
+    return !is_actors(adoption.owner) || log->renumbers || (may_go_on(change->kind->adopt(log, change)) && adopt_waiting());
 }
 
 int commit_changes(struct undo_log *log)

@@ -340,3 +340,33 @@ def test_an_abandoned_copy_is_freed_without_a_collection(build, slices):
 
         assert not any(type(each) is new.Order for each in gc.get_objects())
         assert _native.count_owned() == owned
+
+
+SPOILED_KEYS = (
+    "dropped.held = {key}",
+    "dropped.held = {key: [kept]}",
+    "dropped.held = [kept, frozenset([key])]",
+    "dropped.held = OrderedDict({key: kept})",
+    "dropped.text[key] = kept",
+    "dropped.me = dropped; dropped.held = [[kept], {key}]",
+)
+
+
+@pytest.mark.parametrize("write", SPOILED_KEYS)
+@pytest.mark.parametrize("is_prepared", [False, True])
+def test_a_dropped_object_may_hold_a_key_that_cannot_be_hashed(build, write, is_prepared):
+    """The copy refers to that object, so the commit cannot tell that it is garbage."""
+    fold, market = opened(build)
+    market.run("book.dropped = Note({})")
+    new = build()
+    with prepared_release(fold, new.app):
+        complete(fold) if is_prepared else fold.machine.stop_preparing()
+        market.run(
+            "dropped, key, kept = book.dropped, Line('a'), [[1]]; del book.dropped; "
+            f"{write}; book.kept = kept, kept; vars(key).clear()"
+        )
+        with pytest.raises(Rejected):
+            market.run("book.kept[0][0].append(2); raise Rejected('undone')")
+
+    first, second = fold.actor(new.Market, "m").book.kept
+    assert first == [[1]] and first is second
