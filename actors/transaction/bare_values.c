@@ -37,12 +37,7 @@ static int is_inner(PyObject *function)
     return PyUnicode_FindChar(name, '<', 0, PY_SSIZE_T_MAX, 1) >= 0;
 }
 
-int is_kept_by_module(PyObject *value)
-{
-    if (!PyFunction_Check(value))
-        return owner_number(value) == CONSTANT;
-    return watched_attributes(value) ? !owner_of_function(value) : !is_inner(value);
-}
+int is_function_of_module(PyObject *function) { return watched_attributes(function) ? !owner_of_function(function) : !is_inner(function); }
 
 int check_function_write(PyObject *function, PyObject *name)
 {

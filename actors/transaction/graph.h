@@ -80,8 +80,14 @@ int visit_parts_of(const struct shape *shape, PyObject *value, part_visitor visi
 /* Fail a handler that gives attributes to a value which is stored without them. */
 void keep_bare(PyObject *value);
 int is_kept_bare(PyObject *value);
-/* Whether it is a constant, or a function that is stored by its name alone. */
-int is_kept_by_module(PyObject *value);
+/* Whether it is stored by its name alone. */
+int is_function_of_module(PyObject *function);
+
+static inline int is_kept_by_module(PyObject *value)
+{
+    return PyFunction_Check(value) ? is_function_of_module(value) : owner_number(value) == CONSTANT;
+}
+
 /* Any other function has an identity, and belongs to one actor. 0: to none yet. */
 owner_id owner_of_function(PyObject *function);
 int set_owner_of_function(PyObject *function, owner_id owner);

@@ -7,8 +7,8 @@ includes decoding, the session and the reply, in entries of 100. A snapshot and 
 next to pickle. These are CPU times, the best of five turns.
 
 Then one replica holds a crowd of orders, in many actors or in one, and as many declared records
-instead. A client sends a command every 2 ms, and its longest wait is reported for a snapshot and
-for a release that changes one line.
+instead. A client sends a command every 2 ms, and its longest wait is reported for a snapshot (the
+median of five) and for a release that changes one line.
 """
 
 import json

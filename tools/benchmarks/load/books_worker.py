@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterator
 from decimal import Decimal
 from functools import partial
 from pathlib import Path
+from statistics import median_low
 from typing import Any
 
 from ....actors.machine.machine import Machine
@@ -130,6 +131,20 @@ def storage(orders: int) -> dict[str, dict[str, float]]:
     return results
 
 
+def _wait_out_snapshot(run: Probed) -> None:
+    (address,) = run.layout.addresses
+    with AdminClient(address) as client:
+        wait_out_snapshot(client)
+    run.settle()  # The waits so far must not count.
+
+
+def _snapshot_wait_ms(run: Probed) -> int:
+    """Its pause is at its start. Writing it takes long, since that gives way to all other work."""
+    _wait_out_snapshot(run)
+    run.measure("snapshot", run.snapshot)
+    return run.waits_ms["snapshot"]
+
+
 def pauses(orders: int, actors: int, *, is_declared: bool) -> dict[str, int]:
     """The longest waits of a replica's client in milliseconds.
 
@@ -137,20 +152,16 @@ def pauses(orders: int, actors: int, *, is_declared: bool) -> dict[str, int]:
     """
     run = Probed(SOURCE, replicas=1)
     market = run.app.DeclaredMarket if is_declared else run.app.Market
-    (address,) = run.layout.addresses
     with run.running():
         run.start_probing()
         run.release([])
         run.switch("--back", 0)
         for count in _fills(orders // actors):
             run.send(market.fill(count), range(actors))
-        with AdminClient(address) as client:
-            wait_out_snapshot(client)
-        run.settle()  # The waits for the last fill must not count.
-        # Its pause is at its start. Writing it takes long, since that gives way to all other work.
-        run.measure("snapshot", run.snapshot)
+        snapshots_ms = [_snapshot_wait_ms(run) for _ in range(RUNS)]
+        _wait_out_snapshot(run)
         run.measure("release", lambda: run.switch("--now", 1))
-    return {step: run.waits_ms[step] for step in ("snapshot", "release")}
+    return {"snapshot": median_low(snapshots_ms), "release": run.waits_ms["release"]}
 
 
 MEASUREMENTS: dict[str, Callable[..., object]] = {
