@@ -25,7 +25,7 @@ from ..codec.message_codec import KINDS, MOMENT
 from ..determinism.logged_sources import SEEDED
 from ..fields.collection_hints import EmptyCollection
 from ..graphs import kinds
-from ..graphs.leaves import has_own_row, leaf_of
+from ..graphs.leaves import Leaf, has_own_row, leaf_of
 from ..graphs.names import CODE, SENTINELS, Names, is_inner_function
 from ..graphs.stand_ins import STAND_INS, Gone, StoredOrder
 from .attributes import check_attributes, is_undeclared
@@ -58,6 +58,7 @@ class OpenShapes(dict[type, Shape | None]):
         self._declared = declared
         self.tracked: set[type] = set()
         """The classes that containers have in open places."""
+        self._storable_leaves: dict[type, Leaf | None] = {}
         self.place = self.new_place()
         _native.set_stand_ins(STAND_INS)
         self.dict = Shape()
@@ -187,19 +188,25 @@ class OpenShapes(dict[type, Shape | None]):
         cls = value.__class__
         if isinstance(value, CODE) or cls in SENTINELS or id(value) in self.names.constants:
             self.names.name_of(value)
+        elif leaf := self._storable_leaf_of(type(value)):
+            parts = leaf.parts(value)
+            if hasattr(value, "__args__"):  # It is a type hint.
+                for part in filter(None, parts):
+                    self.check(part)
         elif refusal := self.refusal_of(type(value)):
             raise TypeError(f"a {cls.__qualname__} cannot be stored: {refusal}")
         elif type(value) in STAND_INS:
             _check_seeded(value)
             return STAND_INS[cls](value)
-        elif leaf := leaf_of(cls):
-            parts = leaf.parts(value)
-            if hasattr(value, "__args__"):  # It is a type hint.
-                for part in filter(None, parts):
-                    self.check(part)
         else:
             self.names.name_of(value)  # It is a constant of another app in this process.
         return value
+
+    def _storable_leaf_of(self, cls: type) -> Leaf | None:
+        """It is asked for each enum member and each datetime that a command stores."""
+        if cls not in self._storable_leaves:
+            self._storable_leaves[cls] = None if self.refusal_of(cls) else leaf_of(cls)
+        return self._storable_leaves[cls]
 
     def _check_code(self, code: Any) -> None:
         self.names.name_of(code)
