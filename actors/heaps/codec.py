@@ -264,7 +264,8 @@ class Heaps:
         return instance
 
     def _adopt(self, instance: object, loading: Loading) -> None:
-        may_share_defaults = loading.adaptations and not loading.upcast_classes  # With its class.
+        # An object may share a new default with its class, unless upcasting has read it again.
+        may_share_defaults = loading.adaptations and not loading.upcast_classes
         if may_share_defaults:
             self._shape.adopt_anew(instance)
         else:

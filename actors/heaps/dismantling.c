@@ -5,7 +5,7 @@
 #include "heap.h"
 
 struct dismantling {
-    PyObject *waiting; /* a list of the objects that are yet to be emptied. Their references keep one from freeing many */
+    PyObject *waiting; /* a list of the objects that are yet to be emptied. Since it holds them, no long chain is freed at once */
     Py_ssize_t steps;
 };
 

@@ -141,7 +141,7 @@ def _can_store(app: Shapes, value: object) -> bool:
 
 
 def _compared_parts_of(value: object) -> list[object]:
-    """An object that is no state may wrap one that is, and `__eq__` lets the next wrapper find its key."""
+    """A key that is never stored may wrap a stored object. An equal wrapper would then find its result."""
     cls = type(value)
     if not _has_own_equality(cls) or not any(app.names.is_own(cls) for app in _apps):
         return []

@@ -20,7 +20,7 @@ LOOKUPS = frozenset({"at", "all", "count", "exists", "find"})
 
 
 def refuse_cached_state(app: DefinedApp, code: AppCode) -> None:
-    """That is a method of an actor or of a mutable record, or a function that takes or looks up actors."""
+    """Refuse a cache on a method of an actor or a mutable record, or on a function that uses actors."""
     for function, cached in cached_among(code.reached).items():
         if not code.is_own(function):
             continue
