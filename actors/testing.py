@@ -16,7 +16,7 @@ their entry is in the log.
 
 import warnings
 from collections.abc import Callable, Iterable
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from datetime import datetime, timedelta
 from functools import cache, lru_cache, partial
 from hashlib import blake2b
@@ -63,6 +63,7 @@ from .message import Command, message_version
 from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
 from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord, dropping_actors, refusing
+from .protocol.entry_rules import RUNNING_ENTRY, Turn
 from .protocol.failure import Code
 from .protocol.rules import NEWEST
 from .protocol.slot_layout import (
@@ -200,9 +201,10 @@ class Folded:
         self.offered = [app]
         """The Apps in `apps`, and those that were refused. The log names each by its position here."""
         self._strict = strict
-        with issuing_warnings():
-            self.machine = Machine(app, limits, seed, strict=strict)
-        _warn_of_release(advice_for(app))
+        with Turn(RUNNING_ENTRY):
+            with issuing_warnings():
+                self.machine = Machine(app, limits, seed, strict=strict)
+            _warn_of_release(advice_for(app))
         self._is_watched = strict
         self._near_limits: set[tuple[str, object, object]] = set()
         """The limits that it has warned of. Each further command would do so with another count."""
@@ -225,6 +227,10 @@ class Folded:
         if app.needs_entropy:
             self.apply(EntryKind.TIME, b"seed %d" % seed)
         self._ensure_session("")
+
+    def _turn(self) -> AbstractContextManager[None]:
+        """The test's other machines and its clients encode by other rules."""
+        return Turn(self.machine.entry_rules)
 
     @property
     def now(self) -> datetime:
@@ -250,7 +256,8 @@ class Folded:
         caller = "" if caller is None else caller
         self._wait_for_timers()
         self._ensure_session(caller)
-        return self._send(self.slot(key, command, caller), caller)
+        with self._turn():
+            return self._send(self.slot(key, command, caller), caller)
 
     def _check_sendable(self, slot: bytes, caller: str) -> None:
         """Fail a request that a client would not send. A query's slot has its caller already."""
@@ -369,11 +376,17 @@ class Folded:
 
     def _activate(self, body: bytes, step: str) -> None:
         old = self.machine
-        self.machine = Machine(
-            old.app, old.limits, old.seed, strict=self._strict, state=old.state, load=self.app_of
-        )
+        with self._turn():
+            self.machine = Machine(
+                old.app,
+                old.limits,
+                old.seed,
+                strict=self._strict,
+                state=old.state,
+                load=self.app_of,
+            )
         if record := BuildRecord.read(body):
-            with issuing_warnings():
+            with self._turn(), issuing_warnings():
                 if objection := objection_to(self.machine, record):
                     body = refusing(record.names, objection)
         self.apply(EntryKind.UPGRADE, body)
@@ -438,7 +451,8 @@ class Folded:
             pack_command(requests.SYSTEM, *request_id, 1, b"", body, message_version(cls), type_)
         )
         if is_query:
-            reply = self.machine.query(slot, self.machine.state.index)
+            with self._turn():
+                reply = self.machine.query(slot, self.machine.state.index)
         else:
             reply = slots_of(self.apply(EntryKind.COMMANDS, slot))[-1]
         self._reply(reply)  # It raises for a failure.
@@ -635,13 +649,14 @@ class Folded:
         """Apply one entry at the current time; returns its outputs."""
         before = EntryStart.of(self.machine, kind, body)
         entries, events, posts = len(self.log), len(self.events), len(self.posts)
-        try:
-            return self._watched(self._apply, kind, body)
-        except (KeyboardInterrupt, StrictViolation) as error:
-            if len(self.log) == entries and not self._is_spent:
-                del self.events[events:], self.posts[posts:]
-                self._undo_entry(before, error)
-            raise
+        with self._turn():
+            try:
+                return self._watched(self._apply, kind, body)
+            except (KeyboardInterrupt, StrictViolation) as error:
+                if len(self.log) == entries and not self._is_spent:
+                    del self.events[events:], self.posts[posts:]
+                    self._undo_entry(before, error)
+                raise
 
     def _undo_entry(self, before: EntryStart, error: BaseException) -> None:
         """Return to the state before an entry that `error` has cut short."""
@@ -717,7 +732,7 @@ class Folded:
 
         Each entry must produce the same outputs as before, and the final state must match.
         """
-        with ReversedSets():
+        with self._turn(), ReversedSets():
             self._replay(every)
 
     def _replay(self, every: int) -> None:

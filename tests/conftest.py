@@ -94,8 +94,15 @@ def pytest_configure() -> None:
         signal.signal(signal.SIGHUP, lambda *_: None)  # Unlike SIG_IGN, a handler ends at exec.
 
 
+def restore_client_rules() -> None:
+    """A bare machine leaves its rules behind, and a client in the same process would encode by them."""
+    RUNNING_ENTRY.become(EntryRules(sorts_sets=set_order.install.cache_info().currsize > 0))
+
+
+@pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    """Skip a test that is marked `needs` if the module is not installed."""
+    """Runs before the fixtures of any scope. Skips a test whose `needs` is not installed."""
+    restore_client_rules()
     for module in missing_modules(item):
         pytest.skip(f"{module} is not installed, since it has no wheel for this Python")
 
@@ -209,8 +216,8 @@ def restored_digit_limit() -> Generator[None]:
 
 @pytest.fixture(autouse=True)
 def newest_rules() -> None:
-    """A machine leaves its rules behind, and a client in the same process would encode by them."""
-    RUNNING_ENTRY.become(EntryRules(sorts_sets=set_order.install.cache_info().currsize > 0))
+    """A fixture with a wider scope may have run a machine."""
+    restore_client_rules()
 
 
 @pytest.hookimpl(wrapper=True)

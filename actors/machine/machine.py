@@ -40,6 +40,7 @@ from ..protocol import time_bodies
 from ..protocol.assigned_ids import assign
 from ..protocol.build_bodies import BuildBody
 from ..protocol.build_record import BuildRecord, python_of
+from ..protocol.entry_rules import Turn
 from ..protocol.rules import FIRST, Rules
 from ..protocol.slot_layout import (
     CALLER_FOLLOWS,
@@ -186,7 +187,7 @@ class Machine:
             checks_calls=self._checks_calls,
         )
         self.build, self.active_rules = program.build, program.rules
-        self.active_limits = program.limits
+        self.active_limits, self.entry_rules = program.limits, program.entry_rules
         warn_about_declarations(self.app, state, program.rules)
         cls = TransactionExecutor if program.rules.transactions else QuarantiningExecutor
         cursor = self._cursor
@@ -455,7 +456,8 @@ class Machine:
     def read(self, function: Callable[[], T]) -> T:
         """Call a function as a query over the whole state: it may look actors up, and whatever it
         changes is rolled back."""
-        return self._executor.read(function)
+        with Turn(self.entry_rules):
+            return self._executor.read(function)
 
     def check_counts(self) -> None:
         """Warn if the timers, actors or sessions have passed half of their limit."""

@@ -8,7 +8,7 @@ A machine sets it before each entry, which lets several machines take turns in o
 from collections.abc import Generator
 from contextlib import contextmanager
 
-from attrs import define
+from attrs import define, evolve, field
 
 from .rules import NEWEST, Rules
 from .zone_files import ZoneFiles
@@ -44,6 +44,21 @@ class EntryRules:
 
 
 RUNNING_ENTRY = EntryRules()
+
+
+@define(eq=False)
+class Turn:
+    """A block that begins under these rules, and then puts back those that it has found."""
+
+    _rules: EntryRules
+    _found: EntryRules = field(init=False)
+
+    def __enter__(self) -> None:
+        self._found = evolve(RUNNING_ENTRY)
+        RUNNING_ENTRY.become(self._rules)
+
+    def __exit__(self, *_: object) -> None:
+        RUNNING_ENTRY.become(self._found)
 
 
 @contextmanager

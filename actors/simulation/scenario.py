@@ -4,6 +4,7 @@ The tests that `simulate` prints and that the console copies are written with it
 """
 
 from collections.abc import Callable, Iterable
+from contextlib import AbstractContextManager, nullcontext
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
@@ -27,6 +28,7 @@ from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, Pend
 from ..machine_state.timers import Timer
 from ..message import message_version
 from ..post import EncodedCommand, Post, by_name
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
 from ..schema.routes import encode_body, key_and_message
 from ..system_messages import system_requests as requests
@@ -109,6 +111,11 @@ class Scenario(Folded):
         self._needs_checkpoint = False
         super().__init__(app, limits=limits, seed=seed, strict=self._checks_strictly)
         self._invariants = Invariants(self.app, self.added_invariants)
+
+    def _turn(self) -> AbstractContextManager[None]:
+        """The rules stay in force, since a simulation also works on the state between entries."""
+        RUNNING_ENTRY.become(self.machine.entry_rules)
+        return nullcontext()
 
     def _note(self, method: str, *arguments: object, **keywords: object) -> None:
         given = {name: value for name, value in keywords.items() if value not in (None, "")}

@@ -160,7 +160,8 @@ def outcomes(module, rules, strict=False):
     reply = account.give()
     with pytest.raises(Rejected) as refusal:
         account.refuse()
-    answer = fold.machine.query(fold.slot("a", module.Account.show()), fold.machine.state.index)
+    with fold._turn():
+        answer = fold.machine.query(fold.slot("a", module.Account.show()), fold.machine.state.index)
     sent = [bytes(answer), *(entry.egress for entry in fold.log[-2:])]
     return sent, (reply, account.show(), refusal.value.value, [*module.RUNS])
 

@@ -12,7 +12,8 @@ from leftfold.actors.codec.parser_limits import (
     describe_with_limit,
     with_digit_limit,
 )
-from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.entry_rules import EntryRules, Turn
+from leftfold.actors.protocol.rules import NEWEST, Rules
 from leftfold.runtime.client.codec import call
 
 
@@ -129,4 +130,5 @@ def test_a_replicated_refusal_names_its_limit_from_version_16_on(rules, is_named
 
     with pytest.raises(msgspec.ValidationError) as unread:
         msgspec.json.decode("1" * (INTEGER_DIGITS_MAX + 1))
-    assert ("4,300 digits" in describe_with_limit(unread.value)) == is_named
+    with Turn(EntryRules(Rules(rules))):
+        assert ("4,300 digits" in describe_with_limit(unread.value)) == is_named

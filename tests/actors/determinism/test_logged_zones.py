@@ -232,7 +232,8 @@ def test_rules_that_make_two_keys_equal_are_refused_until_one_is_gone():
     assert "makes two datetimes equal" in fold.machine.refused_build
     fold.at(Diary, "a").cancel()
     activate(fold, {NAME: 6})
-    assert fold.actor(Diary, "a").days[NOON] == "local"
+    with fold._turn():
+        assert fold.actor(Diary, "a").days[NOON] == "local"
 
 
 @pytest.mark.parametrize("name", ["days", "starts", "ends"])
@@ -290,8 +291,9 @@ def release(request, monkeypatch):
         if request.param == "prepared":
             record, old = record_with(hours_by_zone), fold.machine.app
             fold.machine.load = lambda each: new if each == record else old
-            assert fold.machine.begin_preparing(record.encode())
-            fold.machine.prepare_slice(10)
+            with fold._turn():
+                assert fold.machine.begin_preparing(record.encode())
+                fold.machine.prepare_slice(10)
         activate(fold, hours_by_zone, new)
         return fold.machine.refused_build
 
@@ -306,7 +308,8 @@ def test_each_way_of_converting_gives_the_same_actors_and_verdicts(release, has_
     assert "makes two datetimes equal" in release(fold, {NAME: 6}, new)
     assert not release(fold, {NAME: 7}, new)
     (actor,) = next(iter(fold.machine.state.actors.values())).values()
-    assert type(actor) is after and Slot(NOON.replace(hour=11)) in actor.weeks[0][1]
+    with fold._turn():
+        assert type(actor) is after and Slot(NOON.replace(hour=11)) in actor.weeks[0][1]
     assert not has_upcaster or actor.hour == 17
 
 
@@ -344,8 +347,9 @@ def test_a_preparation_with_other_first_rules_does_not_count(monkeypatch):
     fold.at(before, "a").wind()
     own_record = record_with({NAME: 8})
     fold.machine.load = lambda each: new if each == own_record else old
-    assert fold.machine.begin_preparing(own_record.encode())
-    fold.machine.prepare_slice(10)
+    with fold._turn():
+        assert fold.machine.begin_preparing(own_record.encode())
+        fold.machine.prepare_slice(10)
     activate(fold, {NAME: 9}, new)
     (actor,) = next(iter(fold.machine.state.actors.values())).values()
     assert type(actor) is after and actor.hour == 21

@@ -185,7 +185,9 @@ def history(fold, cls, keys):
             slot = named_slot(fold, damaged(rng, body) if rng.random() < 0.2 else body, is_query)
             caller = "ann"
         if is_query:
-            yield fold.machine.query(slot, 0)
+            with fold._turn():
+                answer = fold.machine.query(slot, 0)
+            yield answer
         else:
             fold._requests[caller] += 1
             yield fold.apply(EntryKind.COMMANDS, slot)

@@ -94,7 +94,8 @@ def started(rules=NEWEST):
 def answer(fold, number, body):
     """The status and the body of the answer to a system query."""
     slot = padded(pack_command(0, bytes(16), 1, 1, b"", body, number, SlotType.QUERY))
-    reply = fold.machine.query(slot, 0)
+    with fold._turn():
+        reply = fold.machine.query(slot, 0)
     length, *_, status, _ = REPLY.unpack_from(reply)
     return status, reply[REPLY.size : length]
 
