@@ -4,7 +4,6 @@ A *plain class* is one whose instances are nothing but their attributes, and the
 from dict.
 """
 
-import dataclasses
 from collections import (
     ChainMap,
     Counter,
@@ -189,33 +188,6 @@ def has_class_default(cls: type, name: str) -> bool:
 def class_default(cls: type, name: str) -> object:
     """What the class has under this name; attrs.NOTHING if it has nothing."""
     return _member(cls, name)
-
-
-def field_default(cls: Any, name: str, instance: object) -> object:
-    """A new value for a field of a record or a model; attrs.NOTHING if it has no default."""
-    if name not in stored_fields(cls):
-        return attrs.NOTHING
-    if is_model(cls):
-        field = cls.model_fields[name]
-        if field.is_required():
-            return attrs.NOTHING
-        return field.get_default(call_default_factory=True, validated_data=vars(instance))
-    if attrs.has(cls):
-        default: Any = attrs.fields_dict(cls)[name].default
-        if not hasattr(default, "takes_self"):
-            return default
-        return default.factory(instance) if default.takes_self else default.factory()
-    field = cls.__dataclass_fields__[name]
-    if field.default_factory is not dataclasses.MISSING:
-        return field.default_factory()
-    return attrs.NOTHING if field.default is dataclasses.MISSING else field.default
-
-
-def has_computed_default(cls: Any, name: str) -> bool:
-    """Whether the factory of a field gets the other fields of its object."""
-    if is_model(cls):
-        return bool(cls.model_fields[name].default_factory_takes_validated_data)
-    return attrs.has(cls) and getattr(attrs.fields_dict(cls)[name].default, "takes_self", False)
 
 
 def is_changeless(cls: Any) -> bool:

@@ -4,9 +4,11 @@ heap_format.py    the format, and how each class is written
 heap_writer.c     writes the entries          heap_reader.c     reads them
 loading.py        gives stored objects the classes of a build, which may be a later one
 adaptation.py     fits them to classes whose attributes have changed
+field_defaults.py gives a new field its value
 upcasting.py      runs a release's upcasters on them
 plain_fields.py   gives an actor's upcaster its declared fields as plain values
-sharing.py        keeps shared objects shared through upcasters
+heap_census.c     tells whether they have displaced a shared object
+sharing.py        then keeps it shared
 object_graph.py   takes objects apart for those
 early_copy.py     converts a huge actor before the switch, with heap_copy.c
 dismantling.c     frees it after the switch

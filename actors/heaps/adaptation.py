@@ -2,6 +2,9 @@
 
 A new field gets its default. What is left without a home is a *loss*, on which a release's judge decides.
 Whatever else does not fit raises `Unreadable`.
+
+An actor may have a million such objects. So all that follows from the names of their attributes is worked
+out once, as a `Fit`.
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -9,21 +12,21 @@ Whatever else does not fit raises `Unreadable`.
 
 import decimal
 import enum
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
-from functools import partial
+from functools import cached_property
 from typing import Any, NamedTuple
 
-import attrs
 from attrs import Factory, define
 
-from ..determinism.handler_calls import is_nondeterministic
-from ..fields.hooks import hook_of
+from ..fields.hooks import Hook, hook_of
 from ..graphs import kinds
 from ..graphs.names import MISSING
 from ..versions import Fields
+from .field_defaults import FieldDefault, default_of
 
 SCALARS = (type(None), bool, int, float, str, bytes, decimal.Decimal)
+Names = tuple[str, ...]
 
 
 class Unreadable(ValueError):
@@ -39,16 +42,28 @@ class Loss(NamedTuple):
     """Whether the class still has it, and an upcaster did not return it."""
 
 
-@define(eq=False)
+class Fit(NamedTuple):
+    """What becomes of an object that is given attributes of certain names."""
+
+    in_slots: list[str]
+    in_dict: list[str]
+    homeless: list[str]
+    to_default: list[str]
+    """The fields that are not given, and get their default."""
+    lacking: list[str]
+    """The attributes that are not given, although the class expects them."""
+
+
+@define(eq=False, slots=False)
 class Adaptation:
     """The objects of one layout that do not fit their class as they are, or that an upcaster gets."""
 
     cls: type
     former: type | None
     """Their class in the build that wrote them, if that is known."""
-    names: tuple[str, ...]
+    names: Names
     """The stored attributes, under their new names."""
-    stored_names: tuple[str, ...]
+    stored_names: Names
     is_declared: bool
     objects: dict[int, tuple[object, Fields]] = Factory(dict[int, tuple[object, Fields]])
     """By `id`, each with its attributes."""
@@ -65,20 +80,58 @@ class Adaptation:
         takes_self=True,
     )
     """Each would hide a stored attribute of its name."""
-    computed: list[str] = Factory(
-        lambda self: [name for name in self.fields if kinds.has_computed_default(self.cls, name)],
-        takes_self=True,
-    )
-    """The fields whose default is computed from the others."""
-    _are_drawn: dict[tuple[type, str], bool] = Factory(dict[tuple[type, str], bool])
+    _fits: dict[Names, Fit] = Factory(dict[Names, Fit])
+    _former_defaults: dict[str, object] = Factory(dict[str, object])
 
-    def is_needed(self) -> bool:
-        """Whether anything is to be done without an upcaster."""
-        hook = hook_of(self.cls) if self.is_declared else None
-        is_complete = not any(self._lacking(self.names))
-        return not (is_complete and all(map(self._has_home, self.names))) or bool(
-            hook and hook.is_needed
-        )
+    @cached_property
+    def _hook(self) -> Hook | None:
+        return hook_of(self.cls) if self.is_declared else None
+
+    @cached_property
+    def _defaults(self) -> dict[str, FieldDefault]:
+        return {name: default_of(self.cls, name) for name in self.fields}
+
+    @cached_property
+    def _new_fields(self) -> list[str]:
+        return self._fit_of(self.names).to_default
+
+    @cached_property
+    def _computed(self) -> list[str]:
+        """The new fields whose default is computed from the others."""
+        return [name for name in self._new_fields if self._defaults[name].is_computed]
+
+    @cached_property
+    def _fixed(self) -> list[str]:
+        """The other new fields."""
+        return [name for name in self._new_fields if name not in self._computed]
+
+    def simple_defaults(self) -> dict[str, FieldDefault] | None:
+        """Those of the new fields, if the objects need nothing else unless an upcaster gets them."""
+        fit, hook = self._fit_of(self.names), self._hook
+        if fit.homeless or (hook and (hook.is_needed or fit.lacking)):
+            return None
+        if not fit.lacking:
+            return {}
+        defaults = {name: self._defaults[name] for name in fit.to_default}
+        are_simple = all(default.is_simple for default in defaults.values())
+        return defaults if are_simple and defaults.keys() >= {*fit.lacking} else None
+
+    def homeless_values(self) -> list[object]:
+        """The stored values that only an upcaster could still find."""
+        names = self._fit_of(self.names).homeless
+        return [attributes[name] for name in names for _, attributes in self.objects.values()]
+
+    def _fit_of(self, names: Names) -> Fit:
+        if names not in self._fits:
+            housed = [*filter(self._has_home, names)]
+            self._fits[names] = Fit(
+                in_slots=[name for name in housed if name in self.slots],
+                in_dict=[name for name in housed if name not in self.slots],
+                homeless=[name for name in names if name not in housed],
+                to_default=[*self._to_default(names)],
+                lacking=[*self._lacking(names)],
+            )
+        return self._fits[names]
 
     def _has_home(self, name: str) -> bool:
         """An attribute that neither build names was set from outside of its class, and stays."""
@@ -88,8 +141,14 @@ class Adaptation:
         is_gone |= name in self.new_properties
         return not is_gone and (name in self.slots or self.cls.__dictoffset__ != 0)
 
-    def _lacking(self, names: Any) -> Iterator[str]:
-        """The attributes that the class expects. An object may have lacked one before, too."""
+    def _to_default(self, names: Names) -> Iterator[str]:
+        for name in self.fields:
+            is_expected = self.is_declared or name in self.names or name not in self.formerly_known
+            if is_expected and name not in names:
+                yield name
+
+    def _lacking(self, names: Names) -> Iterator[str]:
+        """An object may have lacked an attribute before, too."""
         former = self.former or self.cls
         optional = {
             name
@@ -98,62 +157,49 @@ class Adaptation:
         }
         expected = self.fields if self.is_declared else sorted(self.known - optional)
         for name in expected:
-            has_default = name not in self.fields and kinds.has_class_default(self.cls, name)
-            if name not in names and not has_default:
+            if name not in names and (
+                name in self.fields or not kinds.has_class_default(self.cls, name)
+            ):
                 yield name
+
+    # Giving attributes
 
     def fill(self, instance: object, values: tuple[Any, ...]) -> None:
         """C calls it for each object, while those that it holds may still be empty."""
-        attributes = dict(zip(self.names, values, strict=True))
-        self._replace_attributes(instance, attributes)
-        may_be_key = self.cls.__hash__ not in (None, object.__hash__)
-        for name in self._to_default(attributes):
-            if name not in self.computed:
-                self._set(instance, name, self._default(self.cls, name, instance))
-            elif may_be_key:
+        self._replace_attributes(instance, dict(zip(self.names, values, strict=True)))
+        self._set_defaults(instance, self._fixed)
+        if self._computed and self.cls.__hash__ not in (None, object.__hash__):
+            for name in self._computed:
                 with suppress(Exception):  # It is only for the hash, until `compute_defaults`.
-                    self._set(instance, name, kinds.field_default(self.cls, name, instance))
+                    self._set(instance, name, self._defaults[name].make(instance))
 
     def compute_defaults(self) -> None:
         """Call it once all objects of the heap are filled."""
-        for instance, attributes in self.objects.values() if self.computed else ():
-            for name in self._to_default(attributes):
-                if name in self.computed:
-                    self._set(instance, name, self._default(self.cls, name, instance))
+        for instance, _ in self.objects.values() if self._computed else ():
+            self._set_defaults(instance, self._computed)
 
     def give(self, instance: object, attributes: Fields) -> None:
         """Replace an object's attributes with those of these that have a home, and with defaults."""
-        self._replace_attributes(instance, attributes)
-        for name in self._to_default(attributes):
-            self._set(instance, name, self._default(self.cls, name, instance))
+        fit = self._replace_attributes(instance, attributes)
+        self._set_defaults(instance, fit.to_default)
 
-    def _replace_attributes(self, instance: object, attributes: Fields) -> None:
-        for name in self.objects.get(id(instance), (None, ()))[1]:
-            if name not in attributes:
+    def _replace_attributes(self, instance: object, attributes: Fields) -> Fit:
+        if known := self.objects.get(id(instance)):
+            for name in known[1].keys() - attributes.keys():
                 self._set(instance, name, MISSING)
         self.objects[id(instance)] = instance, attributes
-        for name, value in attributes.items():
-            if self._has_home(name):
-                self._set(instance, name, value)
+        fit = self._fit_of(tuple(attributes))
+        for name in fit.in_slots:
+            object.__setattr__(instance, name, attributes[name])
+        if fit.in_dict:
+            own = object.__getattribute__(instance, "__dict__")
+            for name in fit.in_dict:
+                own[name] = attributes[name]
+        return fit
 
-    def _to_default(self, attributes: Fields) -> Iterator[str]:
-        """The fields that get their default."""
-        for name in self.fields:
-            is_expected = self.is_declared or name in self.names or name not in self.formerly_known
-            if is_expected and name not in attributes:
-                yield name
-
-    def _default(self, cls: type, name: str, instance: object) -> object:
-        """MISSING if there is none. One from the clock or from randomness would differ on each replica,
-        and counts as none."""
-        make = partial(kinds.field_default, cls, name, instance)
-        try:
-            if (cls, name) not in self._are_drawn or name in self.computed:
-                self._are_drawn[cls, name] = is_nondeterministic(make)
-            default = attrs.NOTHING if self._are_drawn[cls, name] else make()
-        except AttributeError:  # A factory reads what a later upcaster supplies.
-            return MISSING
-        return MISSING if default is attrs.NOTHING else default
+    def _set_defaults(self, instance: object, names: Iterable[str]) -> None:
+        for name in names:
+            self._set(instance, name, self._defaults[name].value_for(instance))
 
     def _set(self, instance: object, name: str, value: object) -> None:
         """No property and no `__setattr__` runs. MISSING removes the attribute."""
@@ -168,38 +214,43 @@ class Adaptation:
         elif self.cls.__dictoffset__:
             object.__getattribute__(instance, "__dict__").pop(name, None)
 
-    def finish(self, stored: dict[int, Fields]) -> Iterator[Loss]:
-        """Yield the losses. `stored` has the attributes from before the upcasters, if any ran."""
+    # Finishing
+
+    def finish(self, stored: dict[int, Fields]) -> set[Loss]:
+        """Returns the losses. `stored` has the attributes from before the upcasters, if any ran."""
+        losses: set[Loss] = set()
         for identity, (instance, attributes) in self.objects.items():
             before = stored.get(identity, attributes)
-            for name, value in (before | attributes).items():
-                is_left_out = name not in attributes and self._has_home(name)
-                if name not in before and not self._has_home(name):
+            fit = self._fit_of(tuple(attributes))
+            for name in fit.homeless:
+                if name not in before:
                     raise Unreadable(
                         f"an upcaster writes {name!r}, which {self.cls.__name__} lacks"
                     )
-                if (is_left_out or not self._has_home(name)) and not self._is_default(name, value):
-                    yield Loss(self.cls, name, is_left_out)
-            self._complete(instance, attributes)
+                if not self._is_default(name, attributes[name]):
+                    losses.add(Loss(self.cls, name, False))
+            for name in before.keys() - attributes.keys():
+                if not self._is_default(name, before[name]):
+                    losses.add(Loss(self.cls, name, self._has_home(name)))
+            self._complete(instance, attributes, fit)
+        return losses
 
     def _is_default(self, name: str, value: Any) -> bool:
         """Such a value comes back if the release is rolled back."""
-        cls = self.former or self.cls
-        default = kinds.class_default(cls, name)
-        if name in kinds.stored_fields(cls):
-            with suppress(Exception):  # A factory is the app's code.
-                default = self._default(cls, name, None)
+        if name not in self._former_defaults:
+            self._former_defaults[name] = _default_without_object(self.former or self.cls, name)
+        default = self._former_defaults[name]
         if type(value) in (list, dict, set, tuple):
             return not value and type(default) is type(value) and not default
         if isinstance(value, enum.Enum):
             return isinstance(default, enum.Enum) and default.name == value.name
         return type(value) in SCALARS and type(default) is type(value) and default == value
 
-    def _complete(self, instance: object, attributes: Fields) -> None:
-        hook = hook_of(self.cls) if self.is_declared else None
+    def _complete(self, instance: object, attributes: Fields, fit: Fit) -> None:
+        hook = self._hook
         if hook and (hook.is_needed or not hook.computed.keys() <= attributes.keys()):
             hook.run(instance, attributes.__contains__)
-        for name in self._lacking(attributes):
+        for name in fit.lacking:
             if name not in self.fields or not hasattr(instance, name):
                 owner = self.cls.__name__
                 raise Unreadable(
@@ -207,6 +258,13 @@ class Adaptation:
                     f"the class, or set it with @upcast(from_version=..., of={owner}) in the actor, "
                     "whose drops=[...] names any attribute that it replaces"
                 )
+
+
+def _default_without_object(cls: type, name: str) -> object:
+    if name in kinds.stored_fields(cls):
+        with suppress(Exception):  # A factory is the app's code.
+            return default_of(cls, name).value_for(None)
+    return kinds.class_default(cls, name)
 
 
 def _properties_of(cls: type) -> frozenset[str]:

@@ -5,6 +5,7 @@ places, is of a subclass that its place does not name, or lies very deep. That d
 """
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from functools import cache, cached_property, partial
 from typing import Any
 
@@ -34,7 +35,7 @@ from .heap_format import (
 )
 from .loading import Loading, Reading
 from .plain_fields import PlainFields, field_decoder, plain_bodies
-from .upcasting import Upcasting
+from .upcasting import SharingAtRisk, Upcasting
 
 Bytes = bytes | memoryview
 Repair = Callable[[object, Shapes], None]
@@ -147,6 +148,10 @@ class Heaps:
             self._written_layouts[found] = msgspec.msgpack.encode(layouts_of(found))
         return self._written_layouts[found]
 
+    def entries_of(self, instance: object) -> list[Any]:
+        """The objects with an identity that an actor leads to."""
+        return _native.Census(instance, self._forms).entries()
+
     def check_round_trip(self, body: bytes) -> None:
         """Raise unless reading a heap and writing it again gives the same bytes."""
         if self.write(self.read_untracked(body)[0]) != body:
@@ -221,6 +226,21 @@ class Heaps:
         names: Names | None = None,
     ) -> tuple[Any, Loading]:
         """What another build may have written, after the upcasters."""
+        attempt = partial(self._attempt_loading, body, version, former, actor, names)
+        with suppress(SharingAtRisk):
+            return attempt(is_first=True)
+        return attempt(is_first=False)
+
+    def _attempt_loading(
+        self,
+        body: Bytes,
+        version: int,
+        former: Heaps | None,
+        actor: object,
+        names: Names | None,
+        *,
+        is_first: bool,
+    ) -> tuple[Any, Loading]:
         versions = self._versions
         if version < versions.oldest or (version > versions.current and former is None):
             raise UnreadableVersion(versions.refusal(version))
@@ -236,10 +256,13 @@ class Heaps:
 
         def upcast_all(instance: object) -> tuple[Any, Loading]:
             loading.compute_defaults()
-            loading.before_upcasters = self._written_if_possible(instance) if upcast else b""
+            if not upcast:
+                loading.finish({})
+                return instance, loading
+            loading.before_upcasters = self._written_if_possible(instance)
             has_own_step = not all(map(versions.class_upcast_from, steps))
             plain = self._plain_fields(instance, former, actor) if has_own_step else None
-            Upcasting(instance, loading, versions, steps, plain).run()
+            Upcasting(instance, loading, versions, steps, plain, self._forms, is_first).run()
             return instance, loading
 
         try:

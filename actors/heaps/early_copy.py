@@ -5,8 +5,8 @@ before. The first round runs before the switch, and leaves a copy that mixes the
 So no object is hashed until the second round, which runs at the switch. Then the copy equals what one heap
 of the final actor would give. Only then is the *border* checked: the actor, and the values that it declares.
 
-This only saves time. It gives up if anything is wrong, or if anything but the actor's own fields has to be
-adapted. The ordinary conversion then gives the verdict.
+This only saves time. It gives up if anything is wrong, or if any object but the actor needs an
+`Adaptation`. The ordinary conversion then gives the verdict.
 """
 
 from collections.abc import Callable, Iterator

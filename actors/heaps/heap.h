@@ -29,7 +29,7 @@ struct writer {
     PyObject *entries;         /* a list */
     struct object_map numbers; /* of the entries */
     size_t inline_depth;       /* how many values without identity, such as tuples, are being written */
-    /* Of a writer that may write an entry again after the actor has changed; otherwise NULL. */
+    /* If it is not NULL, `numbers` has all entries, even those with a single place. */
     int (*on_reference)(void *context, size_t number);
     void *context;
     struct known_class classes[CLASSES_CACHED];
@@ -48,9 +48,11 @@ int add_heap_writer(PyObject *module);
 struct layout {
     enum stored_kind kind;
     PyTypeObject *class;
-    Py_ssize_t count;    /* of attributes */
-    struct shape *shape; /* a part for each attribute; or that of an ordered set; or NULL */
-    PyObject *function;  /* makes a leaf, a tuple or a function from its parts, or is given an object and its attributes; or NULL */
+    Py_ssize_t count;    /* of stored attributes */
+    struct shape *shape; /* a part for each of those, and then for each new field; or that of an ordered set; or NULL */
+    /* NULL, or it makes a leaf, a tuple or a function from its parts. With a shape, it returns a list of the new fields' values.
+     * Otherwise it is given an object and its attributes. */
+    PyObject *function;
 };
 
 enum need { NOTHING, FROZENSETS = 1, KEYS = 2 };
@@ -89,6 +91,10 @@ int add_heap_reader(PyObject *module);
 /* heap_copy.c */
 
 int add_heap_copy(PyObject *module);
+
+/* heap_census.c */
+
+int add_heap_census(PyObject *module);
 
 /* dismantling.c */
 

@@ -123,10 +123,10 @@ static int empty_container(struct heap_copy *self, size_t number)
     return new_none != NULL;
 }
 
-/* If it is a dict too, filling it removes its entries. A layout's function replaces all attributes itself. */
+/* If it is a dict too, filling it removes its entries. Without a shape, the layout's function replaces all attributes itself. */
 static int remove_attributes(const struct layout *layout, PyObject *object)
 {
-    for (Py_ssize_t at = 0; !layout->function && at < layout->count; at++)
+    for (Py_ssize_t at = 0; layout->shape && at < layout->shape->count; at++)
         if (!set_field(object, &layout->shape->parts[at], NULL))
             return 0;
     return 1;

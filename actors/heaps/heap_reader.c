@@ -44,9 +44,21 @@ static PyObject *read_tuple(struct heap *self, size_t count)
     return new_tuple;
 }
 
+static int set_new_fields(const struct layout *layout, PyObject *object)
+{
+    PyObject *new_values = PyObject_CallNoArgs(layout->function);
+    int done = new_values != NULL;
+    for (Py_ssize_t at = layout->count; done && at < layout->shape->count; at++) {
+        PyObject *new_value = PyList_GetItemRef(new_values, at - layout->count);
+        done = new_value && set_field(object, &layout->shape->parts[at], new_value);
+    }
+    Py_XDECREF(new_values);
+    return done;
+}
+
 static int read_attributes(struct heap *self, const struct layout *layout, PyObject *object)
 {
-    if (layout->function) {
+    if (layout->function && !layout->shape) {
         PyObject *new_values = read_tuple(self, (size_t)layout->count);
         PyObject *new_none = new_values ? PyObject_CallFunctionObjArgs(layout->function, object, new_values, NULL) : NULL;
         Py_XDECREF(new_values);
@@ -58,7 +70,7 @@ static int read_attributes(struct heap *self, const struct layout *layout, PyObj
         if (!new_value || !set_field(object, &layout->shape->parts[at], new_value))
             return 0;
     }
-    return 1;
+    return !layout->function || set_new_fields(layout, object);
 }
 
 /* Until entries may be hashed, None stands in for one that holds any. */
@@ -363,7 +375,7 @@ static int parse_layout(PyObject *described, struct layout *layout)
     layout->shape = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL;
     if (layout->function == Py_None)
         layout->function = NULL;
-    int has_parts = layout->function || !layout->count || (layout->shape && layout->shape->count == layout->count);
+    int has_parts = layout->shape ? layout->shape->count >= layout->count : layout->function || !layout->count;
     return (kind >= 0 && kind < KINDS_COUNT && has_parts) || damaged();
 }
 

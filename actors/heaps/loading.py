@@ -1,7 +1,8 @@
 """Gives the objects of a heap the classes of a build, which need not be the one that wrote it.
 
-Most layouts fit their class, and C fills their objects. Any other gets an `Adaptation`, which keeps each
-object's attributes as a dict (adaptation.py). The upcasters then run (upcasting.py).
+Most layouts fit their class, or lack only fields with simple defaults, and C fills their objects. Any
+other gets an `Adaptation`, which keeps each object's attributes as a dict (adaptation.py). The upcasters
+then run (upcasting.py).
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -75,14 +76,14 @@ class Loading:
 
     @property
     def keeps_contents(self) -> bool:
-        """Whether all that the actor holds is taken as it is. The actor's own fields may differ."""
+        """Whether all that the actor holds keeps its stored values. The actor's own fields may differ."""
         adapts_others = any(each.cls is not self.actor for each in self.adaptations)
         return not (adapts_others or self.gone or self.has_changed_tuples)
 
     @property
     def is_reusable(self) -> bool:
         """Whether its readings suit any heap with the same layouts."""
-        return not (self.adaptations or self.gone or self.has_changed_tuples)
+        return self.keeps_contents and not self.adaptations
 
     def reading_of(self, layout: Layout) -> Reading:
         """How C is to read the values of a layout."""
@@ -216,15 +217,15 @@ class Loading:
             )
         names = tuple(map(intern, renamed(layout.attributes, cls, former)))
         adaptation = Adaptation(cls, former, names, layout.attributes, is_declared)
-        if issubclass(cls, self.upcast_classes) or adaptation.is_needed():
+        defaults = None if issubclass(cls, self.upcast_classes) else adaptation.simple_defaults()
+        if defaults is None:
             self.adaptations.append(adaptation)
             return kind, cls, count, None, adaptation.fill
-        shape = _native.Shape()
-        parts = tuple(
-            (self.shapes.classes[self.actor], name, adaptation.slots.get(name)) for name in names
-        )
+        shape, place = _native.Shape(), self.shapes.classes[self.actor]
+        parts = tuple((place, name, adaptation.slots.get(name)) for name in (*names, *defaults))
         definitions.define(shape, definitions.Kind.OBJECT, cls, parts)
-        return kind, cls, count, shape, None
+        makers = [default.make for default in defaults.values()]
+        return kind, cls, count, shape, partial(_made_by, makers) if makers else None
 
     def _former_class(self, name: str) -> type | None:
         if name == heap_format.ACTOR or self.former is None:
@@ -252,6 +253,10 @@ def renamed(stored: Any, cls: type, former: type | None) -> list[str]:
         if name not in fields:
             new_names[name] = next((was for was in names if was in fields), name)
     return [name if name in fields else new_names.get(name) or name for name in stored]
+
+
+def _made_by(makers: list[Callable[[], object]]) -> list[object]:
+    return [make() for make in makers]
 
 
 def _start_deque(items: deque[Any], attributes: tuple[Any, ...]) -> None:

@@ -9,7 +9,7 @@ No code of the app runs, apart from the hashing of keys that are plain values.
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from contextlib import suppress
-from enum import Enum, auto
+from enum import IntEnum, auto
 from types import MethodType, ModuleType
 from typing import Any
 
@@ -21,7 +21,7 @@ from ..table import Table
 from ..transaction.shapes import Shapes
 
 
-class Role(Enum):
+class Role(IntEnum):
     """What a part is to its holder. It begins a `Label`, whose second item is named here."""
 
     ATTRIBUTE = auto()
@@ -68,7 +68,7 @@ class Anatomy:
 
     def parts_of(self, value: Any) -> Parts:
         """All that it holds directly."""
-        parts: Parts = {(Role.ATTRIBUTE, name): part for name, part in self._attributes(value)}
+        parts: Parts = {(Role.ATTRIBUTE, name): part for name, part in self.attributes(value)}
         if isinstance(value, dict | Table):
             entries = dict.items(value) if isinstance(value, dict) else value.items()
             for at, (key, item) in enumerate(entries):
@@ -83,7 +83,8 @@ class Anatomy:
             parts |= {(Role.ITEM, at): item for at, item in enumerate(items)}
         return parts
 
-    def _attributes(self, value: Any) -> Iterator[tuple[str, object]]:
+    def attributes(self, value: Any) -> Iterator[tuple[str, object]]:
+        """Each with its name."""
         cls = type(value)
         if cls is MethodType:
             yield "__self__", value.__self__
@@ -102,7 +103,10 @@ class Anatomy:
 class ObjectGraph:
     """The values with parts that one leads to, as they are at one moment. All keys are `id`s."""
 
-    def __init__(self, root: object, anatomy: Anatomy) -> None:
+    def __init__(
+        self, root: object, anatomy: Anatomy, is_opaque: Callable[[object], bool] | None = None
+    ) -> None:
+        """It does not look inside a value for which `is_opaque` holds."""
         self.root = root
         self.values: dict[int, Any] = {id(root): root}
         self.parts: dict[int, Parts] = {}
@@ -110,7 +114,7 @@ class ObjectGraph:
         self.places = Counter([id(root)])
         waiting = [root]
         for holder in waiting:  # It grows.
-            found = anatomy.parts_of(holder).items()
+            found = () if is_opaque and is_opaque(holder) else anatomy.parts_of(holder).items()
             parts = {label: part for label, part in found if anatomy.has_parts(part)}
             self.parts[id(holder)] = parts
             for part in parts.values():

@@ -6,9 +6,10 @@ plain form: with a cycle, a very long chain, or an instance of a subclass.
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from datetime import datetime
+from functools import cache
 from typing import Any, get_type_hints
 
 from attrs import Factory, define
@@ -27,6 +28,8 @@ REPEATS_MAX = 64
 """How many times as many values a field may have as a tree. Both limits are replicated state."""
 PLAIN = frozenset((*SCALARS, datetime, list, dict))
 ENCODING_ERRORS = (TypeError, ValueError, OverflowError, AttributeError)
+IsStored = Callable[[object], bool]
+"""Whether the actor had an object before its upcasters ran."""
 
 
 def plain_bodies(actor: object, shapes: Shapes, *, is_tree: bool) -> Iterator[tuple[str, bytes]]:
@@ -105,18 +108,17 @@ class PlainFields:
         return fields | {name: decode_any(body) for name, body in self.bodies.items()}
 
     def raised(
-        self, result: Fields, new_names: list[str], anatomy: Anatomy, stored: Collection[int]
+        self, result: Fields, new_names: list[str], anatomy: Anatomy, is_stored: IsStored
     ) -> Fields:
-        """The last upcaster's result, with objects and under these names. `stored` has the `id` of
-        each object that the actor had."""
-        places = ObjectGraph(result, anatomy).places
+        """The last upcaster's result, with objects and under these names."""
+        places = cache(lambda: ObjectGraph(result, anatomy).places)
         raised: Fields = {}
         for (name, value), field in zip(result.items(), new_names, strict=True):
             raised[field] = value
             if name in self.replaced and self._keeps_objects(name, field, value):
                 del self.replaced[name]
                 raised[field] = self._objects[name]
-            elif self._needs_decoder(field, ObjectGraph([value], anatomy), anatomy, stored, places):
+            elif self._needs_decoder(field, value, anatomy, is_stored, places):
                 self.decoded[name] = value
                 raised[field] = self.decoder_of(field)(encode(value))
         return raised
@@ -135,23 +137,26 @@ class PlainFields:
     def _needs_decoder(
         self,
         field: str,
-        graph: ObjectGraph,
+        value: object,
         anatomy: Anatomy,
-        stored: Collection[int],
-        places: Counter[int],
+        is_stored: IsStored,
+        places: Callable[[], Counter[int]],
     ) -> bool:
         """The decoder makes records of dicts. It would also copy objects, and forget their classes."""
-        if not self._is_field(field) or any(each in stored for each in graph.values):
+        if not self._is_field(field):
             return False
-        shared = [value for each, value in graph.values.items() if places[each] > 1]
+        graph = ObjectGraph([value], anatomy, is_stored)
+        _, *inner = graph.values.values()
+        if any(map(is_stored, inner)):
+            return False
         if self.shapes.is_open(self.actor, field):
             parts = (
                 part for each in graph.values.values() for part in anatomy.parts_of(each).values()
             )
-            return not shared and PLAIN.issuperset(map(type, parts))
-        shares_records = any(
-            is_record(each.__class__) and anatomy.can_change(each) for each in shared
-        )
+            is_plain = PLAIN.issuperset(map(type, parts))
+            return is_plain and not any(places()[id(each)] > 1 for each in inner)
+        records = (each for each in inner if is_record(each.__class__) and anatomy.can_change(each))
+        shares_records = any(places()[id(each)] > 1 for each in records)
         is_copy_wrong = shares_records and not self.is_tree
         return not (is_copy_wrong or _has_subclass(graph, self.shapes, self.actor))
 

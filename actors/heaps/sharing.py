@@ -25,7 +25,7 @@ class Succession(NamedTuple):
 
 
 class Sharing:
-    """Of one actor. Create it before an upcaster replaces anything."""
+    """Of one actor. Create it before the first upcaster runs."""
 
     def __init__(self, actor: object, anatomy: Anatomy) -> None:
         self._anatomy = anatomy
@@ -36,10 +36,9 @@ class Sharing:
             if before.places[identity] > 1 and anatomy.can_change(value)
         }
 
-    @property
-    def stored(self) -> Collection[int]:
-        """The `id` of each value with parts that the actor had."""
-        return self._before.values.keys()
+    def had(self, value: object) -> bool:
+        """Whether it is one of the values with parts that the actor had."""
+        return id(value) in self._before.values
 
     def restore(
         self, reinterpreted: Collection[str], set_attribute: Callable[[Any, str, Any], None]

@@ -2,6 +2,10 @@
 
 One with `of=` runs once for each object of its class. The actor's own get its declared fields as plain
 values (plain_fields.py). Either way, shared objects stay shared (sharing.py).
+
+Following each shared object takes ten times as long as all else, and few upcasters displace one. So a first
+attempt only counts places, in C. If a shared object has lost one, the caller reads the heap again for a
+second attempt.
 """
 
 import decimal
@@ -15,10 +19,15 @@ from ..errors import UpcastFailed
 from ..graphs import kinds
 from ..versions import Fields, Versions
 from .adaptation import Adaptation
+from .heap_format import Forms
 from .loading import Loading, renamed
 from .object_graph import Anatomy, ObjectGraph
-from .plain_fields import PlainFields
+from .plain_fields import IsStored, PlainFields
 from .sharing import Sharing
+
+
+class SharingAtRisk(Exception):
+    """A first attempt has failed."""
 
 
 @define(eq=False)
@@ -31,9 +40,10 @@ class Upcasting:
     steps: range
     plain: PlainFields | None
     """None if all steps have `of=`."""
+    forms: Forms
+    is_first_attempt: bool
     _stored: dict[int, Fields] = Factory(dict[int, Fields])
     """By `id`, the attributes of each object before its first upcaster."""
-    _sharing: Sharing | None = None
 
     @cached_property
     def _adaptations(self) -> dict[int, Adaptation]:
@@ -49,8 +59,38 @@ class Upcasting:
         return adaptation and adaptation.objects[id(value)][1]
 
     def run(self) -> None:
-        """Also finish the loading. Raises UpcastFailed or Unreadable."""
+        """Also finish the loading. Raises UpcastFailed, Unreadable or SharingAtRisk."""
         self._check_order()
+        if census := self._first_census():
+            self._upcast(census.has)
+            later = self._census_of([self.instance])
+            if later is None or not census.is_sharing_kept_in(later):
+                raise SharingAtRisk
+        else:
+            sharing = Sharing(self.instance, self._anatomy)
+            self._upcast(sharing.had)
+            upcasters: list[Any] = [self.versions.steps[step][1] for step in self.steps]
+            named = {name for each in upcasters for name in each.__reinterprets__}
+            sharing.restore(named, self._set_attribute)
+        if self.plain and self.plain.replaced:
+            self._forget_replaced_records()
+        self.loading.finish(self._stored)
+
+    def _first_census(self) -> _native.Census | None:
+        if not self.is_first_attempt:
+            return None
+        homeless = (value for each in self.loading.adaptations for value in each.homeless_values())
+        return self._census_of([self.instance, *homeless])
+
+    def _census_of(self, root: object) -> _native.Census | None:
+        try:
+            return _native.Census(root, self.forms)
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001 (an object may be incomplete, or wait to be replaced)
+            return None
+
+    def _upcast(self, is_stored: IsStored) -> None:
         fields = self._lowered(self.plain) if self.plain else {}
         with decimal.localcontext():  # Replicas convert in different orders and slices.
             for step in self.steps:
@@ -59,14 +99,7 @@ class Upcasting:
                 else:
                     fields = self._upcast_actor(step, fields)
         if self.plain:
-            self._raise(self.plain, fields)
-        if self._sharing:
-            upcasters: list[Any] = [self.versions.steps[step][1] for step in self.steps]
-            named = {name for each in upcasters for name in each.__reinterprets__}
-            self._sharing.restore(named, self._set_attribute)
-        if self.plain and self.plain.replaced:
-            self._forget_replaced_records()
-        self.loading.finish(self._stored)
+            self._raise(self.plain, fields, is_stored)
 
     def _check_order(self) -> None:
         """The actor's upcasters would get the records without the work of `of=`, or undo it."""
@@ -80,24 +113,13 @@ class Upcasting:
                     f"cannot combine with an upcaster of the actor: release version {first} first"
                 )
 
-    def _note_sharing(self) -> None:
-        """It visits every object, so it waits until an upcaster may replace one."""
-        self._sharing = self._sharing or Sharing(self.instance, self._anatomy)
-
     # Objects
 
     def _upcast_objects(self, step: int, cls: type) -> None:
         for adaptation in (each for each in self.loading.adaptations if issubclass(each.cls, cls)):
             for identity, (instance, attributes) in [*adaptation.objects.items()]:
                 self._stored.setdefault(identity, attributes)
-                result = self.versions.lift_objects(step, dict(attributes))
-                if self._sharing is None and self._displaces_objects(attributes, result):
-                    self._note_sharing()
-                adaptation.give(instance, result)
-
-    def _displaces_objects(self, attributes: Fields, result: Fields) -> bool:
-        changed = (value for name, value in attributes.items() if result.get(name) is not value)
-        return any(map(self._anatomy.has_parts, changed))
+                adaptation.give(instance, self.versions.lift_objects(step, dict(attributes)))
 
     def _set_attribute(self, holder: object, name: str, value: object) -> None:
         if adaptation := self._adaptations.get(id(holder)):
@@ -111,8 +133,6 @@ class Upcasting:
 
     def _lowered(self, plain: PlainFields) -> Fields:
         """As in a tree, the fields still have the names under which they were stored."""
-        if not plain.is_tree:
-            self._note_sharing()
         adaptation = self._adaptations[id(self.instance)]
         attributes = self._stored[id(self.instance)] = adaptation.objects[id(self.instance)][1]
         return plain.lowered(dict(zip(adaptation.stored_names, attributes.values(), strict=True)))
@@ -131,16 +151,18 @@ class Upcasting:
                 "value, a subclass or a cycle: convert a class with @upcast(..., of=ThatClass)"
             ) from error
 
-    def _raise(self, plain: PlainFields, result: Fields) -> None:
+    def _raise(self, plain: PlainFields, result: Fields, is_stored: IsStored) -> None:
         names = renamed(result, type(self.instance), None)
-        stored = self._sharing.stored if self._sharing else ()
-        raised = plain.raised(result, names, self._anatomy, stored)
+        raised = plain.raised(result, names, self._anatomy, is_stored)
         self._adaptations[id(self.instance)].give(self.instance, raised)
         self.loading.replaced, self.loading.decoded = plain.replaced, plain.decoded
 
     def _forget_replaced_records(self) -> None:
         """They were judged as plain values, and need not fit their classes."""
-        kept = ObjectGraph(self.instance, self._anatomy).values
-        for each in self.loading.adaptations:
-            if each.is_declared:
-                each.objects = {key: found for key, found in each.objects.items() if key in kept}
+        actor = type(self.instance)
+        records = [
+            each for each in self.loading.adaptations if each.is_declared and each.cls is not actor
+        ]
+        kept = ObjectGraph(self.instance, self._anatomy).values if records else ()
+        for each in records:
+            each.objects = {key: found for key, found in each.objects.items() if key in kept}

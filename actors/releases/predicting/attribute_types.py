@@ -18,7 +18,7 @@ from attrs import Factory, define
 
 from ...graphs.lambdas import parsed
 from ...graphs.names import Names
-from ...heaps.object_graph import Anatomy, ObjectGraph, Role
+from ...heaps.object_graph import Anatomy
 from ...machine_state.state import State
 from ...schema.routes import ActorType
 from ...snapshot.writer import named
@@ -120,9 +120,10 @@ def _mistake_in(
     actor: object, new: ActorType, changes: dict[type, dict[str, Change]], *, is_rollback: bool
 ) -> str | None:
     anatomy = Anatomy(new.heaps.shapes)
-    for holder in ObjectGraph(actor, anatomy).values.values():
-        for name, (was, now) in sorted(changes.get(holder.__class__, {}).items()):
-            value = anatomy.parts_of(holder).get((Role.ATTRIBUTE, name))
+    for holder in (each for each in new.heaps.entries_of(actor) if each.__class__ in changes):
+        attributes = dict(anatomy.attributes(holder))
+        for name, (was, now) in sorted(changes[holder.__class__].items()):
+            value = attributes.get(name)
             if value is None or not now.has_replaced(was, value.__class__):
                 continue
             owner = type(holder).__name__

@@ -20,6 +20,7 @@ from decimal import Decimal
 from functools import cached_property
 from typing import Any, NamedTuple
 import attrs
+import pydantic
 from sortedcontainers import SortedDict
 from leftfold import Actor, App, Rejected, Table, command
 
@@ -38,6 +39,15 @@ class Line:
 @dataclass
 class Trade:
     sizes: list[int]
+
+@attrs.define(eq=False)
+class Quote:
+    price: Any
+    # quote
+
+class Terms(pydantic.BaseModel):
+    days: int = 1
+    # terms
 
 class Point(NamedTuple):
     x: Any
@@ -70,6 +80,7 @@ class Book:
         self.counts, self.recent, self.groups = Counter("a"), OrderedDict(a=1, b=2), defaultdict(list)
         self.key, self.at, self.slotted, self.tags = rank, Point([1]), Slotted(), {"b", "a"}
         self.slotted.first, self.call = 1, lambda: 1
+        self.quote, self.terms = Quote(self), Terms()
 
 class Market(Actor[str]):
     book: Any = None
@@ -106,7 +117,21 @@ app = App(actors=[Market, Other], name="market")
 """
 HASH = "def __hash__(self):\n        self.price += 1\n        return hash(self.price)"
 VALIDATED = "counts: list[int] = attrs.field(factory=list, validator=attrs.validators.max_len(0))"
+NEW_FIELDS = (
+    *(
+        "    text: Any\n",
+        "    text: Any\n    side: Side = Side.SELL\n    seen: set = field(default_factory=set)\n",
+    ),
+    *("    sku: str\n", "    sku: str\n    price: Decimal = Decimal(2)\n"),
+    *(
+        "    sizes: list[int]\n\n",
+        "    sizes: list[int]\n    fees: list[int] = field(default_factory=list[int])\n\n",
+    ),
+    *("# quote", "sizes: deque = attrs.Factory(deque)"),
+    *("# terms", "names: dict = {}"),
+)
 HARMLESS = {
+    "new fields in the model": NEW_FIELDS,
     "nothing": ("# order", ""),
     "a default": ("# order", "fee = 0"),
     "a new field": (
@@ -146,6 +171,7 @@ HARMFUL = {
     "a function cannot be stored": ("def rank(order): ...", "rank = (lambda n: lambda: n)(1)"),
     "a frozen member can change": ("frozen=True", "unsafe_hash=True"),
     "an attribute is new": ("# order", "    self.fee = 0"),
+    "a new field has no default": ("    text: Any\n", "    text: Any\n    fee: int\n"),
     "a record is declared": ("text: Any", "text: str", "count: int = 0", "n: Note | None = None"),
     "a validator": ("counts: list[int] = []", VALIDATED),
     "a hook": (
@@ -158,6 +184,7 @@ CHANGES = (
     "del order.note",
     "order.__dict__ = {'side': Side.SELL, **vars(order)}",
     "order.note.text = book.orders[1].note",
+    "order.note.late = book.quote.price = 1; book.terms.days = 2",
     "book.orders.append(Order(book)); book.orders.reverse()",
     "book.rest[0].extend([2, 3, 4]); book.rest[1].add(book.orders[1]); book.rest[2].clear()",
     "book.ladder[0] = order; book.lines.add(Line('c')); book.frozen |= {Line('d')}",
@@ -234,10 +261,46 @@ def test_a_harmful_one_is_refused_for_the_same_reason(build, edits):
 
 @pytest.mark.parametrize("change", (*CHANGES, *BEYOND_THE_COPY))
 def test_the_copy_follows_a_command_or_is_given_up(build, change):
-    (_, digest), _ = released(build, change=change, is_prepared=False)
+    (_, digest), _ = released(build, NEW_FIELDS, change, is_prepared=False)
 
     conversions = int(change in BEYOND_THE_COPY)
-    assert released(build, change=change, is_prepared=True) == (("", digest), conversions)
+    assert released(build, NEW_FIELDS, change, is_prepared=True) == (("", digest), conversions)
+
+
+@pytest.mark.parametrize("is_prepared", [False, True])
+def test_each_object_gets_its_own_default_and_a_write_to_it_is_undone(build, is_prepared):
+    fold, market = opened(build)
+    new = build(*NEW_FIELDS)
+    with prepared_release(fold, new.app):
+        complete(fold) if is_prepared else fold.machine.stop_preparing()
+        market.run("order.note.text = 2")
+    writes = "order.note.seen.add(1); book.quote.sizes.append(2); book.terms.names[3] = 4"
+    writes += "; self.trades[0].fees.append(5)"
+
+    with pytest.raises(Rejected):
+        fold.at(new.Market, "m").run(
+            f"{writes}; book.orders[1].note.seen.add(6); raise Rejected('')"
+        )
+    fold.at(new.Market, "m").run(writes)
+
+    actor = fold.actor(new.Market, "m")
+    notes = [vars(order.note) for order in actor.book.orders]
+    side = new.Side.SELL
+    assert notes == [
+        {"text": 2, "side": side, "seen": {1}},
+        {"text": 1, "side": side, "seen": set()},
+    ]
+    assert ([*actor.book.quote.sizes], actor.book.terms.names) == ([2], {3: 4})
+    assert (actor.trades[0].fees, new.Terms().names) == ([5], {})
+
+
+def test_a_default_that_objects_may_share_is_left_to_the_switch(build):
+    edits = "# quote", "line: Any = Line('shared')"
+
+    unprepared = released(build, edits, is_prepared=False)
+
+    assert not unprepared[0][0]
+    assert released(build, edits, is_prepared=True) == unprepared
 
 
 @pytest.mark.parametrize(

@@ -7,11 +7,13 @@ from itertools import count
 from pathlib import Path
 from textwrap import dedent, indent
 from typing import Any
+from unittest import mock
 
 import pytest
 from samples.object_worlds import restart
 
 from leftfold import Folded
+from leftfold.actors.heaps import upcasting
 from leftfold.testing import ReleaseWarning, UpgradeRefused
 
 pytestmark = pytest.mark.filterwarnings("ignore::leftfold.testing.ReleaseWarning")
@@ -247,6 +249,47 @@ def test_places_are_separated_only_on_request(build, fields, name):
     assert "several places, in Shop.a and Shop.b" in refusal(fold, build("", fields, upcaster))
     shop = released(fold, build("", fields, f"reinterprets=['Shop.a'], {upcaster}"))
     assert (getattr(shop, name), shop.b) == ([100], [1])
+
+
+@pytest.mark.parametrize(
+    "upcaster",
+    [
+        "old | {'count': old['count'] + 1}",
+        "old | {'a': [*old['a']]}",
+        "of=Item -> old | {'n': [*old['n']]}",
+    ],
+)
+def test_objects_are_not_taken_apart_unless_a_shared_one_loses_a_place(build, upcaster):
+    """That would take ten times as long as the rest of the release."""
+    item, fields = plain("self.n = n"), f"{OPEN_LISTS}; count: int = 0"
+    fill = "self.b = Item([]); self.a = [self.b, Item([self.b])]"
+    fold = filled(build(item, fields, fill=fill))
+
+    with mock.patch.object(upcasting, "Sharing", side_effect=AssertionError):
+        shop = released(fold, build(item, fields, upcaster))
+
+    assert shop.b is shop.a[0] is shop.a[1].n[0]
+
+
+def test_a_shared_object_that_an_upcaster_replaces_in_place_stays_one(build):
+    item = plain("self.n = n")
+    fill = "shared = [1]; self.item = Item([shared]), Item([shared])"
+    upcaster = "of=Item -> old['n'].append([100 * old['n'].pop()[0]]) or old"
+    fold = filled(build(item, OPEN, fill=fill))
+
+    first, second = released(fold, build(item, OPEN, upcaster)).item
+
+    assert first.n[0] is second.n[0] and first.n == [[100]]
+
+
+def test_a_shared_object_in_an_attribute_that_is_gone_is_followed(build):
+    fill = "self.a = [1]; self.b = Item(self.a)"
+    fold = filled(build(plain("self.n = n"), OPEN_LISTS, fill=fill))
+    upcaster = "of=Item, drops=['n'] -> {'m': [*old['n']]}"
+
+    new = build(plain("self.m = n"), OPEN_LISTS, upcaster)
+
+    assert "several places, in Shop.a and Item.n" in refusal(fold, new)
 
 
 def test_a_list_that_two_upcast_objects_share(build):

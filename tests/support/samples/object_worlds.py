@@ -6,6 +6,7 @@ import heapq
 import random
 from collections import Counter, OrderedDict, defaultdict, deque
 from contextlib import suppress
+from dataclasses import dataclass, field  # noqa: F401 (a later release uses `field`)
 from datetime import datetime
 from decimal import Decimal
 from fractions import Fraction
@@ -45,6 +46,11 @@ class Thing:
 
 class Slotted:
     __slots__ = ("first", "second")
+
+
+@dataclass(eq=False)
+class Ticket:
+    held: Any
 
 
 class Named:
@@ -87,6 +93,7 @@ def new_world() -> Thing:
     world.queue._reset(4)
     world.ids, world.dice, world.later = count(5, 2), random.Random(1), partial(world.record)
     world.rules, world.pair, world.site = [new_rule()], (0, 0), IPv4Network("10.0.0.0/8")
+    world.tickets = [Ticket(world)]
     return world
 
 
@@ -99,7 +106,7 @@ def scramble(world: Any, seed: int) -> None:
         rule = rng.choice([new_rule(), rng.choice(RULES), *world.rules])
         leaves += frozenset((number, 1)), rule, defaultdict(rule), world.pair, world.site
         value = rng.choice([*leaves, *world.things, Thing(to=thing), (1, [thing]), thing.note])
-        match rng.randrange(31):
+        match rng.randrange(33):
             case 0:
                 setattr(thing, name, value)
             case 1:
@@ -168,6 +175,10 @@ def scramble(world: Any, seed: int) -> None:
             case 29:
                 following = (int(world.site.broadcast_address) + 1) % 2**32
                 world.site = IPv4Network((following, 8 + number % 9), strict=False)
+            case 30:
+                world.tickets[number % 3 :] = [Ticket(value), Ticket(world.tickets[0])]
+            case 31:
+                rng.choice(world.tickets).held = value
             case _:
                 thing.note(value)
 
@@ -205,7 +216,7 @@ def picture(root: Any, tuples: list[Any] | None = None) -> list[Any]:
 
     name(root)
     for value in waiting:
-        if isinstance(value, Thing | Named):
+        if isinstance(value, Thing | Named | Ticket):
             parts = [*vars(value).items()]
         elif isinstance(value, FunctionType):
             parts = [value.__qualname__]

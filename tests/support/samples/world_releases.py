@@ -9,6 +9,8 @@ from . import object_worlds
 BEGINS_NAMED = "        self.peers = {self}\n"
 PICTURED = "parts = [*vars(value).items()]"
 ADDED = "rank", "tier"
+ADDED_FIELDS = "fee", "marks"
+TICKET = "class Ticket:\n    held: Any\n"
 UPCASTER = """class Holder(Actor[str], version=1):
     @upcast(from_version=0, of=Named)
     @staticmethod
@@ -18,7 +20,7 @@ UPCASTER = """class Holder(Actor[str], version=1):
 """
 CHANGES = (
     {
-        PICTURED: f"parts = [each for each in vars(value).items() if each[0] not in {ADDED}]",
+        PICTURED: f"parts = [each for each in vars(value).items() if each[0] not in {ADDED + ADDED_FIELDS}]",
         "Rejected, command\n": "Rejected, command, upcast\n",
     },
     {
@@ -27,13 +29,14 @@ CHANGES = (
     },
     {"class Slotted:": "class Renamed:", "class Named:": "Slotted = Renamed\n\n\nclass Named:"},
     {"def note(self": "def forget(self) -> None: ...\n\n    def note(self"},
+    {TICKET: f"{TICKET}    fee: int = 0\n    marks: list[int] = field(default_factory=list)\n"},
     {
         BEGINS_NAMED: f"{BEGINS_NAMED}        self.tier = len(name)\n",
         "class Holder(Actor[str]):\n": UPCASTER,
     },
 )
 """What each release replaces in the one before: nothing that is stored; an attribute with a default; the
-name of a class; a method; an attribute that an upcaster adds."""
+name of a class; a method; fields with defaults; an attribute that an upcaster adds."""
 LAST = len(CHANGES) - 1
 
 
@@ -55,7 +58,9 @@ def pictured(module, world):
 def has_attributes_of(number, world):
     """Whether the objects have what this release and those before it have added, and no more."""
     expected = [number >= 1, number == LAST]
-    return all(
+    fields = {"fee": 0, "marks": []} if number >= LAST - 1 else {}
+    has_fields = all(vars(each) == {"held": each.held} | fields for each in world.tickets)
+    return has_fields and all(
         [hasattr(each, name) for name in ADDED] == expected
         and getattr(each, "tier", len(each.name)) == len(each.name)
         for each in world.named
