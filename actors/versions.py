@@ -42,7 +42,7 @@ from . import _native
 from .app_modules.class_scope import signature_of
 from .codec.former_names import former_names_of
 from .codec.integers import decoder, encode, read_extension, with_offsets
-from .codec.records import field_names, is_record
+from .codec.records import field_names, holds_undeclared, is_record
 from .errors import DefinitionError, UnreadableVersion, UpcastFailed
 from .fields.field_rules import check_types
 from .fields.hooks import DataOrigin, Decoding
@@ -137,7 +137,7 @@ def _converter(upcaster: Lift, name: str, hint: object) -> Callable[[object], ob
     body = {"__module__": upcaster.__module__, "__annotations__": {name: hint}}
     holder = frozen(type(f"{upcaster.__qualname__}: types", (), body))
     check_types(holder, is_last_try=True, is_state=True)
-    if "__holds_undeclared__" in vars(holder):
+    if holds_undeclared(holder):
         return lambda value: value  # It was stored as what it is.
     decode = decoder(holder)
     return lambda value: getattr(decode(encode({name: value})), name)

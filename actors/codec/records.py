@@ -37,6 +37,11 @@ def written_names(cls: Any) -> list[str]:
     return [*cls.__dataclass_fields__] if hasattr(cls, GIVEN) else field_names(cls)
 
 
+def holds_undeclared(root: type) -> bool:
+    """Whether a class that was checked as state, such as an actor, has an open place at any depth."""
+    return "__holds_undeclared__" in vars(root)
+
+
 def is_model(cls: object) -> bool:
     """Whether it is a subclass of pydantic's BaseModel."""
     base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)

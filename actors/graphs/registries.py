@@ -10,13 +10,23 @@ inserted an item would change the meaning of the others. No code of the app runs
 import gc
 from collections import OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Iterator
+from decimal import Decimal
 from enum import Enum
 from functools import cached_property, partial, partialmethod
-from types import CellType, FunctionType, MappingProxyType, MethodType, ModuleType, SimpleNamespace
+from types import (
+    CellType,
+    FunctionType,
+    MappingProxyType,
+    MethodType,
+    ModuleType,
+    NoneType,
+    SimpleNamespace,
+)
 from typing import Any
 
 MAPPINGS = (dict, defaultdict, OrderedDict, frozendict, MappingProxyType)
 CONTAINERS = frozenset((*MAPPINGS, list, tuple, deque, set, frozenset))
+SCALAR_CLASS_IDS = frozenset(map(id, (NoneType, bool, int, float, str, bytes, Decimal)))
 WRAPPERS = staticmethod, classmethod, property, cached_property, partial, partialmethod, MethodType
 HOLDERS: Any = (*CONTAINERS, *WRAPPERS, CellType, SimpleNamespace)
 
@@ -29,11 +39,12 @@ def items_in(
     entered = {id(registry)}
     for path, container in waiting:  # It grows.
         for key, item in _entries(container):
-            if _is_container(item) and id(item) not in entered:
+            if not _is_container(item):
+                if is_wanted(item):
+                    yield _extended(path, key), item
+            elif not _has_only_scalars(item) and id(item) not in entered:
                 entered.add(id(item))
                 waiting.append((_extended(path, key), item))
-            elif is_wanted(item):
-                yield _extended(path, key), item
 
 
 def functions_kept_by(
@@ -74,6 +85,11 @@ def functions_kept_by(
 def _is_container(value: object) -> bool:
     cls = type(value)
     return type(cls) is type and cls in CONTAINERS  # Another metaclass may refuse to hash it.
+
+
+def _has_only_scalars(container: object) -> bool:
+    """As the rows of a large table do. This takes a fraction of the time for entering one."""
+    return SCALAR_CLASS_IDS.issuperset(map(id, map(type, gc.get_referents(container))))
 
 
 def _entries(container: Any) -> list[tuple[object, object]]:

@@ -13,6 +13,7 @@ import msgspec
 
 from .. import _native
 from ..codec.integers import array_head, encode
+from ..codec.records import holds_undeclared
 from ..errors import UnreadableVersion
 from ..fields.hooks import DataOrigin, Decoding
 from ..graphs.names import Names
@@ -79,7 +80,7 @@ class Heaps:
         self._decoder_of = cache(partial(field_decoder, cls))
         self._written_layouts: dict[tuple[Any, ...], bytes] = {}
         self._readings: dict[bytes, tuple[Reading, ...]] = {}
-        self.is_always = "__holds_undeclared__" in vars(cls)
+        self.is_always = holds_undeclared(cls)
         """Whether each of its actors is a heap."""
         self.early_copies: list[EarlyCopy] = []
         """Those that `take_over` may finish, during a switch to this App."""

@@ -5,7 +5,7 @@ from functools import cache, partial
 
 from ..checks.notices.refusals import refuse
 from ..codec import set_order
-from ..codec.records import HOOKS
+from ..codec.records import HOOKS, holds_undeclared
 from ..graphs.names import Names
 from ..protocol.rules import Definitions
 from ..transaction.shapes import Shapes
@@ -20,7 +20,7 @@ def names_of(actors: list[type]) -> Names:
 
 def lazy_shapes(actors: list[type], names: Names) -> Callable[[], Shapes]:
     """The function makes them when it is first called, which a mere client never does."""
-    for cls in (cls for cls in actors if "__holds_undeclared__" in vars(cls)):
+    for cls in filter(holds_undeclared, actors):
         _ = names.inner_functions  # The files may change later.
         if any(hasattr(cls, hook) for hook in HOOKS):
             refuse(

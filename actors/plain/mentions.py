@@ -26,6 +26,8 @@ MAPPINGS = (dict, getattr(builtins, "frozendict", dict))
 TABLES = (*MAPPINGS, list, tuple)
 DEAD_ENDS = (str, NoneType, bool, int, MemberDescriptorType)
 """A value of these classes leads to no other. Most members of a class are such values."""
+DATA_CLASS_IDS = frozenset(map(id, (*TABLES, *DEAD_ENDS, float, bytes)))
+"""Of what large tables mostly hold. A lookup by `id` runs no code of a metaclass."""
 PLACEHOLDERS = "pydantic._internal._mock_val_ser"
 """The module of what a model holds until it is complete. Reading any attribute of that raises."""
 
@@ -115,7 +117,8 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
             yield from (members[name] for name in members if _is_code(name))
     elif type(thing) in TABLES:  # Such as a table of event classes.
         values = cast(Any, thing).values() if type(thing) in MAPPINGS else cast(Any, thing)
-        entries = filterfalse(_is_dead_end, values)
+        others = (value for value in values if id(type(value)) not in DATA_CLASS_IDS)
+        entries = filterfalse(_is_dead_end, others)
         yield from (value for value in entries if isinstance(value, type | FunctionType))
     elif isinstance(thing, FunctionType):
         yield getattr(thing, "__wrapped__", None)

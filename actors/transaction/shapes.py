@@ -31,7 +31,7 @@ from ..codec.containers import (
 )
 from ..codec.field_types import class_of_values, limits_of, scalar_class
 from ..codec.message_codec import KINDS, MOMENT
-from ..codec.records import CLASSES_MAX, holds_any, holds_models, is_frozen
+from ..codec.records import CLASSES_MAX, holds_any, holds_models, holds_undeclared, is_frozen
 from ..codec.unions import DATES, is_tagged_union
 from ..errors import DefinitionError
 from ..fields.constraints import Member, StateCheck, constraints_in, extra_of, members
@@ -91,7 +91,7 @@ class Shapes:
         self.has_constraints = self.has_open_places = self.has_undeclared_sets = False
         self._names = names
         classes = [*classes]
-        self._holds_undeclared = any("__holds_undeclared__" in vars(cls) for cls in classes)
+        self._holds_undeclared = any(map(holds_undeclared, classes))
         self._admits_subclasses = admits_subclasses
         if names is not None:
             _prepare_graphs()
@@ -145,7 +145,7 @@ class Shapes:
     def is_open(self, actor: type, field: str) -> bool:
         """Whether a field has an open place, at any depth."""
         place = next(place for place, name, _ in self._fields[actor] if name == field)
-        return "__holds_undeclared__" in vars(actor) and any(
+        return holds_undeclared(actor) and any(
             self._flags[each] == OPEN_FLAGS and not self._inside[each]
             for each in (place, *self._below(place))
         )

@@ -6,6 +6,7 @@ from typing import Any
 from attrs import Factory, define
 
 from ... import _native
+from ...codec.records import holds_undeclared
 from .findings import Instances
 from .slice_sizes import HUGE_VALUES, VALUES_PER_ACTOR, cost_of
 
@@ -44,7 +45,8 @@ class Leftovers:
             count -= cost_of(objects)
             if count <= 0 or is_huge:
                 break
-        if is_huge and _is_always_heap(instances[keys[-1]]):
+        # Any other actor may have passed its containers to the new build.
+        if is_huge and holds_undeclared(type(instances[keys[-1]])):
             self._dismantled.append(instances[keys[-1]])
         batch = Instances()
         batch.extend(keys, map(instances.pop, keys))
@@ -53,8 +55,3 @@ class Leftovers:
         if not instances:
             self._waiting.pop()
         return is_huge and not self._dismantled
-
-
-def _is_always_heap(instance: object) -> bool:
-    """Any other actor may have passed its containers to the new build."""
-    return "__holds_undeclared__" in vars(type(instance))
