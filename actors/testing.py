@@ -63,7 +63,7 @@ from .message import Command, message_version
 from .plain.proxy import ActorType, proxy
 from .post import POST, Post, decode_post
 from .protocol.build_record import DROPPING_ROLLBACK, BuildRecord, dropping_actors, refusing
-from .protocol.entry_rules import RUNNING_ENTRY, Turn
+from .protocol.entry_rules import restoring_rules
 from .protocol.failure import Code
 from .protocol.rules import NEWEST
 from .protocol.slot_layout import (
@@ -201,7 +201,7 @@ class Folded:
         self.offered = [app]
         """The Apps in `apps`, and those that were refused. The log names each by its position here."""
         self._strict = strict
-        with Turn(RUNNING_ENTRY):
+        with restoring_rules():
             with issuing_warnings():
                 self.machine = Machine(app, limits, seed, strict=strict)
             _warn_of_release(advice_for(app))
@@ -230,7 +230,7 @@ class Folded:
 
     def _turn(self) -> AbstractContextManager[None]:
         """The test's other machines and its clients encode by other rules."""
-        return Turn(self.machine.entry_rules)
+        return self.machine.turn()
 
     @property
     def now(self) -> datetime:
@@ -321,7 +321,8 @@ class Folded:
             self.advance()
         else:
             bytes_max = outside_bytes_max(self.machine.active_rules)
-            outcome = self.app.encode_result(effect, result, bytes_max)
+            with self._turn():
+                outcome = self.app.encode_result(effect, result, bytes_max)
             if self._waits_for_timers and self.machine.active_rules.timers_ordered:
                 self.ask_system(requests.AwaitResults([key]))
                 self._wait_for_timers()
@@ -431,11 +432,12 @@ class Folded:
     def _effects(self) -> list[tuple[PendingEffect, Any]]:
         timers = self.machine.state.timers
         pending = (decode_effect(timers.by_id[id].body) for id in timers.effects.by_key.values())
-        return [
-            (effect, self.app.decode(effect.message_id, effect.body, effect.version))
-            for effect in pending
-            if effect.outcome is None
-        ]
+        with self._turn():
+            return [
+                (effect, self.app.decode(effect.message_id, effect.body, effect.version))
+                for effect in pending
+                if effect.outcome is None
+            ]
 
     def ask_system(self, request: Command[R]) -> R:
         """The reply to a request of a worker, an exporter or an importer."""

@@ -106,7 +106,7 @@ class Adaptation:
         return [name for name in self._new_fields if name not in self._computed]
 
     def simple_defaults(self) -> dict[str, FieldDefault] | None:
-        """Those of the new fields, if the objects need nothing else unless an upcaster gets them."""
+        """Those of the new fields, of which there may be none. None if the objects need more than that."""
         fit, hook = self._fit_of(self.names), self._hook
         if fit.homeless or (hook and (hook.is_needed or fit.lacking)):
             return None
@@ -175,7 +175,9 @@ class Adaptation:
 
     def compute_defaults(self) -> None:
         """Call it once all objects of the heap are filled."""
-        for instance, _ in self.objects.values() if self._computed else ():
+        if not self._computed:
+            return
+        for instance, _ in self.objects.values():
             self._set_defaults(instance, self._computed)
 
     def give(self, instance: object, attributes: Fields) -> None:

@@ -229,8 +229,8 @@ class Heaps:
         """What another build may have written, after the upcasters."""
         attempt = partial(self._attempt_loading, body, version, former, actor, names)
         with suppress(SharingAtRisk):
-            return attempt(is_first=True)
-        return attempt(is_first=False)
+            return attempt(Upcasting.run_counting_places)
+        return attempt(Upcasting.run_following_sharing)
 
     def _attempt_loading(
         self,
@@ -239,8 +239,7 @@ class Heaps:
         former: Heaps | None,
         actor: object,
         names: Names | None,
-        *,
-        is_first: bool,
+        run: Callable[[Upcasting], None],
     ) -> tuple[Any, Loading]:
         versions = self._versions
         if version < versions.oldest or (version > versions.current and former is None):
@@ -263,7 +262,7 @@ class Heaps:
             loading.before_upcasters = self._written_if_possible(instance)
             has_own_step = not all(map(versions.class_upcast_from, steps))
             plain = self._plain_fields(instance, former, actor) if has_own_step else None
-            Upcasting(instance, loading, versions, steps, plain, self._forms, is_first).run()
+            run(Upcasting(instance, loading, versions, steps, plain, self._forms))
             return instance, loading
 
         try:
@@ -276,7 +275,8 @@ class Heaps:
         # A key's hash may need what an upcaster has yet to give it. `_adopted` hashes it again.
         for adaptation in loading.adaptations:
             adaptation.objects.clear()
-        classes = tuple(dict.fromkeys(each.cls for each in loading.adaptations))
+        adapted = (each.cls for each in loading.adaptations)
+        classes = tuple(dict.fromkeys((*adapted, *loading.extended_classes)))
         return _native.with_default_hashes(lambda: upcast_all(read()), classes)
 
     def _adopted(self, instance: object, loading: Loading) -> Any:

@@ -29,7 +29,7 @@ class FieldDefault:
     is_computed: bool = False
     """Whether `make` takes the object, to read its other fields."""
     is_simple: bool = False
-    """Whether `make` runs no code of the app, and nothing can change that two of its results share."""
+    """Whether `make` runs no code of the app, and its results share nothing mutable."""
     _is_drawn: bool | None = None
 
     def value_for(self, instance: object) -> object:
@@ -71,11 +71,11 @@ def _of_model(field: Any) -> FieldDefault:
     default = field.default
     if type(default) in (list, dict, set) and not default:
         return _of_factory(type(default))
-    return _constant(default) if _is_changeless(default) else FieldDefault(field.get_default)
+    return _constant(default) if _is_immutable(default) else FieldDefault(field.get_default)
 
 
 def _constant(value: object) -> FieldDefault:
-    is_simple = value is not attrs.NOTHING and _is_changeless(value)
+    is_simple = value is not attrs.NOTHING and _is_immutable(value)
     return FieldDefault(lambda: value, is_simple=is_simple)
 
 
@@ -83,6 +83,6 @@ def _of_factory(factory: Callable[[], object]) -> FieldDefault:
     return FieldDefault(factory, is_simple=(get_origin(factory) or factory) in EMPTY_CONTAINERS)
 
 
-def _is_changeless(value: object) -> bool:
+def _is_immutable(value: object) -> bool:
     cls = type(value)
     return cls in SCALARS or leaf_of(cls) is not None or (cls is tuple and not value)

@@ -32,6 +32,8 @@ struct writer {
     /* If it is not NULL, `numbers` has all entries, even those with a single place. */
     int (*on_reference)(void *context, size_t number);
     void *context;
+    /* If it is not NULL, it gets the tuples, frozensets and records without identity, and each is written only once. */
+    struct object_map *values;
     struct known_class classes[CLASSES_CACHED];
 };
 
@@ -50,9 +52,8 @@ struct layout {
     PyTypeObject *class;
     Py_ssize_t count;    /* of stored attributes */
     struct shape *shape; /* a part for each of those, and then for each new field; or that of an ordered set; or NULL */
-    /* NULL, or it makes a leaf, a tuple or a function from its parts. With a shape, it returns a list of the new fields' values.
-     * Otherwise it is given an object and its attributes. */
-    PyObject *function;
+    PyObject *function;  /* makes a leaf, a tuple or a function from its parts, or is given an object and its attributes; or NULL */
+    PyObject *defaults;  /* a tuple of functions, which make the values of the new fields; or NULL */
 };
 
 enum need { NOTHING, FROZENSETS = 1, KEYS = 2 };

@@ -1,4 +1,7 @@
-/* Counts the places of each entry of a heap, by writing it and dropping the bytes. It keeps the entries alive. */
+/* Counts the places of each entry of a heap, by writing it and dropping the bytes. It keeps alive all that it has met.
+ *
+ * It runs only between commands, so no undo log is active.
+ */
 #include "heap.h"
 
 enum { CAPACITY_FIRST = 64 };
@@ -6,7 +9,8 @@ enum { CAPACITY_FIRST = 64 };
 struct census {
     PyObject_HEAD
     struct writer writer;
-    size_t *places; /* by number */
+    struct object_map values; /* see `struct writer` */
+    size_t *places;           /* by number */
     size_t count, capacity;
 };
 
@@ -35,6 +39,7 @@ static int count_places(struct census *self, PyObject *root, PyObject *forms)
     struct writer *writer = &self->writer;
     writer->on_reference = count_place;
     writer->context = self;
+    writer->values = &self->values;
     int done = start_writer(writer, forms, root) && count_place(self, 0);
     for (Py_ssize_t at = 0; done && at < Py_SIZE(writer->entries); at++) {
         done = write_entry(writer, PyList_GET_ITEM(writer->entries, at));
@@ -53,7 +58,11 @@ static size_t places_of(const struct census *self, PyObject *object)
 
 static PyTypeObject *census_type;
 
-static PyObject *has_entry(PyObject *self, PyObject *object) { return PyBool_FromLong(places_of((struct census *)self, object) > 0); }
+static PyObject *has_met(PyObject *object, PyObject *value)
+{
+    const struct census *self = (struct census *)object;
+    return PyBool_FromLong(places_of(self, value) || find_object(&self->values, value, 0, NULL));
+}
 
 static PyObject *list_entries(PyObject *self, PyObject *Py_UNUSED(unused)) { return PySequence_List(((struct census *)self)->writer.entries); }
 
@@ -86,6 +95,7 @@ static void end_census(PyObject *object)
 {
     struct census *self = (struct census *)object;
     end_writer(&self->writer);
+    free_objects(&self->values);
     free(self->places);
     end_instance(object);
 }
@@ -93,7 +103,7 @@ static void end_census(PyObject *object)
 int add_heap_census(PyObject *module)
 {
     static PyMethodDef methods[] = {
-        {"has", has_entry, METH_O, "(value): whether it is one of the entries."},
+        {"has", has_met, METH_O, "(value that is no leaf): whether the root leads to it."},
         {"entries", list_entries, METH_NOARGS, "In the order of a heap."},
         {"is_sharing_kept_in", is_sharing_kept_in, METH_VARARGS, "(later census): whether no entry with several places has lost one."},
         {NULL, NULL, 0, NULL},

@@ -46,19 +46,17 @@ static PyObject *read_tuple(struct heap *self, size_t count)
 
 static int set_new_fields(const struct layout *layout, PyObject *object)
 {
-    PyObject *new_values = PyObject_CallNoArgs(layout->function);
-    int done = new_values != NULL;
-    for (Py_ssize_t at = layout->count; done && at < layout->shape->count; at++) {
-        PyObject *new_value = PyList_GetItemRef(new_values, at - layout->count);
-        done = new_value && set_field(object, &layout->shape->parts[at], new_value);
+    for (Py_ssize_t at = 0; at < Py_SIZE(layout->defaults); at++) {
+        PyObject *new_value = PyObject_CallNoArgs(PyTuple_GET_ITEM(layout->defaults, at));
+        if (!new_value || !set_field(object, &layout->shape->parts[layout->count + at], new_value))
+            return 0;
     }
-    Py_XDECREF(new_values);
-    return done;
+    return 1;
 }
 
 static int read_attributes(struct heap *self, const struct layout *layout, PyObject *object)
 {
-    if (layout->function && !layout->shape) {
+    if (layout->function) {
         PyObject *new_values = read_tuple(self, (size_t)layout->count);
         PyObject *new_none = new_values ? PyObject_CallFunctionObjArgs(layout->function, object, new_values, NULL) : NULL;
         Py_XDECREF(new_values);
@@ -70,7 +68,7 @@ static int read_attributes(struct heap *self, const struct layout *layout, PyObj
         if (!new_value || !set_field(object, &layout->shape->parts[at], new_value))
             return 0;
     }
-    return !layout->function || set_new_fields(layout, object);
+    return !layout->defaults || set_new_fields(layout, object);
 }
 
 /* Until entries may be hashed, None stands in for one that holds any. */
@@ -369,13 +367,15 @@ static int parse_layout(PyObject *described, struct layout *layout)
 {
     int kind;
     PyObject *shape;
-    if (!PyArg_ParseTuple(described, "iO!nOO", &kind, &PyType_Type, &layout->class, &layout->count, &shape, &layout->function))
+    if (!PyArg_ParseTuple(described, "iO!nOO|O!", &kind, &PyType_Type, &layout->class, &layout->count, &shape, &layout->function,
+                          &PyTuple_Type, &layout->defaults))
         return 0;
     layout->kind = (enum stored_kind)kind;
     layout->shape = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL;
     if (layout->function == Py_None)
         layout->function = NULL;
-    int has_parts = layout->shape ? layout->shape->count >= layout->count : layout->function || !layout->count;
+    Py_ssize_t parts_count = layout->count + (layout->defaults ? Py_SIZE(layout->defaults) : 0);
+    int has_parts = layout->function || !parts_count || (layout->shape && layout->shape->count == parts_count);
     return (kind >= 0 && kind < KINDS_COUNT && has_parts) || damaged();
 }
 

@@ -198,7 +198,10 @@ static int write_leaf(struct writer *self, struct known_class *known, PyObject *
     if (!find_layout(self, known, &none) || !begin(self, known->layout, 1))
         return 0;
     PyObject *new_parts = PyObject_CallOneArg(take_apart, leaf);
+    struct object_map *values = self->values;
+    self->values = NULL; /* the actor does not hold these parts */
     int done = new_parts && write_part(self, new_parts);
+    self->values = values;
     Py_XDECREF(new_parts);
     return done;
 }
@@ -255,6 +258,12 @@ static int write_part(struct writer *self, PyObject *value)
         return 0;
     if (known->kind >= AN_OBJECT)
         return write_reference(self, value);
+    if (self->values && known->kind != A_LEAF) {
+        if (find_object(self->values, value, 0, NULL))
+            return 1;
+        if (!map_object(self->values, value, 0, NULL))
+            return 0;
+    }
     if (Py_EnterRecursiveCall(" while writing a heap"))
         return 0;
     self->inline_depth++;

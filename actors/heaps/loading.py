@@ -35,8 +35,12 @@ from . import heap_format
 from .adaptation import Adaptation, Loss, Unreadable
 from .heap_format import Layout
 
-Reading = tuple[int, type, int, _native.Shape | None, Callable[..., object] | None]
-"""See `struct layout` in heap_reader.c."""
+Maker = Callable[..., object]
+Reading = (
+    tuple[int, type, int, _native.Shape | None, Maker | None]
+    | tuple[int, type, int, _native.Shape, None, tuple[Maker, ...]]
+)
+"""See `struct layout` in heap.h."""
 OWN_NAMES: dict[str, type] = {
     heap_format.TABLE: Table,
     heap_format.FIELD_DEFAULTS: FieldDefaults,
@@ -57,6 +61,8 @@ class Loading:
     former_names: Names | None = None
     """Those of the build that wrote the heap, if it is known."""
     adaptations: list[Adaptation] = Factory(list[Adaptation])
+    extended_classes: list[type] = Factory(list[type])
+    """Those whose objects get new fields in C."""
     gone: dict[str, None] = Factory(dict[str, None])
     """What the build lacks, in order. That is no fault if nothing holds it in the end."""
     losses: set[Loss] = Factory(set[Loss])
@@ -224,8 +230,9 @@ class Loading:
         shape, place = _native.Shape(), self.shapes.classes[self.actor]
         parts = tuple((place, name, adaptation.slots.get(name)) for name in (*names, *defaults))
         definitions.define(shape, definitions.Kind.OBJECT, cls, parts)
-        makers = [default.make for default in defaults.values()]
-        return kind, cls, count, shape, partial(_made_by, makers) if makers else None
+        if defaults:
+            self.extended_classes.append(cls)
+        return kind, cls, count, shape, None, tuple(each.make for each in defaults.values())
 
     def _former_class(self, name: str) -> type | None:
         if name == heap_format.ACTOR or self.former is None:
@@ -253,10 +260,6 @@ def renamed(stored: Any, cls: type, former: type | None) -> list[str]:
         if name not in fields:
             new_names[name] = next((was for was in names if was in fields), name)
     return [name if name in fields else new_names.get(name) or name for name in stored]
-
-
-def _made_by(makers: list[Callable[[], object]]) -> list[object]:
-    return [make() for make in makers]
 
 
 def _start_deque(items: deque[Any], attributes: tuple[Any, ...]) -> None:

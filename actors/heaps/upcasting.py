@@ -27,7 +27,7 @@ from .sharing import Sharing
 
 
 class SharingAtRisk(Exception):
-    """A first attempt has failed."""
+    """A shared object may have lost a place."""
 
 
 @define(eq=False)
@@ -41,7 +41,6 @@ class Upcasting:
     plain: PlainFields | None
     """None if all steps have `of=`."""
     forms: Forms
-    is_first_attempt: bool
     _stored: dict[int, Fields] = Factory(dict[int, Fields])
     """By `id`, the attributes of each object before its first upcaster."""
 
@@ -58,39 +57,39 @@ class Upcasting:
         adaptation = self._adaptations.get(id(value))
         return adaptation and adaptation.objects[id(value)][1]
 
-    def run(self) -> None:
-        """Also finish the loading. Raises UpcastFailed, Unreadable or SharingAtRisk."""
-        self._check_order()
-        if census := self._first_census():
-            self._upcast(census.has)
-            later = self._census_of([self.instance])
-            if later is None or not census.is_sharing_kept_in(later):
-                raise SharingAtRisk
-        else:
-            sharing = Sharing(self.instance, self._anatomy)
-            self._upcast(sharing.had)
-            upcasters: list[Any] = [self.versions.steps[step][1] for step in self.steps]
-            named = {name for each in upcasters for name in each.__reinterprets__}
-            sharing.restore(named, self._set_attribute)
+    def run_counting_places(self) -> None:
+        """As `run_following_sharing`, unless it raises SharingAtRisk."""
+        homeless = (value for each in self.loading.adaptations for value in each.homeless_values())
+        before = self._census_of([self.instance, *homeless])
+        self._upcast(before.has)
+        if not before.is_sharing_kept_in(self._census_of([self.instance])):
+            raise SharingAtRisk
+        self._finish()
+
+    def run_following_sharing(self) -> None:
+        """Also finish the loading. Raises UpcastFailed or Unreadable."""
+        sharing = Sharing(self.instance, self._anatomy)
+        self._upcast(sharing.had)
+        upcasters: list[Any] = [self.versions.steps[step][1] for step in self.steps]
+        named = {name for each in upcasters for name in each.__reinterprets__}
+        sharing.restore(named, self._set_attribute)
+        self._finish()
+
+    def _finish(self) -> None:
         if self.plain and self.plain.replaced:
             self._forget_replaced_records()
         self.loading.finish(self._stored)
 
-    def _first_census(self) -> _native.Census | None:
-        if not self.is_first_attempt:
-            return None
-        homeless = (value for each in self.loading.adaptations for value in each.homeless_values())
-        return self._census_of([self.instance, *homeless])
-
-    def _census_of(self, root: object) -> _native.Census | None:
+    def _census_of(self, root: object) -> _native.Census:
         try:
             return _native.Census(root, self.forms)
         except MemoryError:
             raise
-        except Exception:  # noqa: BLE001 (an object may be incomplete, or wait to be replaced)
-            return None
+        except Exception as error:  # An object may be incomplete, or wait to be replaced.
+            raise SharingAtRisk from error
 
     def _upcast(self, is_stored: IsStored) -> None:
+        self._check_order()
         fields = self._lowered(self.plain) if self.plain else {}
         with decimal.localcontext():  # Replicas convert in different orders and slices.
             for step in self.steps:
@@ -158,7 +157,8 @@ class Upcasting:
         self.loading.replaced, self.loading.decoded = plain.replaced, plain.decoded
 
     def _forget_replaced_records(self) -> None:
-        """They were judged as plain values, and need not fit their classes."""
+        """They were judged as plain values, and need not fit their classes. The walk is long, and
+        the actor itself is never replaced."""
         actor = type(self.instance)
         records = [
             each for each in self.loading.adaptations if each.is_declared and each.cls is not actor

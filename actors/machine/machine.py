@@ -453,10 +453,14 @@ class Machine:
         """
         return self._commands.answer_queries(run, self.state.index, watch, bytes_max, due_ns)
 
+    def turn(self) -> Turn:
+        """A block under its rules, for a process that has other machines or clients too."""
+        return Turn(self.entry_rules)
+
     def read(self, function: Callable[[], T]) -> T:
         """Call a function as a query over the whole state: it may look actors up, and whatever it
         changes is rolled back."""
-        with Turn(self.entry_rules):
+        with self.turn():
             return self._executor.read(function)
 
     def check_counts(self) -> None:

@@ -48,7 +48,10 @@ RUNNING_ENTRY = EntryRules()
 
 @define(eq=False)
 class Turn:
-    """A block that begins under these rules, and then puts back those that it has found."""
+    """A block that begins under these rules, and then puts back those that it has found.
+
+    The rules of zones stay, or a datetime that the block has hashed might not be found afterwards.
+    """
 
     _rules: EntryRules
     _found: EntryRules = field(init=False)
@@ -58,7 +61,13 @@ class Turn:
         RUNNING_ENTRY.become(self._rules)
 
     def __exit__(self, *_: object) -> None:
+        self._found.zone_files = RUNNING_ENTRY.zone_files
         RUNNING_ENTRY.become(self._found)
+
+
+def restoring_rules() -> Turn:
+    """For a block whose new machines put their own rules in force."""
+    return Turn(RUNNING_ENTRY)
 
 
 @contextmanager

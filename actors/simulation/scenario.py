@@ -4,7 +4,6 @@ The tests that `simulate` prints and that the console copies are written with it
 """
 
 from collections.abc import Callable, Iterable
-from contextlib import AbstractContextManager, nullcontext
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
@@ -28,7 +27,6 @@ from ..machine_state.pending_effects import CANCELLED_NS, EFFECT, NEVER_NS, Pend
 from ..machine_state.timers import Timer
 from ..message import message_version
 from ..post import EncodedCommand, Post, by_name
-from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.slot_layout import COMMAND, EntryKind, SlotType, Status
 from ..schema.routes import encode_body, key_and_message
 from ..system_messages import system_requests as requests
@@ -112,10 +110,9 @@ class Scenario(Folded):
         super().__init__(app, limits=limits, seed=seed, strict=self._checks_strictly)
         self._invariants = Invariants(self.app, self.added_invariants)
 
-    def _turn(self) -> AbstractContextManager[None]:
-        """The rules stay in force, since a simulation also works on the state between entries."""
-        RUNNING_ENTRY.become(self.machine.entry_rules)
-        return nullcontext()
+    def _encode(self, message: object) -> tuple[int, bytes]:
+        with self._turn():
+            return self.app.encode(message)
 
     def _note(self, method: str, *arguments: object, **keywords: object) -> None:
         given = {name: value for name, value in keywords.items() if value not in (None, "")}
@@ -160,12 +157,13 @@ class Scenario(Folded):
             return super().ask(key, command, caller=caller)
         self._wait_for_timers()
         self._ensure_session(caller)
-        self.app = older.numbered(self.machine.state.ids)
-        try:
-            slot = self.slot(key, command, caller)
-        finally:
-            self.app = self.machine.app
-        return self._send(slot, caller)
+        with self._turn():
+            self.app = older.numbered(self.machine.state.ids)
+            try:
+                slot = self.slot(key, command, caller)
+            finally:
+                self.app = self.machine.app
+            return self._send(slot, caller)
 
     def ask_trusted(self, key: Any, command: Any = None, *, caller: str | None = "") -> Any:
         """Like `ask`, but skip the `allow=` check. Use it to imitate a cross-shard message or an
@@ -192,7 +190,7 @@ class Scenario(Folded):
         self._wait_for_timers()
         self._note("attempt", key, command)
         route = self.app.route_for(type(command))
-        id, body = self.app.encode(command)
+        id, body = self._encode(command)
         key_type: Any = route.actor.key.__name__
         encoded = EncodedCommand(
             key_type, route.actor.encode_key(key), id, route.versions.current, body
@@ -231,7 +229,8 @@ class Scenario(Folded):
         tuple of the actor's key, the message, and the time until it is due."""
         timers = self.machine.state.timers
         waiting = (timer for id, timer in timers.by_id.items() if id not in timers.parked)
-        return pending_timers(self.app, waiting, self.time_ns)
+        with self._turn():
+            return pending_timers(self.app, waiting, self.time_ns)
 
     def return_post(self, post: Post, reason: str = "rejected") -> None:
         """Bounce one of `posts` back to its sender, as if it had failed in the other cluster."""
@@ -255,9 +254,10 @@ class Scenario(Folded):
     def restart(self) -> None:
         """Continue from a snapshot, as a restarted replica does."""
         old, strict = self.machine, self._checks_strictly
-        self.machine = Machine.restore(
-            self.app, old.limits, old.seed, old.snapshot(), strict=strict
-        )
+        with self._turn():
+            self.machine = Machine.restore(
+                self.app, old.limits, old.seed, old.snapshot(), strict=strict
+            )
         self.check_invariants()
 
     def upgrade(self, app: App, *, invariants: Iterable[Invariant] = ()) -> None:
@@ -316,8 +316,9 @@ class Scenario(Folded):
         instances, encoded = state.actors[type_.id], self.app.encode_key(type_.cls, key)
         state.actors_count += encoded not in instances
         shape = self.app.shapes.classes[type_.cls]
-        if not type_.heaps.is_always and shape.needs_heap(actor):
-            shape.adopt_anew(actor)  # Only a graph is written as a heap.
+        with self._turn():
+            if not type_.heaps.is_always and shape.needs_heap(actor):
+                shape.adopt_anew(actor)  # Only a graph is written as a heap.
         instances[encoded] = actor
         self._invariants = None
         self.restart()
@@ -327,7 +328,7 @@ class Scenario(Folded):
         self._note("given_timer", key, message, due_ns=due_ns)
         actor = self.app.route_for(type(message)).actor.cls
         due_ns = self.time_ns if due_ns is None else due_ns
-        self._set_timer(actor, key, due_ns, *self.app.encode(message))
+        self._set_timer(actor, key, due_ns, *self._encode(message))
 
     def given_effect(
         self,
@@ -341,7 +342,7 @@ class Scenario(Folded):
         """Give an actor a pending effect; `finish` delivers its result. For an abandoned or
         cancelled effect, pass the result as `gave_up`, and deliver it with `advance()`."""
         self._note("given_effect", cls, key, effect, effect_key, gave_up=gave_up)
-        id, body = self.app.encode(effect)
+        id, body = self._encode(effect)
         version = message_version(type(effect))
         pending = PendingEffect(effect_key, id, version, body, self.time_ns, NEVER_NS)
         if gave_up is not None:
@@ -357,7 +358,7 @@ class Scenario(Folded):
         `context.job`."""
         self._note("given_job", key, message, ended=ended)
         state, route = self.machine.state, self.app.route_for(type(message))
-        id, body = self.app.encode(message)
+        id, body = self._encode(message)
         call = StoredCall(route.actor.id, id, route.versions.current, body)
         encoded = route.actor.encode_key(key)
         if ended is None:
@@ -387,7 +388,9 @@ class Scenario(Folded):
     def apply(self, kind: EntryKind, body: bytes) -> bytes:
         """Apply one entry, then check the invariants."""
         if self._needs_checkpoint:
-            self._checkpoint = Checkpoint(len(self.log), list(self.machine.snapshot(verify=False)))
+            with self._turn():
+                chunks = list(self.machine.snapshot(verify=False))
+            self._checkpoint = Checkpoint(len(self.log), chunks)
             self._needs_checkpoint = False
         padding, self._padding = self._padding, b""
         egress = super().apply(kind, padding + body if kind == EntryKind.COMMANDS else body)

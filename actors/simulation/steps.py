@@ -5,7 +5,7 @@ any part of a history is a history, which is what shrinking needs.
 """
 
 from collections.abc import Callable, Iterable, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from datetime import timedelta
 from enum import Enum
 from functools import partial
@@ -19,6 +19,7 @@ from ..errors import Rejected
 from ..fields.text_keys import Key
 from ..invariants import Invariant
 from ..limits import Limits
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.slot_layout import EntryKind
 from ..schema.routes import Route
 from ..testing import START_NS
@@ -169,6 +170,11 @@ class BoundedScenario(Scenario):
     """The message id of the timer that has fired last."""
     _entries_max: float = inf
     _late_timers_left: float = inf
+
+    def _turn(self) -> AbstractContextManager[None]:
+        """Its rules stay in force, since the search also works on the state between entries."""
+        RUNNING_ENTRY.become(self.machine.entry_rules)
+        return nullcontext()
 
     @property
     def has_backlog(self) -> bool:

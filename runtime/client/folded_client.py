@@ -12,7 +12,6 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.fields.text_keys import Key
-from ...actors.protocol.entry_rules import Turn
 from ...actors.schema.routes import key_and_message
 from ...actors.testing import CLUSTER, CommandFailed, Folded
 from ...actors.testing import Event as FoldedEvent
@@ -164,7 +163,7 @@ class FoldedClient:
             if event.position > now or not event.is_from_class:
                 return True
             audience = frame.actor_type, frame.key, frame.message_id, event.stored_sender
-            with Turn(self._fold.machine.entry_rules):
+            with self._fold.machine.turn():
                 verdict = self._fold.machine.may_read(self.caller, *audience)
             if verdict is None:
                 raise EventsLost(event.position)

@@ -19,6 +19,7 @@ from ...actors import ActorsError, App
 from ...actors.fields.text_keys import Key
 from ...actors.invariants import BrokenInvariant, Invariant, Invariants, invariants_for
 from ...actors.limits import Limits
+from ...actors.protocol.entry_rules import restoring_rules
 from ...actors.simulation import steps
 from ...actors.simulation.app_code import Code
 from ...actors.simulation.fixtures import starting_from
@@ -160,19 +161,19 @@ def simulate(
         raise ValueError("histories and steps_max must be positive, and callers must not be empty")
     if invariants is None:
         invariants = invariants_for(app, sys._getframe(1).f_globals)  # pyright: ignore[reportPrivateUsage]
-    setup = Setup(app, previous, tuple(invariants), limits)
-    _check_empty_state(setup)
-    if start is not None:
-        setup = starting_from(start, setup)
-    if setup.given:
-        _warn(GIVEN_STATE)
-        determinism = False
-    if determinism:
-        for version in filter(None, (app, previous)):
-            name_of(version)
-    generator = Generator(setup, seed, strategies or {}, keys or {}, callers)
-    began_s, commands = time.monotonic(), 0
-    with ExitStack() as stack:
+    with restoring_rules(), ExitStack() as stack:
+        setup = Setup(app, previous, tuple(invariants), limits)
+        _check_empty_state(setup)
+        if start is not None:
+            setup = starting_from(start, setup)
+        if setup.given:
+            _warn(GIVEN_STATE)
+            determinism = False
+        if determinism:
+            for version in filter(None, (app, previous)):
+                name_of(version)
+        generator = Generator(setup, seed, strategies or {}, keys or {}, callers)
+        began_s, commands = time.monotonic(), 0
         stack.callback(gc.set_threshold, *(thresholds := gc.get_threshold()))
         gc.set_threshold(thresholds[0] and max(thresholds[0], COLLECT_OBJECTS))
         replayers = stack.enter_context(Replayers()) if determinism else None

@@ -11,7 +11,7 @@ from typing import Any, Protocol, TypeVar
 import attrs
 
 from ...fields.hooks import decoding_other_build
-from ...protocol.entry_rules import RUNNING_ENTRY, Turn
+from ...protocol.entry_rules import RUNNING_ENTRY
 from ...protocol.rules import Rules
 from ...schema.field_compatibility import Schema
 from ...snapshot.depth import more_depth
@@ -26,9 +26,15 @@ def converting(
     old_schema: Schema, rules: Rules, *, sorts_sets: bool, makes_utc: bool = False
 ) -> Generator[None]:
     """Set up for some actors what the writer and the reader set up for a whole snapshot."""
-    changed = attrs.evolve(RUNNING_ENTRY, rules=rules, sorts_sets=sorts_sets, makes_utc=makes_utc)
-    with Turn(changed), more_depth(), decoding_other_build(old_schema):
-        yield
+    running = attrs.evolve(RUNNING_ENTRY)
+    RUNNING_ENTRY.rules = rules
+    RUNNING_ENTRY.sorts_sets = sorts_sets
+    RUNNING_ENTRY.makes_utc = makes_utc
+    try:
+        with more_depth(), decoding_other_build(old_schema):
+            yield
+    finally:
+        RUNNING_ENTRY.become(running)
 
 
 class Holders(dict[T, Instances]):

@@ -232,8 +232,7 @@ def test_rules_that_make_two_keys_equal_are_refused_until_one_is_gone():
     assert "makes two datetimes equal" in fold.machine.refused_build
     fold.at(Diary, "a").cancel()
     activate(fold, {NAME: 6})
-    with fold._turn():
-        assert fold.actor(Diary, "a").days[NOON] == "local"
+    assert fold.actor(Diary, "a").days[NOON] == "local"
 
 
 @pytest.mark.parametrize("name", ["days", "starts", "ends"])
@@ -308,8 +307,7 @@ def test_each_way_of_converting_gives_the_same_actors_and_verdicts(release, has_
     assert "makes two datetimes equal" in release(fold, {NAME: 6}, new)
     assert not release(fold, {NAME: 7}, new)
     (actor,) = next(iter(fold.machine.state.actors.values())).values()
-    with fold._turn():
-        assert type(actor) is after and Slot(NOON.replace(hour=11)) in actor.weeks[0][1]
+    assert type(actor) is after and Slot(NOON.replace(hour=11)) in actor.weeks[0][1]
     assert not has_upcaster or actor.hour == 17
 
 

@@ -215,6 +215,19 @@ def test_a_new_hash_may_read_what_the_upcaster_supplies(build, default):
     assert (texts[new.Item(20)], (new.Item(30),) in tuples) == ("b", True)
 
 
+def test_a_new_hash_may_read_a_new_field_that_the_actors_upcaster_sets(build):
+    before = "@dataclass(eq=False)\nclass Sku:\n    n: int\n"
+    after = before.replace("eq=False", "unsafe_hash=True").replace(
+        "int", "int = field(compare=False)"
+    )
+    fold = filled(build(before, OPEN, fill="self.item = {Sku(1): 'a', Sku(2): 'b'}"))
+    upcaster = "[setattr(sku, 'id', sku.n) for sku in old['item']] and old"
+
+    shop = released(fold, build(f"{after}    id: int = 0\n", OPEN, upcaster))
+
+    assert [(sku.id, shop.item[sku]) for sku in shop.item] == [(1, "a"), (2, "b")]
+
+
 def test_keys_that_an_upcaster_makes_equal(build):
     before = "@dataclass(frozen=True)\nclass Sku:\n    n: int"
     fields = "stock: dict[Sku, int] = field(default_factory=dict)"
@@ -292,6 +305,13 @@ def test_a_shared_object_in_an_attribute_that_is_gone_is_followed(build):
     assert "several places, in Shop.a and Item.n" in refusal(fold, new)
 
 
+def test_a_tuple_in_two_places_does_not_hide_a_separation(build):
+    fold = filled(build("", OPEN_LISTS, fill="self.b = [1]; self.a = (self.b,)"))
+    upcaster = "{'a': old['a'], 'c': old['a'], 'b': [9]}"
+
+    assert "several places" in refusal(fold, build("", f"{OPEN_LISTS}; c: Any = None", upcaster))
+
+
 def test_a_list_that_two_upcast_objects_share(build):
     item = plain("self.n = n")
     fold = filled(build(item, OPEN, fill="self.item = [Item(both := [1]), Item(both)]"))
@@ -361,6 +381,16 @@ def test_declared_fields_are_plain_beside_an_open_one(build):
     assert (shop.title, shop.total) == ("(Decimal('2'), '3', 'n')", Decimal("1.5"))
 
 
+def test_a_frozen_record_that_becomes_declared_loses_nothing_in_silence(build):
+    address, count = "@dataclass(frozen=True)\nclass Address:\n    city: str\n", "count: int = 0"
+    fill = "self.item = Address('Oslo', 'ring twice')"
+    fold = filled(build(f"{address}    note: str\n", f"{OPEN}; {count}", fill=fill))
+
+    new = build(address, f"item: Address | None = None; {count}", "old | {'count': 1}")
+
+    assert "Address.note is gone" in refusal(fold, new)
+
+
 def test_a_cycle_has_no_plain_form(build):
     node = "@dataclass(eq=False)\nclass Node:\n    next: 'Node | None' = None"
     fields = "head: Node | None = None; size: int = 0"
@@ -380,6 +410,17 @@ def test_one_release_cannot_convert_records_both_as_dicts_and_as_objects(build):
 
 
 # Rollbacks
+
+
+def test_a_models_new_field_rolls_back_while_it_has_its_default(build):
+    model = "import pydantic\nclass Terms(pydantic.BaseModel):\n    days: int = 1\n"
+    old = build(model, OPEN, fill="self.item = Terms()")
+    fold = filled(old)
+    assert released(fold, build(f"{model}    fee: int = 0\n", OPEN)).item.fee == 0
+
+    fold.roll_back()
+
+    assert fold.actor(old.Shop, "a").item == old.Terms()
 
 
 @pytest.mark.parametrize("wider", ["Decimal", "float"])
