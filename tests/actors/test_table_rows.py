@@ -220,7 +220,6 @@ def test_snapshots_match_a_dict_including_values_that_c_leaves_to_python():
         (lambda items: setattr(items[7], "cents", 1.5), r"seats\[7\]\.cents is 1\.5"),
         (lambda items: setattr(items[7], "share", 1), r"seats\[7\]\.share is 1,"),
         (lambda items: items.update({7: 7}), r"seats\[7\] is 7"),
-        (lambda items: items.update({9_000: items[7]}), r"\[9000\] and .*\[7\] are one object"),
     ],
 )
 def test_a_snapshot_reports_a_wrong_row(corrupt, pattern):
@@ -241,6 +240,17 @@ def test_a_snapshot_keeps_a_subclass_among_rows():
     restored = Machine.restore(fold.app, None, 1, list(fold.machine.snapshot()))
 
     assert type(restored.instance(type(hall), "a").seats[7]) is Box
+
+
+@pytest.mark.sampled
+def test_a_snapshot_keeps_a_row_with_two_keys_one_object():
+    fold, hall = hall_of(Table)
+    hall.seats[9_000] = hall.seats[7]
+
+    restored = Machine.restore(fold.app, None, 1, list(fold.machine.snapshot()))
+
+    seats = restored.instance(type(hall), "a").seats
+    assert seats[9_000] is seats[7]
 
 
 def test_c_does_not_write_a_key_of_another_type():
