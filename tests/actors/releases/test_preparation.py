@@ -17,7 +17,7 @@ from leftfold.actors import Rejected, Table
 from leftfold.actors.errors import ActorsError
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import NEWEST
+from leftfold.actors.protocol.rules import NEWEST, OLDEST_LIVE
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.actors.releases.converting import preparation
 from leftfold.actors.releases.converting.kept_types import (
@@ -184,9 +184,10 @@ def small_sizes(monkeypatch):
     monkeypatch.setattr(preparation, "HUGE_VALUES", 90)
 
 
-def folded(change):
+def folded(change, rules=NEWEST):
     """A machine with the first build, which can load the changed one."""
-    fold, apps = Folded(shop("").app, strict=False), {"": shop("").app, "1": shop(change).app}
+    fold = Folded(shop("").app, strict=False, rules=rules)
+    apps = {"": shop("").app, "1": shop(change).app}
     old = fold.machine
     fold.machine = Machine(
         old.app, old.limits, old.seed, state=old.state, load=lambda record: apps[record.names]
@@ -221,12 +222,13 @@ def test_more_prepared_switches(change):
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("rules", [7, NEWEST])
 def test_a_switch_that_an_operator_has_had_prepared_equals_a_direct_one(change, rules):
-    """The build before the first release on this leftfold has an older cluster version."""
-    check_switch(change, rules, BuildRecord("1", rules).encode(), may_drop=True)
+    """In the log of an earlier leftfold, a rollback may lead to a much older cluster version."""
+    build = BuildRecord("1", rules).encode()
+    check_switch(change, rules, build, may_drop=True, first_rules=max(rules, OLDEST_LIVE))
 
 
-def check_switch(change, seed, build=BUILD, may_drop=False):
-    prepared, direct = folds = folded(change), folded(change)
+def check_switch(change, seed, build=BUILD, may_drop=False, first_rules=NEWEST):
+    prepared, direct = folds = folded(change, first_rules), folded(change, first_rules)
     rng = random.Random(seed)
 
     def act_on_both(module):
