@@ -15,7 +15,8 @@ import attrs
 import msgspec
 
 from ...actors import App, _native
-from ...actors.codec.integers import decoder
+from ...actors.codec.datetimes import with_offset
+from ...actors.codec.integers import array_head, decoder, with_offsets
 from ...actors.codec.json_values import (
     INTEGER_CHARACTERS_MAX,
     encode_json,
@@ -70,7 +71,9 @@ def _of_one_kind(
 def _all_at_once(
     cls: Any, are_commands: bool, bodies: list[bytes], one_by_one: Callable[[bytes], bytes | None]
 ) -> Sequence[bytes | None]:
-    values: list[Any] = decoder(list[cls])(b"\xdd" + len(bodies).to_bytes(4) + b"".join(bodies))
+    array = array_head(len(bodies)) + b"".join(bodies)
+    # Only the decoder of a single message reads the offsets that a request has marked.
+    values: list[Any] = decoder(list[cls])(with_offsets(array, with_offset))
     has_tags = bool(getattr(cls, "__union_fields__", ()))
     if is_boxed(cls):
         values = list(map(attrgetter("value"), values))

@@ -1,5 +1,7 @@
 """A column of messages has the JSON that each of them has alone."""
 
+from datetime import datetime
+
 import pytest
 from samples.edge_values import SAMPLES, nestings
 
@@ -22,6 +24,15 @@ def app_that_echoes(hint):
         vars()["echo"] = command(echo)
 
     return Folded(App(actors=[Echo], name="echo")).machine.app, Echo
+
+
+def test_an_argument_has_the_offset_with_which_it_was_sent():
+    app, Echo = app_that_echoes(datetime)
+    id, body = app.encode(Echo.echo(datetime.fromisoformat("2027-01-09T00:30:00+02:00"), 1))
+
+    (text,) = json_column(app, [id], [body], are_commands=True)
+
+    assert text == b'{"value":"2027-01-09T00:30:00+02:00","also":1}'
 
 
 @pytest.mark.campaign
