@@ -65,13 +65,17 @@ def _of_model(field: Any) -> FieldDefault:
     if field.is_required():
         return _constant(attrs.NOTHING)
     if field.default_factory_takes_validated_data:
-        return FieldDefault(lambda model: field.default_factory(vars(model)), is_computed=True)
+        return FieldDefault(partial(_computed_by, field.default_factory), is_computed=True)
     if field.default_factory is not None:
         return _of_factory(field.default_factory)
-    default = field.default
+    default: object = field.default
     if type(default) in (list, dict, set) and not default:
         return _of_factory(type(default))
     return _constant(default) if _is_immutable(default) else FieldDefault(field.get_default)
+
+
+def _computed_by(factory: Callable[[dict[str, Any]], object], model: object) -> object:
+    return factory(vars(model))
 
 
 def _constant(value: object) -> FieldDefault:

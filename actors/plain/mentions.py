@@ -116,7 +116,8 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
             members = dict[str, object]() if is_library(base, packages) else vars(base)
             yield from (members[name] for name in members if _is_code(name))
     elif type(thing) in TABLES:  # Such as a table of event classes.
-        values = cast(Any, thing).values() if type(thing) in MAPPINGS else cast(Any, thing)
+        table: Any = thing
+        values: Iterable[object] = table.values() if type(thing) in MAPPINGS else table
         others = (value for value in values if id(type(value)) not in DATA_CLASS_IDS)
         entries = filterfalse(_is_dead_end, others)
         yield from (value for value in entries if isinstance(value, type | FunctionType))

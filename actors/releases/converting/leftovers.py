@@ -46,7 +46,7 @@ class Leftovers:
             if count <= 0 or is_huge:
                 break
         # Any other actor may have passed its containers to the new build.
-        if is_huge and holds_undeclared(type(instances[keys[-1]])):
+        if is_huge and holds_undeclared(instances[keys[-1]].__class__):
             self._dismantled.append(instances[keys[-1]])
         batch = Instances()
         batch.extend(keys, map(instances.pop, keys))
