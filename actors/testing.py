@@ -34,7 +34,7 @@ from .access import check_caller
 from .access.private_events import decode_audience, is_from_class, sender_in
 from .app import App
 from .checks.notices.app_warnings import AppWarning as AppWarning  # noqa: PLC0414 (a released name)
-from .checks.notices.app_warnings import Listener, ReleaseWarning, warn
+from .checks.notices.app_warnings import Listener, ReleaseWarning
 from .checks.notices.limit_warnings import KEY_REMEDY, NEAR_LIMIT, REQUEST_REMEDY
 from .checks.warnings.hidden_state import HiddenState
 from .checks.warnings.issuing import issue, issuing_warnings
@@ -51,6 +51,7 @@ from .errors import ActorsError, StrictViolation
 from .errors import Rejected as Rejected  # noqa: PLC0414 (it was released here)
 from .fields.text_keys import Key
 from .limits import SECOND_NS, Limits
+from .machine.drop_warnings import warn_of_drops
 from .machine.failures import traceback_of_the_app
 from .machine.interruptions import Checkpoint, EntryStart, LoggedEntry, replayed
 from .machine.jobs.waits import Waits
@@ -406,21 +407,6 @@ class Folded:
         with issuing_warnings():
             warn_of_unanswered(self.app, self.machine.state.timers, self.time_ns, next_ns)
 
-    def _warn_of_drops(self) -> None:
-        drops = self.machine.drops
-        routes = (*self.app.timers.values(), *self.app.results.values())
-        functions = {route.method.name: route.method.function for route in routes}
-        for drop in drops.unreported.values():
-            warn(
-                "W202",
-                f"{drop.handler} of {drop.actor} {drop.key!r} was rolled back and dropped, because "
-                f"of {drop.error}: {drop.message}",
-                "No client is told of this rejection: catch the rejection, or return instead of "
-                "raising it",
-                at=functions[drop.handler],
-            )
-        drops.unreported.clear()
-
     def _raise_if_failed_since(self, count: int) -> None:
         failures = self.machine.failures
         for failure in islice(
@@ -703,7 +689,7 @@ class Folded:
         egress = self.machine.apply_entry(self.machine.state.index + 1, self.time_ns, kind, body)
         self.app = self.machine.app
         if self.machine.drops.unreported:
-            self._warn_of_drops()
+            warn_of_drops(self.app, self.machine.drops)
         for slot in slots_of(egress):
             if slot[4] != SlotType.EVENT:
                 continue

@@ -31,6 +31,7 @@ sweeps.py          removes events and replies that are too old to keep
 quarantines.py     quarantines for divergence, and when quarantines end
 failures.py        the messages and stacks of recent failures, which are not state
 explanations.py    names the real cause of some of them
+drop_warnings.py   warns a test of timers and results that their methods have rejected
 interruptions.py   undoes an entry of a test that was cut short
 withdrawn_methods.py  keeps pages from what a release no longer exposes
 adoption.py        converts actors from older cluster versions for transactions

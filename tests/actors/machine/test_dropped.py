@@ -7,6 +7,7 @@ from dropping import Charge, Order, Wallet, app
 from samples.accounts import try_again
 
 from leftfold import Actor, App, Folded, GaveUp, Rejected, command
+from leftfold.actors import testing
 from leftfold.actors.machine.machine import Machine
 from leftfold.actors.machine_state import timers
 from leftfold.actors.protocol.build_record import BuildRecord
@@ -137,7 +138,7 @@ def test_a_build_without_their_classes_needs_consent():
 
 
 def test_a_replica_prints_it_and_status_shows_it(monkeypatch):
-    monkeypatch.setattr(Folded, "_warn_of_drops", lambda _: None)
+    monkeypatch.setattr(testing, "warn_of_drops", lambda *_: None)
     reports = []
     FailureReports(reports.append).poll(paid(Folded(app)).machine)
     summary, printed = reports
