@@ -204,7 +204,8 @@ def send_a_newer_version(fold):
 
 def read_a_retired_version(fold):
     versions = fold.app.route_for(Lamp.light.message).versions
-    raise Rejected(evolve(versions, current=2, oldest=1).refusal(0))
+    with fold.machine.turn():
+        raise Rejected(evolve(versions, current=2, oldest=1).refusal(0))
 
 
 def misname_an_action(fold):
@@ -265,7 +266,8 @@ def retry_a_timer_whose_method_is_gone(fold):
 
 def read_an_effect_that_has_no_method(fold):
     effect = PendingEffect("key", encoded(fold).message_id, 0, b"", 0, 0)
-    fold.app.decode_effect(fold.app.actor_type(Lamp).id, effect)
+    with fold.machine.turn():
+        fold.app.decode_effect(fold.app.actor_type(Lamp).id, effect)
 
 
 def retry_a_post_after_a_later_one(fold):
