@@ -12,7 +12,6 @@ from importlib.util import find_spec
 from types import ModuleType
 
 import pytest
-from commit_sample import is_left_out
 from hypothesis import HealthCheck, settings
 from imported_modules import restore_modules
 from paths import DATA, SUPPORT
@@ -73,6 +72,9 @@ MAY_SKIP_ON_CI = {
 """The tests that may skip on CI, and what they need. The CI machine may lack a privilege, but not
 test data or any other package, since .ci/run installs those."""
 
+FIRST_CASES: dict[str, str] = {}
+"""The id of the first case of each test function that is marked `later_cases_long`."""
+
 # A busy machine would add lines of the slow log to any output.
 os.environ["LEFTFOLD_RECORDING"] = "metrics"
 
@@ -112,8 +114,11 @@ def missing_modules(item: pytest.Item) -> list[str]:
 
 
 def pytest_itemcollected(item: pytest.Item) -> None:
-    """A test that is not in CI's sample is left to `make long`."""
-    if is_left_out(item):
+    """Apply the marker `later_cases_long`, which leaves all cases but the first to `make long`."""
+    if item.get_closest_marker("later_cases_long") is None:
+        return
+    function = item.nodeid.partition("[")[0]
+    if FIRST_CASES.setdefault(function, item.nodeid) != item.nodeid:
         item.add_marker(pytest.mark.long)
 
 

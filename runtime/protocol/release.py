@@ -10,8 +10,8 @@ import sys
 
 from attrs import frozen
 
-VERSION = "0.12.0"
-OLDEST_LIVE_RELEASE = "0.11.0"
+VERSION = "0.13.0"
+OLDEST_LIVE_RELEASE = "0.12.0"
 """The oldest release whose programs work with this one: that of the cluster version OLDEST_LIVE."""
 
 TEXT = re.compile(r"leftfold (\S{1,32}) on Python (\S{1,32})")

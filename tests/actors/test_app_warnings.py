@@ -53,7 +53,7 @@ def test_as_an_error_it_leaves_the_log_whole():
     fold.check_replay()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_as_an_error_it_fails_a_simulation(tmp_path):
     with pytest.raises(SimulationFailed, match="W000"):
         simulate(app, histories=3, steps_max=5, determinism=False, directory=tmp_path)

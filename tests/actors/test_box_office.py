@@ -63,7 +63,7 @@ def test_only_the_buyer_sees_or_cancels_an_order(sale):
     assert status_and_free_seats(sale) == ("cancelled", 8)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("is_given_up", [False, True])
 @pytest.mark.parametrize(("is_paid", "outcome"), [(True, ("paid", 2)), (False, ("declined", 8))])
 def test_a_payment_keeps_the_seats_until_its_outcome_is_known(sale, is_given_up, is_paid, outcome):

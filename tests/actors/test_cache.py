@@ -142,7 +142,7 @@ def milliseconds(reply: bytes) -> int:
     return int(seconds) * 1000 + int(microseconds) // 1000
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(
     max_examples=400, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
@@ -161,7 +161,7 @@ def test_every_reply_matches_redis(redis_port: int, sequence: list[list[bytes]])
     assert list(zip(sequence, ours, strict=True)) == list(zip(sequence, theirs, strict=True))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(
     max_examples=300, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture]
 )
@@ -260,7 +260,7 @@ def ask(folded: Folded, *batch: list[bytes]) -> Any:
     return folded.ask(0, cache.Execute(list(batch)))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_resetting_a_ttl_does_not_grow_the_expiry_queue() -> None:
     store = Cache()
     for number in range(10_000):
@@ -269,7 +269,7 @@ def test_resetting_a_ttl_does_not_grow_the_expiry_queue() -> None:
     assert len(store.keyspace.queue) < 100
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @given(st.data())
 def test_a_scan_finds_every_key_that_exists_throughout(data: st.DataObject) -> None:
     store = Cache()

@@ -161,7 +161,7 @@ def test_a_large_hash_may_change_while_it_is_being_traversed(words: list[bytes])
     assert data == undisturbed
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "line", [b"SET k# value#", b"SET k# value# EX 99", b"HSET k# field value#", b"HSET h f# value#"]
 )

@@ -26,7 +26,7 @@ def outcomes(seed):
         yield actor.run(words, now_ms * cache.MS_NS, reads=now_ms % 13 == 5), repr(actor)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("keys_max", [8, 100])
 def test_c_and_python_agree(keys_max, monkeypatch):
     for module in (cache, keyspace):

@@ -186,7 +186,7 @@ def test_a_reply_within_a_script_has_a_limited_number_of_items(folded: Folded, m
     assert refusal.startswith(b"-ERR a reply within a script has at most 100000 items: use SCAN")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_long_strings_that_are_read_once_are_within_the_limits(folded: Folded) -> None:
     script = """
         local text, sum = ('12,'):rep(5e4), 0
@@ -217,7 +217,7 @@ def test_replies_contain_no_addresses_or_internal_line_numbers(
     assert ask(folded, "EVAL", script, 0) == reply
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @given(
     st.text("ab(),", min_size=20, max_size=40),
     st.lists(

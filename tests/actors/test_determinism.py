@@ -130,7 +130,7 @@ def digests_in_subprocess(hash_seed: str, log_seed: int) -> str:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("log_seed", [1, 2])
 def test_the_same_log_gives_the_same_digests_under_other_hash_seeds(log_seed: int) -> None:
     digests = {digests_in_subprocess(hash_seed, log_seed) for hash_seed in ("0", "1", "random")}

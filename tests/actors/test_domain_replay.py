@@ -33,7 +33,7 @@ def digests_in_subprocess(name: str, hash_seed: int) -> str:
     return result.stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("name", NAMES)
 def test_a_log_gives_the_same_digests_under_two_hash_seeds(name: str) -> None:
     output = digests_in_subprocess(name, 1)
@@ -44,7 +44,7 @@ def test_a_log_gives_the_same_digests_under_two_hash_seeds(name: str) -> None:
     assert f"{len(egress)} {digests}" == output
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("name", NAMES)
 def test_a_snapshot_in_the_middle_changes_nothing(name: str) -> None:
     app, log = log_named(name)
@@ -58,7 +58,7 @@ def test_a_snapshot_in_the_middle_changes_nothing(name: str) -> None:
     assert not machine.state.quarantined
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("name", NAMES)
 def test_the_logs_are_not_trivial(name: str) -> None:
     """They contain events and successful commands and, except for the order flows, rejections."""

@@ -234,7 +234,7 @@ def test_inspection_shows_tags_and_sorted_members() -> None:
     fold.check_replay()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_dates_of_a_frozen_clock_are_accepted() -> None:
     with freezegun.freeze_time("2026-03-01"):
         import datetime as patched
@@ -311,7 +311,7 @@ console.log(JSON.stringify([hex(out.done()), got.at, got.payment.$type, hex(key)
 """
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("at", [NOON, NOON.replace(microsecond=0), NOON.replace(year=1900)])
 def test_the_browser_client_reads_and_writes_these_types(at: datetime, tmp_path: Path) -> None:
     script = tmp_path / "values.mjs"

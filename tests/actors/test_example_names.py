@@ -55,6 +55,6 @@ def test_the_framework_has_no_aliases():
         import_module("leftfold.actors.examples.context")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_example_runs_as_a_module():
     subprocess.run([sys.executable, "-P", "-m", "leftfold.actors.ledger"], check=True)

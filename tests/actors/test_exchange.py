@@ -179,7 +179,7 @@ def trades(fold: Folded) -> list[tuple[int, int, str, int, int]]:
     return [attrs.astuple(e.message) for e in fold.events if isinstance(e.message, Traded)]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(deadline=None)
 @given(st.lists(COMMANDS, max_size=40))
 def test_the_exchange_matches_the_reference_book(commands: list[Command[Any]]) -> None:
@@ -189,7 +189,7 @@ def test_the_exchange_matches_the_reference_book(commands: list[Command[Any]]) -
     fold.check_replay(every=5)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(4))
 def test_the_exchange_matches_the_reference_book_in_long_sequences(seed: int) -> None:
     """About twenty orders in a few levels, so that priority matters all the time."""
@@ -310,7 +310,7 @@ def test_a_full_book_takes_no_more_orders(monkeypatch: pytest.MonkeyPatch) -> No
     assert answer(fold, Limit(3, "sell", 100, 5), "A") == Placed(0, 5, 0)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "order", [Limit(0, "buy", 10**6, 5_000), Market(0, "buy", 5_000)], ids=["limit", "market"]
 )

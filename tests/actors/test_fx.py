@@ -61,7 +61,7 @@ def fills(member):
     ]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_orders_trade_by_price_and_then_by_time(fold):
     a, b, c = members(fold, "ABC")
     a.send(order("worse", SELL, 1, "1.08520"))
@@ -265,7 +265,7 @@ def test_the_invariants_hold_in_histories_that_trade():
     assert any(at_the_limit)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_invariants_hold_while_members_deal_on_quotes_and_limits_change():
     rng, fold = random.Random(1), Scenario(app)
     traders, traded = dict(zip("ABC", members(fold, "ABC"), strict=True)), Counter()

@@ -37,7 +37,7 @@ def test_ask_trusted_runs_what_an_import_may_send():
     scenario.check_replay()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_simulate_sends_it(tmp_path):
     assert not simulate(app, histories=3, determinism=False, directory=tmp_path).never_succeeded
     with pytest.raises(SimulationFailed, match=r"Customer\.crash\(\)"):

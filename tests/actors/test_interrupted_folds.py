@@ -138,7 +138,7 @@ def test_a_log_that_cannot_be_replayed_is_reported():
         fold.at(Tally, "a").add()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_interrupt_may_come_at_any_call(monkeypatch):
     # Python would swallow an interrupt in a finalizer or a collector's callback, which other tests
     # leave behind. So neither Python nor a strict Folded may collect garbage.

@@ -57,7 +57,7 @@ def accepted(fold: Folded, key: str, command: Command[Any]) -> bool:
     return True
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(deadline=None)
 @given(st.lists(LEDGER_COMMANDS, max_size=40))
 def test_a_ledger_conserves_its_sum_and_no_balance_goes_negative(
@@ -78,7 +78,7 @@ def test_a_ledger_conserves_its_sum_and_no_balance_goes_negative(
     fold.check_replay(every=7)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(deadline=None)
 @given(st.lists(PAYMENTS, max_size=40))
 def test_payments_between_actors_conserve_the_sum(

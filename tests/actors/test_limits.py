@@ -193,7 +193,7 @@ def test_under_version_16_a_state_that_grows_deeper_warns_soon_after_half():
         page.lengthen(20 * step)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_warning_about_changes():
     with pytest.warns(AppWarning, match=r"W501 Customer.churn .* changes in one command"):
         Folded(app, strict=False).at(Customer, 1).churn(_native.CHANGES_MAX // 2 + 10)

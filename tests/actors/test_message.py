@@ -129,7 +129,7 @@ def test_what_does_not_survive_encoding_is_refused_with_a_remedy(
         exec(PRELUDE + source, vars(module))  # noqa: S102
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_class_constant_is_allowed() -> None:
     program = """
     from typing import ClassVar

@@ -174,7 +174,7 @@ def test_version_12_keeps_its_refusals(way, strict):
         article.take("x" * 70_000)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("way", OUTPUTS[:-1])
 @pytest.mark.usefixtures("frozen_verdicts")
 def test_a_large_output_outlasts_a_rollback_to_version_11(way):
@@ -194,7 +194,7 @@ def test_a_limit_that_a_test_has_lowered_stays():
             article.produce(way, 2_000)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @each_path
 @pytest.mark.parametrize("way", OUTPUTS)
 def test_the_large_outputs_of_one_command_share_a_bound(way, strict, monkeypatch):

@@ -76,7 +76,7 @@ def with_users(old, cities, **options):
     return fold
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("rules", [5, 6, 7])
 def test_a_migration_runs_once_in_the_entry_that_activates_its_build(build, rules):
     fold = with_users(build(USER), {"ann": "Oslo", "bob": "Rome"}, rules=rules)
@@ -98,7 +98,7 @@ def test_a_migration_runs_once_in_the_entry_that_activates_its_build(build, rule
     fold.check_replay()
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("rules", [5, 7])
 @pytest.mark.parametrize(
     ("second", "reason"),

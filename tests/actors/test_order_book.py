@@ -93,7 +93,7 @@ def test_a_level_in_the_middle_can_be_removed() -> None:
     assert book.sells.best() is None
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(deadline=None)
 @given(st.lists(st.tuples(st.sampled_from("arx"), st.integers(1, 8), st.integers(1, 9))))
 def test_a_book_survives_serialization_in_order(

@@ -208,7 +208,7 @@ def test_the_set_of_a_models_given_fields_carries_nothing_else(release, value):
     assert reply.model_dump(exclude_unset=True) == {"name": "ann"}
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("hint", "value"), EXACT)
 def test_an_exact_reply_is_not_opened(release, monkeypatch, hint, value):
     module = returning(release, hint, value)
@@ -217,7 +217,7 @@ def test_an_exact_reply_is_not_opened(release, monkeypatch, hint, value):
     assert outcomes(module, 13)[1] == outcomes(module, 12)[1]
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("hint", "value"), EXACT)
 def test_opening_it_would_change_no_byte(release, monkeypatch, hint, value):
     module = returning(release, hint, value)

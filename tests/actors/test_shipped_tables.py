@@ -36,7 +36,7 @@ LINES = (
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_exchange_has_the_same_replies_and_state():
     tables, dicts = folds = [Folded(exchange.app, strict=False) for _ in range(2)]
     for fold in folds:
@@ -53,7 +53,7 @@ def test_the_exchange_has_the_same_replies_and_state():
     assert encode_body(books[0]) == encode_body(books[1])
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("keys", [30, 20_000])
 def test_the_cache_has_the_same_replies_and_state(keys):
     folds = [Folded(cache.app, strict=False) for _ in range(2)]

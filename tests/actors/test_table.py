@@ -58,7 +58,7 @@ def outcome(step, *arguments):
         return repr(error)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("keys", [2, 20, len(KEYS)])
 def test_random_operations_match_a_dict(keys):
     rng, table, model = random.Random(keys), Table(), {}
@@ -76,7 +76,7 @@ def test_random_operations_match_a_dict(keys):
             table = rng.choice([table, table.copy(), copy.deepcopy(table)])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_large_table_keeps_its_order_when_it_is_rebuilt_in_place():
     table, model = Table(), {}
     for number in range(400_000):  # It grows with holes at first; later rebuilds only compact it.
@@ -170,7 +170,7 @@ def app_of(kind):
     return App(actors=[Book])
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("commands", "actors"), [(300, 1), *in_campaign((30_000, 1)), *in_long((20_000, 10**9))]
 )

@@ -38,19 +38,19 @@ def grow(tmp_path_factory):
     return run
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("row_bytes", "removals_percent"), [(0, 0), (0, 10), (24, 15)])
 def test_no_change_hashes_more_than_a_batch_of_records(grow, row_bytes, removals_percent):
     assert grow(1, 140_000, row_bytes, removals_percent, 0)[0] <= 2 * INDEX_BATCH
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("removals_percent", [30, 45])
 def test_a_table_with_many_holes_keeps_its_items(grow, removals_percent):
     grow(2, 100_000, 24, removals_percent, 0)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("row_bytes", "kept", "victims", "capacity"),
     [
@@ -68,7 +68,7 @@ def test_holes_are_closed_a_batch_at_a_time(grow, row_bytes, kept, victims, capa
     assert most_fetched <= 64 * INDEX_BATCH and final_capacity <= capacity
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("failing_remap", [1, 2], ids=["rows", "records"])
 def test_a_table_that_cannot_grow_in_place_is_copied(grow, failing_remap):
     assert grow(3, 70_000, 24, 10, failing_remap)[0] > 2 * INDEX_BATCH
@@ -119,7 +119,7 @@ def reply(fold, command):
         return str(rejection)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, *in_long(1)])
 def test_transactions_and_snapshots_match_a_dict_while_a_table_doubles(seed):
     """The next index is built from at most 57,344 records on, and takes over by 65,536."""
@@ -145,7 +145,7 @@ def test_transactions_and_snapshots_match_a_dict_while_a_table_doubles(seed):
     assert all(table.get(key) == model.get(key) for key in range(newest))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_transactions_and_snapshots_match_a_dict_while_a_table_is_compacted():
     """With 50,000 rows there are 131,072 positions, and compaction begins near 7/8 of them."""
     rng, newest = Random(0), 66_000

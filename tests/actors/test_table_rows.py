@@ -79,7 +79,7 @@ def outcome(step, *arguments):
     return describe(result) if isinstance(result, Seat) else repr(result)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("keys", [200, 2 * MANY])
 def test_random_operations_match_a_dict(keys):
     rng = Random(keys)
@@ -193,7 +193,7 @@ def hall_of(kind, strict=False):
     return fold, hall
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_snapshots_match_a_dict_including_values_that_c_leaves_to_python():
     snapshots = []
     for kind in (dict, Table):
@@ -212,7 +212,7 @@ def test_snapshots_match_a_dict_including_values_that_c_leaves_to_python():
     assert objects_in(restored.instance(type(hall), "a").seats) < 10_000
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("corrupt", "pattern"),
     [
@@ -232,7 +232,7 @@ def test_a_snapshot_reports_a_wrong_row(corrupt, pattern):
         list(fold.machine.snapshot())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_snapshot_keeps_a_subclass_among_rows():
     fold, hall = hall_of(Table)
     hall.seats[7] = Box()
@@ -242,7 +242,7 @@ def test_a_snapshot_keeps_a_subclass_among_rows():
     assert type(restored.instance(type(hall), "a").seats[7]) is Box
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_snapshot_keeps_a_row_with_two_keys_one_object():
     fold, hall = hall_of(Table)
     hall.seats[9_000] = hall.seats[7]
@@ -290,7 +290,7 @@ def test_classes_may_redeclare_an_inherited_field():
     assert next(runs(Table({1: Dear()}), int, Dear, encode_part)).payload == encode_body([Dear()])
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("kind", [dict, Table])
 def test_a_snapshot_refuses_one_large_container_in_two_actors(kind):
     fold, hall = hall_of(kind)

@@ -173,7 +173,7 @@ STEPS = st.one_of(
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(deadline=None)
 @given(st.lists(STEPS, max_size=40))
 def test_a_seat_always_has_one_holder_and_a_sale_is_final(

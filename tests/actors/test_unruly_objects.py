@@ -214,7 +214,7 @@ def test_it_can_be_released(load, kind):
     assert fold.at(new.Tally, "a").add() == 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("kind", UNRULY)
 def test_it_can_be_simulated(load, kind):
     for use in ("attribute", "in a class"):

@@ -438,7 +438,7 @@ def test_the_new_schema_reads_the_old_one() -> None:
     assert len([change for change in downgrade if change.breaks]) == 7
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_the_upgrade_is_the_same_under_other_hash_seeds(seed: int) -> None:
     digests = {upgrade_digest_in_subprocess(seed, hash_seed) for hash_seed in ("0", "1")}

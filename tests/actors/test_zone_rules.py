@@ -110,7 +110,7 @@ def test_six_fields_follow_summer_time_as_five_do(cron, eve, expected, before_ve
     assert len(night(6)) == before_version_7
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_recorded_rules_give_the_offsets_of_tzdata() -> None:
     start = datetime(2020, 1, 1, tzinfo=UTC)
     moments = [start + step * timedelta(days=17, hours=5) for step in range(400)]

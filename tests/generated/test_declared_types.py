@@ -215,7 +215,7 @@ def check_seeds(seeds, directory, monkeypatch):
     assert [json.loads(line)["fields"] for line in exported.splitlines()] == emitted
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_way_has_the_same_outcome(tmp_path, monkeypatch):
     check_seeds(range(24), tmp_path, monkeypatch)
 

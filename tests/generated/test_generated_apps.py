@@ -26,20 +26,20 @@ def test_a_few_apps_in_process():
     check("0-5", "in-process", "--without", "TypeScript|mirror")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize("mode", [pytest.param("releases", marks=needs_postgresql), "strict"])
 def test_histories_of_releases(mode):
     check("0-4" if SHORT else "0-299", mode)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("seed", ["378259530", "303438386"])
 def test_a_history_that_undoes_the_rollback_to_a_hook_while_a_timer_is_pending(seed):
     check(seed, "strict", jobs=1)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.timeout(900)
 def test_a_prepared_conversion_equals_a_direct_one():
     check("0-2" if SHORT else "0-199", "conversions")
@@ -47,7 +47,7 @@ def test_a_prepared_conversion_equals_a_direct_one():
 
 @needs_programs
 @needs_postgresql
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.timeout(3_600)
 def test_many_apps():
     check("6-12" if SHORT else "0-999", "in-process")

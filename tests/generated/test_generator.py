@@ -47,7 +47,7 @@ def cases():
     return [draw_case(seed, mode) for mode in SIZES for seed in range(200)]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_supported_type_is_drawn():
     actors = [actor for case in cases() for actor in case.actors]
     types = [type_ for actor in actors for field in actor.fields for type_ in field.type.walk()]

@@ -58,7 +58,7 @@ def check(order, fields):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(rounds(30)))
 def test_a_written_value_stays_and_a_new_field_is_initialized(strict, seed):
     rng, cls, fields = Random(seed), "Order", [["left"]]

@@ -9,7 +9,7 @@ from generated_apps.team_histories import CLASSES, Team, run_history
 pytestmark = pytest.mark.campaign
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_no_difference_goes_unnamed():
     outcomes = Counter(map(run_history, range(rounds(200))))
     print(outcomes)

@@ -27,7 +27,7 @@ def test_each_benchmark_is_run_by_a_test(name: str) -> None:
     assert any(f"{name}{call}" in text for call in (".main(", ".run(", '", "--json')), text
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "module", "package"),
     [
@@ -49,7 +49,7 @@ def test_a_benchmark_says_which_package_it_lacks(
     assert line.startswith("This benchmark needs ") and package in line
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_short_form_of_the_replica_benchmark_runs(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -1,13 +1,11 @@
-"""Checks of conftest.py and the plugins: the tests that they list exist, CI's sample follows the
-commit, and Ctrl-C works."""
+"""Checks of conftest.py and the plugins: the tests that they list exist, the markers select the
+right tests, and Ctrl-C works."""
 
 import re
 import signal
 import subprocess
 import sys
-from types import SimpleNamespace
 
-import commit_sample
 import long_run
 import pytest
 from conftest import MAY_SKIP_ON_CI
@@ -28,38 +26,14 @@ def test_every_listed_test_exists() -> None:
     assert all((ROOT / path).exists() for path in long_run.SAMPLED_TOGETHER)
 
 
-def test_each_commit_draws_its_own_fortieth_of_the_sampled_tests() -> None:
-    def sample(commit: str) -> set[int]:
-        return {test for test in range(2_000) if commit_sample.is_drawn(commit, f"test_{test}")}
+@pytest.mark.later_cases_long
+@pytest.mark.parametrize("case", range(3))
+def test_only_the_first_case_of_a_marked_test_is_quick(case, request):
+    cases = [item for item in request.session.items if item.function is request.function]
 
-    assert sample("a") == sample("a")
-    assert 30 < len(sample("a")) < 70
-    assert len(sample("a") & sample("b")) < 10
-
-
-def collected(nodeid, sampled):
-    return SimpleNamespace(nodeid=nodeid, get_closest_marker={"sampled": sampled}.get)
-
-
-def test_the_first_case_can_be_exempt_from_the_sample(monkeypatch):
-    monkeypatch.setattr(commit_sample, "SEED", None)
-    mark = pytest.mark.sampled(but_first=True)
-    cases = [collected(f"a.py::test[{number}]", mark) for number in range(3)]
-
-    assert [*map(commit_sample.is_left_out, cases)] == [False, True, True]
-
-
-@pytest.mark.parametrize(("is_sampled", "runs"), [(False, "always"), (True, "sometimes")])
-def test_which_tests_depend_on_the_commit(is_sampled, runs, monkeypatch):
-    def is_left_out(seed):
-        monkeypatch.setattr(commit_sample, "SEED", seed)
-        return commit_sample.is_left_out(item)
-
-    item = collected("a.py::test", pytest.mark.sampled if is_sampled else None)
-
-    outcomes = {is_left_out(str(commit)) for commit in range(200)}
-    assert outcomes == {"always": {False}, "sometimes": {False, True}}[runs]
-    assert is_left_out(None) == (runs == "sometimes")
+    for item in cases:
+        is_long = item.get_closest_marker("long") is not None
+        assert is_long == (item.callspec.params["case"] > 0)
 
 
 def test_child_processes_do_not_ignore_ctrl_c() -> None:

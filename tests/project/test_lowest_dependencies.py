@@ -50,5 +50,5 @@ def test_the_lowest_versions_pass_a_sample_of_the_suite(tmp_path):
         [python, "-c", "import attrs; print(attrs.__file__)"], text=True
     )
     assert found.startswith(str(packages))
-    tests = [python, "-m", "pytest", "-q", "-m", "sampled or not long", *SAMPLE]
+    tests = [python, "-m", "pytest", "-q", "-m", "", *SAMPLE]
     subprocess.run(tests, cwd=ROOT, check=True)

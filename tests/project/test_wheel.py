@@ -104,7 +104,7 @@ FREE_THREADED = "import sysconfig; sysconfig.get_config_vars()['Py_GIL_DISABLED'
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("system", "needed"),
     [
@@ -194,7 +194,7 @@ assert_type(cache.Cache(), Cache)
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_type_checkers_find_a_bundled_app_under_both_of_its_paths(tmp_path: Path) -> None:
     script = BUILD_SCRIPT.replace("build_ext", "build_py")
     subprocess.run(

@@ -111,7 +111,7 @@ def state_between(before: Raft, after: Raft) -> FastPathState:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("size", [1, 3])
 def test_reporting_many_steps_at_once_gives_the_same_state_as_each_step(size):
     first = random.randrange(1 << 32)

@@ -26,7 +26,7 @@ def test_long_random_histories_are_safe_and_end_in_agreement(seed: int) -> None:
     assert not failures, failures[0]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_short_random_histories_are_safe_and_contain_every_kind_of_event() -> None:
     """Without the counts, this test could pass without any election, snapshot or truncation."""
     counts, failures = campaign(10_000, 150, STEPS)
@@ -35,7 +35,7 @@ def test_short_random_histories_are_safe_and_contain_every_kind_of_event() -> No
     assert all(counts[name] for name in NEEDED), counts
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_no_acknowledged_entry_is_lost_when_leaders_pause_and_disks_are_emptied() -> None:
     """Without its rule for emptied disks, raft/ fails this test: see simulated_raft/mutants.py."""
     counts, failures = campaign(1, 120, EPISODES, episodes=True)
@@ -44,7 +44,7 @@ def test_no_acknowledged_entry_is_lost_when_leaders_pause_and_disks_are_emptied(
     assert all(counts[name] for name in NEEDED_IN_EPISODES), counts
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_no_acknowledged_entry_is_lost_in_a_minute_of_random_episodes() -> None:
     counts, failures = campaign(100_000, 1_000_000, EPISODES, episodes=True, seconds=rounds(60))
@@ -72,7 +72,7 @@ def test_thousands_of_random_histories_are_safe() -> None:
     assert all(counts[name] for name in NEEDED), counts
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.timeout(300)
 def test_a_new_cluster_commits_whatever_crashes_before_its_first_commit() -> None:
     for seed in range(500, 1_500):
@@ -98,7 +98,7 @@ def test_the_same_seed_gives_the_same_history() -> None:
     assert first == history()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_random_histories_reach_every_rare_event() -> None:
     """These events have no counter, so the test looks for their words in the traces."""
     wanted = {

@@ -90,7 +90,7 @@ class Follower:
         raft.applied(rng.randint(raft.applied_index, applying))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("limits", [{}, {"recent_bytes_max": 60, "unapplied_bytes_max": 60}])
 def test_a_follower_that_reports_many_steps_at_once_has_the_same_state(
     limits: dict[str, int],

@@ -158,7 +158,7 @@ def test_compaction_keeps_the_term_before_the_first_entry() -> None:
     assert (log.first, log.last, log.term_at(5), log.last_term) == (6, 5, 3, 3)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @given(
     st.lists(
         st.one_of(

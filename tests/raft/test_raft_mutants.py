@@ -25,7 +25,7 @@ def test_there_are_at_least_twenty_different_mutants() -> None:
     assert len({(mutant.file, mutant.old, mutant.new) for mutant in MUTANTS}) == len(MUTANTS) >= 20
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_package_that_fails_to_import_counts_as_caught(tmp_path: Path) -> None:
     (tmp_path / "leftfold" / "raft").mkdir(parents=True)
     (tmp_path / "leftfold" / "raft" / "__init__.py").write_text("raise ImportError\n")

@@ -25,7 +25,7 @@ def all_majorities(quorum: Quorum) -> list[set[int]]:
     ]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @given(quorums, numbers)
 def test_agreed_is_the_highest_value_that_some_quorum_has_reached(
     quorum: Quorum, reached: dict[int, int]

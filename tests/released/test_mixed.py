@@ -203,7 +203,7 @@ def test_a_client_and_a_replica_of_two_releases_work_together(
     work.check()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_status_shows_the_release_of_each_member_of_a_mixed_cluster(
     release: Path, tmp_path: Path, cleanup: list[Any], capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -95,7 +95,7 @@ def performance(old, tmp_path):
         yield performance
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_replicas_go_back_to_the_old_leftfold_before_the_cluster_version_rises(performance, old):
     """Each has led meanwhile, and has written a snapshot as it stopped."""
     for id in (1, 2):

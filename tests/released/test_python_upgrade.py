@@ -73,7 +73,7 @@ class Carts(Mixed):
     folder = APPS
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_rolling_restarts_to_this_python_and_this_code_fail_no_request(
     older_python,
     release,  # noqa: F811

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from paths import ROOT
 from processes.replica import wait_until
-from stored_cases import LATEST, is_sampled
+from stored_cases import LATEST, is_long
 from stores import ENDS, HERE, RELEASES, STORED, expected_answers, releases_with, serving, unpack
 from surface import missing, surface
 
@@ -22,7 +22,7 @@ QUICK = set(zip(RELEASES, cycle(("piece", "ledger", "exchange", "tickets")), cyc
 def marks_of(release: str, app: str, end: str) -> list[pytest.MarkDecorator]:
     if (release, app, end) in QUICK:
         return []
-    return [pytest.mark.sampled if is_sampled(release, end) else pytest.mark.campaign]
+    return [pytest.mark.long if is_long(release, end) else pytest.mark.campaign]
 
 
 STORES = [
@@ -34,7 +34,7 @@ STORES = [
 ]
 
 
-WITHDRAWN = ["leftfold web --default-allow is gone"]
+WITHDRAWN: list[str] = []
 """What has changed on purpose since the latest release. The changelog has a step for each."""
 
 

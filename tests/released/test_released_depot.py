@@ -34,7 +34,7 @@ def test_a_stored_depot_keeps_working(release: str, end: str, tmp_path: Path, ca
 
         assert call(["streams", f"--connect=127.0.0.1:{running.port}", "--json"]) == 0
         assert "shipped.jsonl" in capsys.readouterr().out, "the exporter's hold"
-        import_and_export(directory, running.port, resume=release == "b93aa00")
+        import_and_export(directory, running.port, resume=release in ("b93aa00", "3bea096"))
         assert stock(client) == expected, "the order is not imported again"
         events = (directory / "shipped.jsonl").read_text().splitlines()
         cents = [json.loads(event)["fields"]["cents"] for event in events]

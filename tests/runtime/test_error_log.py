@@ -152,7 +152,7 @@ for thread in threading.enumerate():
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_sentry_that_listens_to_logging_gets_no_repeat():
     printed = subprocess.check_output([sys.executable, "-c", WITH_SENTRYS_LOGGING], text=True)
     assert printed.split() == [LOGGER] * 2

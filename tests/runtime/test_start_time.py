@@ -83,7 +83,7 @@ def test_nothing_is_written_for_application_classes_or_when_writing_is_impossibl
     assert not list(cache.iterdir())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_file_that_the_application_leaves_open_is_flushed_at_exit(tmp_path):
     source = "out = open('out.txt', 'w')\ndef put(): out.write('hello')\nput()\n"
     (tmp_path / "sink.py").write_text(f"{source}from leftfold.actors.ledger import app\n")

@@ -148,7 +148,7 @@ def test_each_bucket_ends_where_the_next_begins_and_is_narrow() -> None:
     assert lib.histogram_bucket(2**64 - 1) == lib.HISTOGRAM_BUCKETS - 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("shape", ["uniform", "exponential", "spiky", "small"])
 def test_percentiles_agree_with_hdrhistogram(path: Path, shape: str) -> None:
     seed = random.randrange(2**32)

@@ -47,7 +47,7 @@ def check(model: str, directory: Path, *options: str) -> str:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("model", MUTANTS)
 def test_no_interleaving_loses_a_wake_up(model: str, tmp_path: Path) -> None:
     output = check(model, tmp_path)

@@ -41,7 +41,7 @@ def ring(capacity: int, position: int = 0) -> tuple[Producer, Consumer, bytearra
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("capacity", [64, 128, 256])
 def test_every_offset_and_every_size_wraps_as_the_layout_says(capacity: int) -> None:
     for offset in range(0, capacity, 8):

@@ -130,7 +130,7 @@ def compare(seed: int, steps: int, capacity: int) -> None:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("capacity", [64, 128, 256])
 def test_a_ring_behaves_like_a_deque(capacity: int) -> None:
     for _ in range(20):

@@ -99,7 +99,7 @@ def finish_killed(process: subprocess.Popen[str]) -> None:
     assert process.returncode == -signal.SIGKILL
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_two_processes_in_a_tiny_ring_lose_duplicate_and_reorder_nothing(
     harness: Path, shared: SharedRing
 ) -> None:

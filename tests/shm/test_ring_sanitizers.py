@@ -42,7 +42,7 @@ def compile_sanitized(directory: Path, sanitizer: str, sources: Path = ROOT / "s
         pytest.skip(f"this compiler has no {sanitizer} sanitizer")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("sanitizer", ["thread", *in_long("address")])
 def test_threads_that_wake_one_another_report_nothing(tmp_path: Path, sanitizer: str) -> None:
     program = compile_sanitized(tmp_path, sanitizer)

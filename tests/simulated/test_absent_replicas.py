@@ -22,7 +22,7 @@ def test_a_paused_leader_is_replaced_and_follows_when_it_resumes():
         assert (status["role"], status["leader"]) == ("follower", new.id)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_cluster_keeps_its_state_when_all_replicas_stop():
     """First they are stopped cleanly one at a time, then they are all killed at once."""
     with Cluster("counting:app") as cluster:

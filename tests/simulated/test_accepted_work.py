@@ -112,7 +112,7 @@ def test_timers_and_an_export_stay_less_than_a_second_behind(tmp_path):
         assert holds - path.read_bytes().count(b"\n") < HOLDS_PER_S
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("source", ["ticks", "a job"])
 def test_dear_ticks_and_jobs_take_about_half_of_the_time(source):
     with Cluster(APP, size=1) as cluster:
@@ -159,7 +159,7 @@ def lines_entered_by(work):
         return cluster.query(0, APP.Ledger.entered())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_import_applies_each_message_once_and_in_order(tmp_path):
     path = tmp_path / "lines.jsonl"
     path.write_text("".join(f"{entry(line)}\n" for line in range(LINES)))
@@ -171,7 +171,7 @@ def test_an_import_applies_each_message_once_and_in_order(tmp_path):
     assert lines_entered_by(work) == [*range(LINES)]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_service_sends_its_overloaded_requests_again():
     read = MessageReader(APP.app)
     requests = [

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from campaign_length import as_option, fresh_seeds, in_sample, rounds
+from campaign_length import as_option, fresh_seeds, in_long, rounds
 from paths import ROOT
 from simulated_cluster.campaign import run_seed
 from simulated_cluster.planted import PLANTED
@@ -65,14 +65,14 @@ def campaign(*options):
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("seed", [*range(4), *in_sample(*range(4, rounds(100)))])
+@pytest.mark.parametrize("seed", [*range(4), *in_long(*range(4, rounds(100)))])
 def test_a_seed_finds_nothing(seed):
     """The first four seeds have one app each."""
     passed(seed)
 
 
 @pytest.mark.campaign
-@pytest.mark.parametrize("seed", [2, *in_sample(*range(3, rounds(100)))])
+@pytest.mark.parametrize("seed", [2, *in_long(*range(3, rounds(100)))])
 def test_linked_objects_stay_as_in_plain_python(seed):
     passed(seed, "worlds")
 
@@ -83,7 +83,7 @@ def test_clients_outlast_their_sessions(seed):
     passed(seed, "quiet")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_member_recovers_beside_backups_after_damage_to_its_only_batch():
     outcome = run_seed(662182048, fault="bad_block")
     assert outcome.error is None
@@ -96,7 +96,7 @@ def test_fresh_seeds_find_nothing_with_silences():
     assert done.returncode == 0, done.stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, *(pytest.param(n, marks=pytest.mark.long) for n in (0, 3, 4))])
 def test_a_seed_repeats_exactly_in_another_process(seed):
     assert passed(seed).fingerprint in campaign("--seeds", str(seed)).stdout

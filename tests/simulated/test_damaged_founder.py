@@ -34,7 +34,7 @@ def damage(replica, offset):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("is_first_record", [False, True])
 def test_the_founder_gets_its_entries_back_from_those_who_joined_later(is_first_record):
     with Cluster("counting:app", size=1, idle_digest_ms=0) as cluster:
@@ -48,7 +48,7 @@ def test_the_founder_gets_its_entries_back_from_those_who_joined_later(is_first_
         assert cluster.ask("a", Add(1)).value == ADDITIONS + 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_founder_waits_for_the_others_through_restarts_and_more_damage():
     with Cluster("counting:app", size=1, idle_digest_ms=0) as cluster:
         founder, ends = grow(cluster, joiners=2)

@@ -21,7 +21,7 @@ def damage_last_batch(replica):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("remedy", ["a new member", "an empty directory"])
 def test_a_member_whose_marked_batch_is_damaged_does_not_start(remedy):
     with Cluster("counting:app") as cluster:
@@ -47,7 +47,7 @@ def test_a_member_whose_marked_batch_is_damaged_does_not_start(remedy):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("fast_path", [True, False])
 @pytest.mark.parametrize("is_idle", [True, False])
 @pytest.mark.parametrize("role", ["follower", "leader"])
@@ -96,7 +96,7 @@ def test_entries_that_the_dropped_batch_had_overwritten_are_not_applied():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("restarts", [0, 2])
 def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry(restarts):
     """Only the leader has it then."""
@@ -122,7 +122,7 @@ def test_a_follower_that_learns_of_its_loss_elects_nobody_who_lacks_the_entry(re
         assert cluster.query("a", Read()).value == 11
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("in_header", [False, True])
 def test_the_cluster_waits_for_the_member_with_the_only_intact_copy(in_header):
     with Cluster("counting:app", idle_digest_ms=0) as cluster:
@@ -147,7 +147,7 @@ def test_the_cluster_waits_for_the_member_with_the_only_intact_copy(in_header):
         cluster.run_until(lambda: not damaged.is_in_doubt)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["garbled", "zeroed", "unreadable"])
 def test_the_cluster_waits_for_the_only_intact_copy_of_a_block(kind):
     """The member that is behind has the first batch of that block, but not the others."""
@@ -173,7 +173,7 @@ def test_the_cluster_waits_for_the_only_intact_copy_of_a_block(kind):
         assert cluster.query("a", Read()).value == totals[-1]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_operator_learns_whom_the_cluster_waits_for_and_which_survivor_is_better(capsys):
     with Cluster("counting:app", idle_digest_ms=0) as cluster:
         lost = cluster.leader()
@@ -253,7 +253,7 @@ def test_a_batch_of_unknown_extent_is_decided_by_a_leader_that_stays():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("size", [1, 2, 3, 5])
 @pytest.mark.parametrize("in_header", [False, True])
 def test_a_cluster_starts_by_itself_after_a_power_cut_has_torn_every_journal(size, in_header):

@@ -24,7 +24,7 @@ def test_a_snapshot_leaves_out_a_change_of_members_that_is_not_committed():
         assert Membership.decode(read_header(path).membership).quorum == before.quorum
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_leader_that_returns_does_not_wait_for_its_lost_batch():
     with Cluster("apps.betting:app") as cluster:
         leader = cluster.leader()

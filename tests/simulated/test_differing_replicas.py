@@ -72,7 +72,7 @@ def keys_in(replica, index):
     ]
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("wrong", ["follower", "leader", "all"])
 def test_a_wrong_output_quarantines_only_its_actor(cluster, wrong):
     """It is in the middle of an entry. If no two replicas agree, the leader's state wins."""
@@ -97,7 +97,7 @@ def test_a_wrong_output_quarantines_only_its_actor(cluster, wrong):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("role", ["follower", "leader"])
 def test_a_wrong_state_without_a_wrong_output_is_found_at_the_next_snapshot(cluster, role):
     """One replica has restored its own snapshot, which must not count as a difference."""
@@ -180,7 +180,7 @@ def test_a_member_that_was_down_checks_the_last_command_too(cluster):
     assert not absent.machine.state.quarantined
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_members_that_all_differ_stop_until_one_accepts(cluster):
     cluster.ask("a", STEP)
     cluster.converge()
@@ -253,7 +253,7 @@ def test_an_operator_releases_or_deletes_a_quarantined_actor(cluster, capsys, mo
     cluster.converge()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_hidden_difference_is_found_soon_while_the_libraries_differ(cluster):
     bumped = cluster.followers()[0]
     bumped.installation = evolve(bumped.installation, libraries="0000000b")

@@ -72,7 +72,7 @@ def test_a_leader_with_a_full_or_slow_disk_hands_over(trouble):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(3))
 def test_a_damaged_journal_is_repaired_and_does_not_vote_until_then(seed):
     with Cluster(APP, seed=seed) as cluster:

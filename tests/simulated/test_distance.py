@@ -21,7 +21,7 @@ def warnings(cluster):
     return [report for replica in cluster for report in replica.reports if "warning" in report]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("round_trip_ms", ROUND_TRIPS_MS)
 @pytest.mark.parametrize("seconds", [8, pytest.param(120, marks=pytest.mark.long)])
 def test_a_quiet_cluster_has_no_election(round_trip_ms, seconds):
@@ -32,7 +32,7 @@ def test_a_quiet_cluster_has_no_election(round_trip_ms, seconds):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("round_trip_ms", ROUND_TRIPS_MS[1:])
 def test_a_command_takes_one_round_trip_and_one_sync(round_trip_ms):
     with apart(round_trip_ms) as cluster:
@@ -41,7 +41,7 @@ def test_a_command_takes_one_round_trip_and_one_sync(round_trip_ms):
         assert took_ms <= 1.2 * (round_trip_ms + SYNC_MS)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_commands_that_overlap_take_no_longer():
     """Each has its own entry, so that there are more in flight than a short link allows."""
     with apart(300) as cluster:
@@ -61,7 +61,7 @@ def test_commands_that_overlap_take_no_longer():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("round_trip_ms", "election_ms"), [(1, 240), (70, 300), (300, 1260)])
 def test_the_members_are_listed_with_their_measurements(round_trip_ms, election_ms):
     with apart(round_trip_ms) as cluster:
@@ -75,7 +75,7 @@ def test_the_members_are_listed_with_their_measurements(round_trip_ms, election_
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("fault", "wait_ms"), [("kill", 1800), ("cut_power", 4500)])
 @pytest.mark.parametrize("seed", range(3))
 def test_a_far_cluster_replaces_its_leader_in_one_term(fault, wait_ms, seed):
@@ -122,7 +122,7 @@ def test_a_timeout_that_is_set_too_short_is_reported_with_the_value_to_use():
         cluster.wait_until_ready()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_leader_warns_of_a_member_that_is_cut_off():
     with Cluster("counting:app") as cluster:
         cut_off = cluster.followers()[0]
@@ -131,7 +131,7 @@ def test_the_leader_warns_of_a_member_that_is_cut_off():
         assert cluster.leader().said(f"Replica {cut_off.id} does not answer the leader")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_leader_warns_of_a_member_that_keeps_falling_behind_but_not_of_a_slow_one():
     with loaded(5, pause_s=1) as (cluster, _):
         leader = cluster.leader()

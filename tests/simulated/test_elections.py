@@ -25,7 +25,7 @@ def wait_after_killing_the_leader_s(cluster):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("size", [3, 5])
 def test_a_client_waits_for_a_few_ticks_after_the_leader_is_killed(size):
     with Cluster(tallies(), size) as cluster:
@@ -36,7 +36,7 @@ def test_a_client_waits_for_a_few_ticks_after_the_leader_is_killed(size):
         assert term_of(cluster) == term + 10
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("sync_ms", "delay_ms"), [(80, 0.2), (0.3, 40)])
 def test_one_election_is_enough_with_slow_disks_or_slow_links(sync_ms, delay_ms):
     with Cluster(tallies(), election_ms=500) as cluster:
@@ -91,7 +91,7 @@ def test_a_follower_whose_link_keeps_closing_deposes_nobody():
         assert cluster.leader() is leader and term_of(cluster) == term
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_leader_with_a_full_disk_refuses_queries_in_the_step_that_deposes_it():
     with loaded(pause_s=0.02) as (cluster, load):
         (leader := cluster.leader()).pause("consensus")

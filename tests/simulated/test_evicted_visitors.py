@@ -143,7 +143,7 @@ def run(seed, seen):
         cluster.converge()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.timeout(3_600)
 @pytest.mark.parametrize("fresh", [0, pytest.param(200, marks=pytest.mark.long)])
 def test_no_command_runs_twice_or_out_of_order(fresh):

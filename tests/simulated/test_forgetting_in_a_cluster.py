@@ -10,7 +10,7 @@ from leftfold.tools.metrics import prometheus
 from leftfold.tools.replicas.oldest_copies import forgetting_lines
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_status_and_metrics_name_an_absent_member_that_holds_forgetting_back(monkeypatch):
     def forgetting(replica):
         return cluster.control(replica, "status")["forgetting"]

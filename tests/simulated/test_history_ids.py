@@ -17,7 +17,7 @@ def the_id(cluster):
     return id
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_it_outlasts_a_release_and_snapshots_and_reaches_a_wiped_member():
     with loaded() as (cluster, _):
         first = cluster.leader().machine.state.history

@@ -75,7 +75,7 @@ def open_cafe(options):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("restored_options", [EXPOSED, ""])
 @pytest.mark.parametrize(
     ("path", "key"),

@@ -87,7 +87,7 @@ def alone():
         yield cluster
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_restart_is_short_and_takes_as_long_as_estimated(alone):
     replica = alone[1]
     work(alone, 38)
@@ -102,7 +102,7 @@ def test_a_restart_is_short_and_takes_as_long_as_estimated(alone):
     assert alone.now_s - began_s == pytest.approx(estimate_s - 1, abs=0.5)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("costs_ns", [(2 * SECOND, 0), (500 * MS, 1500 * MS)])
 def test_expensive_snapshots_take_a_tenth_of_the_time(alone, costs_ns):
     alone[1].snapshot_cpu_ns, alone[1].copying_ns = costs_ns
@@ -122,7 +122,7 @@ def test_none_is_taken_while_memory_is_short(alone):
     alone.run_until(lambda: snapshots_of(alone[1]))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_log_and_its_starting_points_stay(alone):
     replica = alone[1]
     for _ in range(2):
@@ -136,7 +136,7 @@ def test_the_log_and_its_starting_points_stay(alone):
     assert replica.counter("log_first_index") == regular[1] + 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_slow_check_of_the_invariants_is_neither_ended_nor_waited_for(alone):
     replica = alone[1]
     replica.holds_children = True
@@ -149,7 +149,7 @@ def test_a_slow_check_of_the_invariants_is_neither_ended_nor_waited_for(alone):
     assert verdicts(replica) == [1, 0]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_invariant_out_of_time_is_unchecked_and_keeps_its_last_verdict(alone, monkeypatch):
     monkeypatch.setattr(invariant_check, "BUDGET_S", 0.3)
     assert check(alone, "brooding") == [0, 1]
@@ -172,7 +172,7 @@ def test_an_operators_snapshot_goes_before_the_next_interim_one(alone):
     assert alone.control(replica, "snapshot")["new"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_replicas_take_turns_and_an_absent_one_catches_up_from_the_log():
     with Cluster(APP, snapshot_replay_s=4) as cluster:
         absent = cluster.followers()[0]
@@ -186,7 +186,7 @@ def test_replicas_take_turns_and_an_absent_one_catches_up_from_the_log():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("has_ended", [False, True])
 def test_the_snapshot_command_waits_for_a_regular_snapshot(alone, monkeypatch, has_ended):
     def control(operation):
@@ -209,7 +209,7 @@ def test_the_snapshot_command_waits_for_a_regular_snapshot(alone, monkeypatch, h
     assert snapshots_of(alone[1]) == [taken["index"]]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("has_interim", [False, True])
 def test_they_leave_room_on_disk_for_the_next_regular_one(has_interim):
     def sizes():
@@ -232,7 +232,7 @@ def test_they_leave_room_on_disk_for_the_next_regular_one(has_interim):
         assert len(snapshots_of(replica)) == 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_damaged_one_costs_only_a_longer_replay(alone):
     check(alone, "calm")
     alone.ask(0, Clerk.become("glad"))
@@ -243,7 +243,7 @@ def test_a_damaged_one_costs_only_a_longer_replay(alone):
     assert alone[1].said("A snapshot is damaged") and alone.ask(0, Clerk.confide()) == "glad"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("calls", range(9))
 def test_power_may_fail_while_one_replaces_another(alone, calls):
     replica = alone[1]
@@ -262,7 +262,7 @@ def test_power_may_fail_while_one_replaces_another(alone, calls):
     assert replica.counter("snapshot_index") and alone.ask(0, Clerk.confide()) == "glad"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_none_outlives_the_period_of_forgetting():
     settings = {"forget_after_s": 20, "snapshot_replay_s": 0.02}
     with Cluster(APP, size=1, peer_address="", **settings) as cluster:
@@ -276,7 +276,7 @@ def test_none_outlives_the_period_of_forgetting():
         assert early and early.isdisjoint(path.name for path in replica.directory.rglob("*.lfs"))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("is_repair", [False, True])
 def test_a_transfer_ends_although_it_takes_longer_than_their_interval(is_repair):
     with Cluster(APP, snapshot_replay_s=0.3) as cluster:

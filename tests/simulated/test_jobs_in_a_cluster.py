@@ -72,7 +72,7 @@ def progress(replica):
     return [job.progress() for job in replica.machine.state.jobs]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(2))
 def test_each_bet_is_paid_once_through_faults_snapshots_and_an_upgrade(seed, monkeypatch):
     monkeypatch.setattr("leftfold.actors.machine.jobs.pacing.PACE_MAX", 3)
@@ -98,7 +98,7 @@ def test_each_bet_is_paid_once_through_faults_snapshots_and_an_upgrade(seed, mon
         assert all(payments(replica) == [1] * bets for replica in cluster)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_clients_are_served_between_batches_and_an_idle_cluster_writes_none():
     with Cluster("apps.betting:app") as cluster:
         cluster.ask("cup", Market.place(0, 9_000))
@@ -117,7 +117,7 @@ def test_clients_are_served_between_batches_and_an_idle_cluster_writes_none():
         assert leader.counter("jobs_running", "logic") == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_job_waits_for_an_exporter():
     with Cluster("apps.betting:app") as cluster:
         cluster.ask("cup", Market.place(0, 5_000))
@@ -137,7 +137,7 @@ def test_a_job_waits_for_an_exporter():
         cluster.run_until(lambda: max(job.done for job in progress(leader)) == 5_000)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_only_a_job_that_frees_memory_runs_while_that_is_full():
     with Cluster("apps.betting:app") as cluster:
         cluster.ask("cup", Market.place(0, 9_000))
@@ -193,13 +193,13 @@ def close_month(accounts, round_trip_ms=0, *, kills_leader=False):
         return sum(waits_ns), max(waits_ns)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_no_client_waits_for_over_500_visits_when_they_become_slow():
     _, longest_wait_ns = close_month([(10_096, 100), (700, MS)])
     assert longest_wait_ns < 500 * MS
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "accounts",
     [
@@ -221,7 +221,7 @@ def test_distance_slows_neither_a_job_nor_the_clients_beside_it_much(accounts, m
     assert longest_wait_ns < (70 + 25) * MS
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_new_leader_does_not_wait_for_the_batches_that_were_in_flight():
     duration_ns, _ = close_month([(10_000, 50_000)], 70, kills_leader=True)
     assert duration_ns < 5_000 * MS
@@ -241,7 +241,7 @@ def run_jobs(cluster):
     cluster.run_until(lambda: not leader.machine.state.jobs.running)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("costs_ns", [[MS], [100, MS]], ids=["after", "beside"])
 def test_a_distant_job_does_not_trust_the_pace_of_a_quicker_one(costs_ns):
     build = build_of(STATEMENTS)
@@ -256,7 +256,7 @@ def test_a_distant_job_does_not_trust_the_pace_of_a_quicker_one(costs_ns):
         assert probe_ns(cluster, build) < (70 + 500) * MS
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_distant_job_does_not_trust_its_pace_under_another_build():
     slow = build_of(STATEMENTS.replace("spend(cost_ns)", f"spend({MS})"))
     with apart(70, slow) as cluster:
@@ -273,7 +273,7 @@ def test_a_distant_job_does_not_trust_its_pace_under_another_build():
         assert progress(cluster.leader())[0].left
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_distant_job_is_cancelled_and_resumed_with_batches_in_flight(monkeypatch):
     monkeypatch.setattr("leftfold.actors.machine.jobs.pacing.PACE_MAX", 13)
     with apart(70, "apps.betting:app") as cluster:
@@ -378,7 +378,7 @@ def test_missed_runs_reach_each_actor_in_order_through_a_failover(
         cluster.converge()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_small_jobs_of_a_fast_schedule_keep_up_among_distant_replicas():
     build = build_of(NIGHTLY)
     with apart(30, build) as cluster:

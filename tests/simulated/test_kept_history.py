@@ -99,7 +99,7 @@ def log_bytes(replica):
     return written + sum(path.stat().st_size for path in kept)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_first_command_outlives_twenty_releases_and_restarts():
     with Cluster(FIRST, **ALONE) as cluster:
         replica, entries = cluster[1], {}
@@ -115,7 +115,7 @@ def test_the_first_command_outlives_twenty_releases_and_restarts():
         assert len(snapshots) == kept_history.CLOSE_SNAPSHOTS_MAX
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_tool_opens_only_as_much_as_it_needs():
     with Cluster(FIRST, **ALONE) as cluster:
         replica = cluster[1]
@@ -132,7 +132,7 @@ def test_a_tool_opens_only_as_much_as_it_needs():
         assert open_history(replica.directory).first > index
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_restore_lists_what_it_forgets_from_the_history_or_its_copy(tmp_path, capsys):
     backup, later = str(tmp_path / "backup.tar"), str(tmp_path / "later.tar")
     with Cluster(FIRST, **ALONE) as cluster:
@@ -151,7 +151,7 @@ def test_a_restore_lists_what_it_forgets_from_the_history_or_its_copy(tmp_path, 
             assert "commands" in summary and "INCOMPLETE" not in summary
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_backup_of_a_series_reaches_the_last_one_through_the_history(tmp_path):
     series = Folder(tmp_path), Retention.parse("all", None)
     with Cluster(FIRST, **ALONE) as cluster:
@@ -162,7 +162,7 @@ def test_a_backup_of_a_series_reaches_the_last_one_through_the_history(tmp_path)
         assert add_backup(cluster[1].directory, *series)["first"] <= earlier["last"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("history_bytes", [None, 3 * SEGMENT_BYTES + 256 * KIB])
 def test_under_load_it_stays_within_its_size(history_bytes):
     settings = {"snapshot_log_bytes": SEGMENT_BYTES, "history_bytes": history_bytes}
@@ -183,7 +183,7 @@ def test_under_load_it_stays_within_its_size(history_bytes):
             check_index(history, first_index(replica) - 1)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_snapshots_go_before_any_entry_does():
     with Cluster(FIRST, history_bytes=200 * KIB, **ALONE) as cluster:
         replica, index = cluster[1], label(cluster, "T1")
@@ -196,7 +196,7 @@ def test_snapshots_go_before_any_entry_does():
         assert tracking_at(replica, index) == "T1"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_age_keeps_more_than_the_size_but_not_for_ever():
     with Cluster(FIRST, history_s=DAY_S, snapshot_log_bytes=200 * KIB, **ALONE) as cluster:
         replica, old = cluster[1], label(cluster, "old")
@@ -214,7 +214,7 @@ def test_an_age_keeps_more_than_the_size_but_not_for_ever():
         assert first_index(replica) > old and tracking_at(replica, recent) == "recent"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operator_can_end_it_or_delete_it():
     with Cluster(FIRST, **ALONE) as cluster:
         replica = cluster[1]
@@ -230,7 +230,7 @@ def test_an_operator_can_end_it_or_delete_it():
         assert not replica.said("Cannot")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("is_set_later", [False, True])
 def test_it_outlives_releases_but_not_the_period_of_forgetting(is_set_later):
     period_s = 48
@@ -257,7 +257,7 @@ def test_it_outlives_releases_but_not_the_period_of_forgetting(is_set_later):
         assert copies() == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_files_that_cannot_be_deleted_are_overdue_and_stop_no_replica(monkeypatch):
     period_s, unlink = 24, Path.unlink
 
@@ -281,7 +281,7 @@ def test_files_that_cannot_be_deleted_are_overdue_and_stop_no_replica(monkeypatc
         assert not (directory / "00000001.log").exists()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["passes", "lasts", "lasts, and it cannot be deleted"])
 def test_an_unreadable_file_stops_the_trimming_only_for_a_while(fault):
     with Cluster(FIRST, history_bytes=1 << 30, **ALONE) as cluster:
@@ -315,7 +315,7 @@ def wall_s_at(cluster, time_s):
     return cluster[1].wall_ns() / SECOND - (cluster.now_s - time_s)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_follower_that_installs_a_snapshot_begins_its_history_there():
     with Cluster(FIRST) as cluster:
         first = label(cluster, "T1")
@@ -334,7 +334,7 @@ def test_a_follower_that_installs_a_snapshot_begins_its_history_there():
         assert tracking_at(cluster.leader(), first) == "T1"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_power_cut_at_any_step_leaves_it_whole(monkeypatch):
     """Its own links and removals count as steps, beside the journal's system calls."""
 
@@ -372,7 +372,7 @@ def test_a_power_cut_at_any_step_leaves_it_whole(monkeypatch):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("offset", [20, BLOCK_BYTES + RECORD_HEADER_BYTES + 1])
 def test_damage_costs_only_the_history_before_it(offset, capsys):
     with Cluster(FIRST, **ALONE) as cluster:
@@ -395,7 +395,7 @@ def test_damage_costs_only_the_history_before_it(offset, capsys):
             assert call([*log, "--from", str(first)]) == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_it_makes_room_before_commands_would_be_refused():
     with Cluster(FIRST, **ALONE) as cluster:
         replica = cluster[1]

@@ -66,7 +66,7 @@ def replace_snapshots(cluster):
     cluster.run(2)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_it_survives_the_fix_restarts_and_power_cuts_on_the_members_that_saw_the_release():
     with Cluster(FIRST) as cluster:
         label(cluster, "T1")
@@ -86,7 +86,7 @@ def test_it_survives_the_fix_restarts_and_power_cuts_on_the_members_that_saw_the
         assert cluster.control(cluster.join(), "status")["kept"] == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_later_releases_displace_none():
     with Cluster(FIRST, **ALONE) as cluster:
         for number in range(1, 7):
@@ -135,7 +135,7 @@ def test_it_goes_after_a_week():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("by_option", [False, True])
 def test_an_operator_can_end_it(by_option):
     with Cluster(FIRST, **ALONE) as cluster:
@@ -170,7 +170,7 @@ def test_it_goes_with_a_warning_before_commands_would_be_refused():
         assert not replica.said("nearly full") and not list_kept(replica.directory)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("is_set_later", [False, True])
 def test_nothing_kept_outlives_the_period_of_forgetting(is_set_later):
     """The period runs from the deletion, which here comes before the release."""

@@ -27,7 +27,7 @@ app = App(actors=[Invoice])
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("limits", LIMITS_TRIED)
 @pytest.mark.parametrize("seed", seeds(1, 5))
 def test_large_answers_survive_failovers(seed, limits):

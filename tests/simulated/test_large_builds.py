@@ -46,7 +46,7 @@ def wait_until_active(cluster):
     assert len(offered.sources) > LARGE_BYTES
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_large_build_is_rolled_out_and_back():
     with Cluster(meter(1)) as cluster:
         wait_until_active(cluster)
@@ -76,7 +76,7 @@ def test_a_lone_replica_and_the_tools_replay_with_the_sources_in_the_log():
         assert add(cluster) == 11
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_leader_may_fail_between_two_parts():
     with Cluster(meter(1, size=0)) as cluster:
         for replica in cluster:

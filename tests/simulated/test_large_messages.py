@@ -53,7 +53,7 @@ async def ask_many(client, calls):
     return await client.ask_many(calls)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("ask", "sizes_kib"), [(ask_together, [48]), (ask_many, [0, 0, 1, 10, 50, 59, 59])]
 )
@@ -69,7 +69,7 @@ def test_large_replies_do_not_multiply_the_log(ask, sizes_kib):
             assert 400 <= leader.counter("commands") - before <= logged_max
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("round_trip_ms", [1, pytest.param(40, marks=pytest.mark.long)])
 def test_a_flood_causes_no_election_at_50_mbit(round_trip_ms):
     link = {"bytes_per_s": 50_000_000 // 8, "limits": REAL_LIMITS}
@@ -82,7 +82,7 @@ def test_a_flood_causes_no_election_at_50_mbit(round_trip_ms):
         assert term_of(cluster) == term
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_large_commands_run_once_through_an_upgrade_and_failovers():
     with Cluster(tallies().with_rules(OLDEST_LIVE), limits=REAL_LIMITS) as cluster:
         workload = Workload(cluster, pause_s=0.1, padding_bytes=1)

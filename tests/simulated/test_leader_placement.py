@@ -31,7 +31,7 @@ def test_a_leader_that_stops_hands_over_to_a_near_replica():
         assert cluster.leader().id != FAR
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("round_trip_ms", [70, 300])
 def test_the_leader_is_near_again_within_20_s_of_each_crash(round_trip_ms):
     with apart(round_trip_ms, far=FAR) as cluster:
@@ -47,7 +47,7 @@ def test_the_leader_is_near_again_within_20_s_of_each_crash(round_trip_ms):
         assert cluster[FAR].said("takes over as the leader: it reaches a quorum in")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_priority_counts_for_more_than_distance():
     with apart(70, far=FAR) as cluster:
         prefer(cluster, cluster[FAR])
@@ -66,7 +66,7 @@ def test_a_leader_whose_memory_is_full_hands_over_to_a_higher_priority():
         cluster.ask(100, build.Ballast.fill(1))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_full_memory_alone_does_not_move_the_lead():
     """A leader with more room would accept commands for which this replica has none."""
     with apart(1) as cluster:
@@ -76,7 +76,7 @@ def test_full_memory_alone_does_not_move_the_lead():
         assert term_of(cluster) == term
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("ends_by", ["time", "a restart of the former leader"])
 def test_an_operators_choice_stands_for_a_while(ends_by, monkeypatch):
     monkeypatch.setattr(leader_placement, "TENURE_NS", 25_000 * MS)
@@ -92,7 +92,7 @@ def test_an_operators_choice_stands_for_a_while(ends_by, monkeypatch):
             near_leader(cluster, within_s=10)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operators_choice_outlasts_a_broken_link_to_the_former_leader():
     with apart(1) as cluster:
         prefer(cluster, cluster[2])
@@ -105,7 +105,7 @@ def test_an_operators_choice_outlasts_a_broken_link_to_the_former_leader():
         assert cluster.leader().id == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_preferred_member_that_keeps_losing_the_lead_gets_it_ever_more_rarely():
     with apart(1) as cluster:
         prefer(cluster, flaky := cluster[2])
@@ -119,7 +119,7 @@ def test_a_preferred_member_that_keeps_losing_the_lead_gets_it_ever_more_rarely(
             assert cluster.now_s - began_s > pause_s
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("obstacle", ["a slow disk", "a full disk", "full memory"])
 def test_the_lead_does_not_go_to_a_member_that_could_not_keep_it(obstacle):
     build = tallies()

@@ -99,7 +99,7 @@ def wait_for_both(cluster):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("timers", [0, 400], ids=["idle", "backlog"])
 @pytest.mark.parametrize(
     ("outage", "size"), [(restart_all, 3), (lose_the_quorum, 3), (freeze_all, 1)]

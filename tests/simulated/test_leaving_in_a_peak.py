@@ -114,7 +114,7 @@ def final_history(cluster):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("kind", [PRESENT, WILL])
 @pytest.mark.parametrize("has_crashed", [False, True])
 def test_leaving_does_not_overtake_the_commands_that_wait_at_the_leader(kind, has_crashed):
@@ -130,7 +130,7 @@ def test_leaving_does_not_overtake_the_commands_that_wait_at_the_leader(kind, ha
         assert list(final_history(web.cluster).values()) == [["0", "1", "left"]] * len(pages)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_leaving_does_not_wait_for_the_end_of_the_peak():
     with open_hall(size=1) as web:
         cluster, (page,) = web.cluster, open_pages(web, 1)
@@ -208,7 +208,7 @@ def peak_with_closing_pages(seed):
         return len(history)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("count", [*in_campaign(10), pytest.param(500, marks=pytest.mark.long)])
 @pytest.mark.timeout(3600)
 def test_sessions_keep_their_order_and_nobody_stays_through_failovers(count):

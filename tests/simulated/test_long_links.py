@@ -79,7 +79,7 @@ def share_of_link(megabytes, took_s, mbit):
     return share
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("needs", ["a snapshot", "entries"])
 @pytest.mark.parametrize(("round_trip_ms", "mbit"), [(70, 100), long(300, 100), long(70, 400)])
 def test_a_member_that_was_away_uses_two_thirds_of_its_link(needs, round_trip_ms, mbit):
@@ -117,7 +117,7 @@ def test_a_catch_up_does_not_clog_a_narrow_link_with_copies(round_trip_ms, mbit)
         assert share_of_link(6, cluster.now_s - began_s, mbit) >= 2 / 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("receiver_dies", [False, long(True)])
 def test_a_replaced_snapshot_is_kept_while_it_travels(receiver_dies):
     with linked(20, 1000) as cluster:
@@ -143,7 +143,7 @@ def test_a_replaced_snapshot_is_kept_while_it_travels(receiver_dies):
         cluster.run_until(lambda: transfer.file.closed, "the file is closed")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_queries_do_not_slow_a_snapshot_down():
     with linked(70, 20) as cluster:
         absent = cluster.followers()[0]
@@ -177,7 +177,7 @@ def test_a_snapshot_keeps_little_waiting_on_its_link_and_shows_its_progress():
         assert 40 < members[absent.id - 1]["snapshot_percent"] < 70
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_snapshot_that_repairs_a_wrong_state_fills_the_link_too():
     with linked(70, 100) as cluster:
         store(cluster, 30)
@@ -190,7 +190,7 @@ def test_the_snapshot_that_repairs_a_wrong_state_fills_the_link_too():
         assert share_of_link(30, cluster.now_s - began_s, 100) >= 2 / 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("round_trip_ms", "mbit"), [(70, 400), long(300, 100), long(70, 20)])
 def test_large_commands_use_two_thirds_of_the_link(round_trip_ms, mbit):
     with linked(round_trip_ms, mbit) as cluster:

@@ -87,7 +87,7 @@ def requests(monkeypatch):
     return sent
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_idle_worker_rarely_asks_keeps_its_connection_and_starts_at_once(shop, requests):
     worker = shop.add_worker()
     client = worker._client._client
@@ -109,7 +109,7 @@ def test_a_retry_starts_when_it_is_due(shop):
     assert 0.075 < shop.start_of(1) - shop.start_of(0) < 0.1 + 2 * AT_ONCE_S
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_another_worker_takes_over_when_a_lease_has_expired(shop):
     first, _ = shop.add_worker(), shop.add_worker()
     shop.buy(cents=900)
@@ -119,7 +119,7 @@ def test_another_worker_takes_over_when_a_lease_has_expired(shop):
     assert shop.start_of(1) - began_s == pytest.approx(1.1, abs=2 * AT_ONCE_S)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_workers_take_turns_and_do_not_race(shop, requests):
     for _ in range(3):
         shop.add_worker()
@@ -182,7 +182,7 @@ def test_a_waiting_worker_follows_the_leader_before_there_is_work(shop, fault, w
     assert shop.delay_s() < AT_ONCE_S
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_worker_is_woken_after_a_release_and_after_its_rollback(shop):
     shop.add_worker()
     first = shop.cluster.build
@@ -223,7 +223,7 @@ def test_a_query_that_does_not_ask_to_wait_is_answered_at_once(shop):
     assert shop.cluster.now_s - asked_s < AT_ONCE_S
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_idle_exporter_rarely_asks_and_writes_at_once(tmp_path, requests):
     path = tmp_path / "events.jsonl"
 

@@ -24,7 +24,7 @@ def test_a_wiped_replica_is_replaced_by_one_with_a_new_id():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("delay_ms", [1, 100])
 def test_a_leader_removes_itself(delay_ms):
     """On a slow network it still leads for a while, though it is no longer a voter."""
@@ -39,7 +39,7 @@ def test_a_leader_removes_itself(delay_ms):
         assert old.id not in settled_members(cluster)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_members_rejoin_at_new_addresses_and_the_others_learn_them():
     """First they move one at a time, without the operator's help. Then they all move at once, and
     the operator supplies the addresses. Finally one is removed while it is down."""

@@ -111,7 +111,7 @@ class Pages:
             self._answered.set_result(None)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("fault", FAULTS)
 def test_all_wait_for_little_more_than_the_election(fault):
     with Cluster(tallies()) as cluster:
@@ -139,7 +139,7 @@ def test_all_wait_for_little_more_than_the_election(fault):
         assert cluster.query(0, tallies().Tally.read()) == 2 * rounds
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("process", ["logic", "journal"])
 def test_a_slow_cluster_causes_no_reconnects_and_few_connections(process):
     with Cluster(tallies(), election_ms=2000 if process == "journal" else 240) as cluster:
@@ -183,7 +183,7 @@ def test_the_connection_to_the_only_replica_outlasts_its_pause():
         assert cluster.complete(call) == 1 and client._link is link
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("is_old_address_silent", [False, True])
 def test_clients_follow_a_member_to_each_new_address(is_old_address_silent):
     async def connect(protocol, address):
@@ -208,7 +208,7 @@ def test_clients_follow_a_member_to_each_new_address(is_old_address_silent):
         assert {port for _, port in clients[0]._addresses.known} == {7700, 7703}
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("is_learner", [False, True])
 def test_a_subscriber_leaves_a_replica_that_is_cut_off_from_the_leader(is_learner):
     with Cluster(tallies()) as cluster:
@@ -241,7 +241,7 @@ def test_a_subscriber_is_told_that_the_cluster_has_no_leader(caplog):
         assert caplog.messages[1:] == ["This client's subscriptions are served again."]
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("size", [1, 3])
 def test_clients_survive_the_replacement_of_all_members(size):
     with Cluster(tallies(), size) as cluster:
@@ -263,7 +263,7 @@ def test_clients_survive_the_replacement_of_all_members(size):
         assert timed_s(cluster, worker.query(ReadIds([]))) < 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_unreachable_advertised_addresses_delay_no_failover():
     with Cluster(tallies()) as cluster:
         client = open_at(cluster, behind_nat(cluster))

@@ -29,7 +29,7 @@ def run(seed):
         return campaign.run_seed(seed, "payouts")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(n, marks=pytest.mark.long) for n in range(1, 10))]
 )

@@ -42,7 +42,7 @@ def test_an_isolated_follower_delays_no_commands_and_rejoins_without_disruption(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("cuts", "is_available"),
     [

@@ -42,7 +42,7 @@ def time_s(cluster, call):
     return cluster.now_s - began_s
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("cost_ms", "load", "clients", "query_share", "deadline_s"),
     [
@@ -69,7 +69,7 @@ def test_a_peak_is_served_at_capacity_and_leaves_no_trace(
     crowd.check()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("query_share", [0, 1])
 def test_in_a_lasting_peak_the_excess_fails_early_and_a_patient_call_waits(alone, query_share):
     crowd = Crowd(alone, 10 * MS, clients=1, query_share=query_share)
@@ -91,7 +91,7 @@ def test_a_finished_list_does_not_keep_calls_from_failing_early(alone):
     assert not client.session.open_batches
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_list_keeps_its_order_beside_calls_that_fail_early(alone):
     crowd = Crowd(alone, 10 * MS, clients=1)
     alone.spawn(crowd.arrive(3, 7))
@@ -103,14 +103,14 @@ def test_a_list_keeps_its_order_beside_calls_that_fail_early(alone):
     assert alone.query(1, Desk.buyers()) == list(range(ran))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_nothing_is_refused_at_four_fifths_of_the_capacity(alone):
     crowd = Crowd(alone, 10 * MS, query_share=0.3)
     alone.complete(crowd.arrive(0.8, 10))
     assert set(crowd.outcomes()) == {SERVED}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("caller", [None, "alice"])
 def test_a_bulk_client_keeps_its_order_and_delays_nobody(alone, caller):
     bulk, other = alone.open_client(), alone.open_client()
@@ -123,7 +123,7 @@ def test_a_bulk_client_keeps_its_order_and_delays_nobody(alone, caller):
     assert alone.query(0, Desk.buyers()) == list(range(1000))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_gathered_calls_that_fit_their_deadline_all_succeed(alone):
     client = alone.open_client(deadline_s=3.5)
 
@@ -134,7 +134,7 @@ def test_gathered_calls_that_fit_their_deadline_all_succeed(alone):
     assert alone.query(0, Desk.buyers()) == list(range(10_000))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_list_that_does_not_fit_its_deadline_runs_up_to_one_point(alone):
     outcomes = alone.complete(alone.open_client().ask_many(sales(6000, 5 * MS), deadline_s=2))
     ran = outcomes.count(None)
@@ -144,7 +144,7 @@ def test_a_list_that_does_not_fit_its_deadline_runs_up_to_one_point(alone):
     assert alone.query(0, Desk.buyers()) == list(range(ran))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_stream_reads_no_further_ahead_than_its_deadline_allows(alone):
     client = alone.open_client(deadline_s=6)
 
@@ -154,7 +154,7 @@ def test_a_stream_reads_no_further_ahead_than_its_deadline_allows(alone):
     assert alone.complete(stream()) == [None] * 500
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_client_can_read_during_its_own_bulk_load(alone):
     client = alone.open_client()
     alone.complete(client.query(0, Desk.look(0)))
@@ -164,7 +164,7 @@ def test_a_client_can_read_during_its_own_bulk_load(alone):
     assert alone.complete(loading) == [None] * 1000
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("query_share", [0.05, 0.95])
 def test_neither_reads_nor_writes_starve_the_other(alone, query_share):
     crowd = Crowd(alone, 10 * MS, clients=1, query_share=query_share)
@@ -173,14 +173,14 @@ def test_neither_reads_nor_writes_starve_the_other(alone, query_share):
     assert {call.outcome for call in rare[len(rare) // 2 :]} == {SERVED}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_clients_share_time_rather_than_calls(alone):
     cheap, expensive = alone.open_client(deadline_s=60), alone.open_client(deadline_s=60)
     alone.spawn(expensive.ask_many(sales(200, 50 * MS)))
     assert time_s(alone, cheap.ask_many([(0, Desk.greet(MS))] * 2000)) == pytest.approx(4, rel=0.25)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_client_with_expensive_calls_does_not_shut_out_cheap_ones(alone):
     crowd, other = Crowd(alone, MS), alone.open_client()
 
@@ -194,7 +194,7 @@ def test_a_client_with_expensive_calls_does_not_shut_out_cheap_ones(alone):
     assert outcomes[SERVED] > 0.9 * outcomes.total()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_calls_outlast_a_single_pause(alone):
     crowd = Crowd(alone, 5 * MS, deadline_s=5)
     arriving = alone.spawn(crowd.arrive(0.5, 8))
@@ -260,7 +260,7 @@ def test_a_stop_does_not_wait_for_the_queue(alone):
     assert alone.query(0, Desk.buyers()) == list(range(600))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("delay", ["links", "disks", "clients"])
 def test_time_outside_of_logic_costs_no_capacity(delay):
     with Cluster(SALE) as cluster:
@@ -276,7 +276,7 @@ def test_time_outside_of_logic_costs_no_capacity(delay):
         assert crowd.outcomes()[UNKNOWN] < len(crowd.calls) / 100
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_failover_and_a_release_during_a_peak():
     with Cluster(SALE) as cluster:
         crowd = Crowd(cluster, 20 * MS)
@@ -298,7 +298,7 @@ def test_a_failover_and_a_release_during_a_peak():
         cluster.run_until(lambda: killed.machine.build.name != before, "the fix is active")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_follower_that_never_catches_up_does_not_throttle_for_good(monkeypatch):
     with Cluster(SALE) as cluster:
         monkeypatch.setattr(headroom, "RATION_NS", 4000 * MS)
@@ -310,7 +310,7 @@ def test_a_follower_that_never_catches_up_does_not_throttle_for_good(monkeypatch
         assert crowd.goodput(5) > 0.93
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_leader_that_steps_down_with_a_full_queue_leaves_nobody_waiting():
     with Cluster(SALE) as cluster:
         client, leader = cluster.open_client(), cluster.leader()
@@ -357,7 +357,7 @@ def peak_with_faults(seed):
         return crowd.outcomes()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("count", [*in_campaign(40), pytest.param(2000, marks=pytest.mark.long)])
 @pytest.mark.timeout(3600)
 def test_callers_are_told_the_truth_through_overload_and_failovers(count):

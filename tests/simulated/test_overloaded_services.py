@@ -71,7 +71,7 @@ def early_failures(monkeypatch):
     return counts
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_services_outlast_a_peak_with_a_failover_and_a_rollback(tmp_path, early_failures):
     source, target, mailed = tmp_path / "in.jsonl", tmp_path / "out.jsonl", []
     lines = ({"key": 0, "message": "Post.enter", "fields": {"line": n}} for n in range(LINES))

@@ -119,7 +119,7 @@ def is_active(cluster, build):
     return all(replica.machine.app.written is build.app for replica in cluster)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_rollback_and_its_return_use_the_prepared_copies(operator):
     cluster, copies = operator.cluster, {}
 
@@ -139,7 +139,7 @@ def test_a_rollback_and_its_return_use_the_prepared_copies(operator):
     assert operator.unprepared == [0, 0]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_verdict_on_lost_values_is_that_of_the_direct_conversion(operator):
     cluster = operator.cluster
     cluster.ask(3, operator.second.Tally.star())
@@ -161,7 +161,7 @@ def test_the_verdict_on_lost_values_is_that_of_the_direct_conversion(operator):
     assert all(replica.said("Values were dropped") for replica in cluster)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_forecast_does_not_outlast_its_data(operator):
     cluster = operator.cluster
     cluster.ask(3, operator.second.Tally.rate(1))
@@ -174,7 +174,7 @@ def test_a_forecast_does_not_outlast_its_data(operator):
     assert is_active(cluster, operator.first)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_rollback_that_cannot_load_the_state_is_refused_without_an_entry(operator):
     cluster, tally = operator.cluster, operator.second.Tally
     for key in 1, 2:
@@ -189,7 +189,7 @@ def test_a_rollback_that_cannot_load_the_state_is_refused_without_an_entry(opera
     assert is_active(cluster, operator.first) and operator.unprepared == [0]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_rollback_drops_the_actors_of_a_named_class_and_counts_them(operator):
     cluster = operator.cluster
     lamp = "class Lamp(Actor[int]):\n    @command\n    def light(self) -> None: ...\n"
@@ -209,14 +209,14 @@ def test_a_rollback_drops_the_actors_of_a_named_class_and_counts_them(operator):
     assert cluster.control(cluster.leader(), "status")["build_dropped"] == "1 Lamp actor"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_small_state_rolls_back_at_once(operator, monkeypatch):
     monkeypatch.setattr(preparation, "SMALL_ACTORS", 1_000)
     operator.switch("back")
     assert operator.slept_s < 2 * command.POLL_S and is_active(operator.cluster, operator.first)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_preparation_that_never_ends_is_given_up(operator, monkeypatch):
     monkeypatch.setattr(preparer.Preparer, "_is_due", False)
     monkeypatch.setattr(command, "STALLED_S", 1)
@@ -225,7 +225,7 @@ def test_a_preparation_that_never_ends_is_given_up(operator, monkeypatch):
         assert is_active(operator.cluster, build)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_now_does_not_wait_for_the_preparation_of_a_rollout(operator, monkeypatch):
     monkeypatch.setattr(preparer.Preparer, "_is_due", False)
     cluster = operator.cluster
@@ -239,7 +239,7 @@ def test_now_does_not_wait_for_the_preparation_of_a_rollout(operator, monkeypatc
     assert operator.slept_s < 2 * command.POLL_S and is_active(cluster, third)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_interrupted_command_changes_nothing(operator):
     cluster = operator.cluster
     assert not operator.ask(cluster.leader(), CONTROL_UPGRADE, prepare="back")["is_over"]
@@ -249,7 +249,7 @@ def test_an_interrupted_command_changes_nothing(operator):
     assert is_active(cluster, operator.second)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("operator", range(4), indirect=True)
 def test_the_leader_and_a_follower_are_killed_while_they_prepare(operator):
     cluster, added = operator.cluster, []

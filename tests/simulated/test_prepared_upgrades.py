@@ -81,7 +81,7 @@ def members(cluster):
     return cluster.control(cluster.leader(), "members")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_old_build_serves_until_a_majority_is_prepared():
     first = build_of(FIRST)
     with Cluster(first) as cluster:
@@ -103,7 +103,7 @@ def test_the_old_build_serves_until_a_majority_is_prepared():
         assert [member["preparation"] for member in members(cluster)["members"]] == [None] * 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_build_that_cannot_read_the_state_waits_for_an_operator():
     first = build_of(FIRST)
     with Cluster(first) as cluster:
@@ -129,7 +129,7 @@ def test_a_build_that_cannot_read_the_state_waits_for_an_operator():
         cluster.converge()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_strict_release_counts_what_it_drops_at_the_switch():
     noting = FIRST.replace("# fields", "note: int = 0").replace("self.count += 1", "self.note = 1")
     named = FIRST.replace("[int])", "[int], removed=['note'])")
@@ -151,7 +151,7 @@ def test_a_strict_release_counts_what_it_drops_at_the_switch():
         assert all(replica.said("drops Tally.note, in 2 Tally actors") for replica in cluster)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_copy_is_freed_when_a_voter_goes_back():
     first = build_of(FIRST)
     with Cluster(first) as cluster:
@@ -165,7 +165,7 @@ def test_the_copy_is_freed_when_a_voter_goes_back():
         assert is_active(cluster, first)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_without_memory_the_state_is_converted_at_the_switch(monkeypatch):
     monkeypatch.setattr(preparations, "ROOMY", memory_room.NO_ROOM_TO_DOUBLE)
     with Cluster(build_of(FIRST)) as cluster:
@@ -175,7 +175,7 @@ def test_without_memory_the_state_is_converted_at_the_switch(monkeypatch):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "seed", [0, *(pytest.param(seed, marks=pytest.mark.campaign) for seed in range(1, 8))]
 )
@@ -203,7 +203,7 @@ def test_replicas_that_are_killed_while_they_prepare_agree(seed):
         cluster.converge()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_correction_during_the_preparation_reaches_the_new_build_and_its_indexes():
     first = build_of(FIRST)
     with Cluster(first) as cluster:

@@ -17,7 +17,7 @@ YEAR_NS = 365 * 24 * 3600 * SECOND
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("process", PROCESSES)
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_clients_are_served_while_any_one_process_is_paused(role, process):
@@ -56,7 +56,7 @@ def test_killing_all_replicas_at_once_loses_nothing():
             load.wait_until_served()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member():
     with loaded(pause_s=0.5) as (cluster, load):
         frozen = cluster.followers()[0]

@@ -61,7 +61,7 @@ def test_a_learner_does_not_confirm_a_query():
         assert cluster.reached["query held in C"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("size", "dead"), [(3, 0), (3, 1), (5, 2)])
 def test_commands_and_queries_stay_in_c(size, dead):
     with Cluster(tallies(), size) as cluster:

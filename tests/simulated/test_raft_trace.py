@@ -82,7 +82,7 @@ def lines_of(path: Path) -> list[dict[str, Any]]:
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_traces_of_a_cluster_satisfy_raft_safety() -> None:
     with loaded(raft_trace=NAME, pause_s=0.02) as (cluster, load):
         cluster.run(0.3)

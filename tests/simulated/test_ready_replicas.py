@@ -21,7 +21,7 @@ def start_behind_a_slow_link(cluster, build):
     return absent
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_follower_is_not_ready_while_its_snapshot_is_arriving():
     build = tallies()
     with loaded(build=build, election_ms=2000, pause_s=0.5) as (cluster, _):
@@ -33,7 +33,7 @@ def test_a_follower_is_not_ready_while_its_snapshot_is_arriving():
         assert ready_at(absent) >= committed
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_snapshot_crosses_a_slow_link_at_the_speed_of_that_link():
     """Each chunk takes several heartbeats, which must not count as its loss."""
     with loaded(pause_s=1) as (cluster, _):
@@ -55,7 +55,7 @@ def test_a_follower_is_not_ready_while_entries_are_on_their_way():
         cluster.heal()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_follower_with_a_full_disk_takes_snapshots_but_is_not_ready():
     with loaded() as (cluster, _):
         full = cluster.followers()[0]
@@ -73,7 +73,7 @@ def test_a_follower_with_a_full_disk_takes_snapshots_but_is_not_ready():
         cluster.wait_until_ready(full)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_follower_does_not_believe_a_leader_that_has_been_replaced():
     with loaded(5, election_ms=1000, heartbeat_ms=100, pause_s=0.3) as (cluster, load):
         old, restarted = cluster.leader(), cluster.followers()[0]
@@ -88,7 +88,7 @@ def test_a_follower_does_not_believe_a_leader_that_has_been_replaced():
         cluster.heal()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_joining_member_is_ready_only_when_it_has_caught_up():
     with loaded(pause_s=0.02) as (cluster, _):
         cluster.run(0.5)
@@ -97,7 +97,7 @@ def test_a_joining_member_is_ready_only_when_it_has_caught_up():
         assert ready_at(new) > committed
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_follower_with_a_slower_disk_becomes_ready_while_clients_write():
     with loaded(pause_s=0.02) as (cluster, _):
         slow = cluster.followers()[0]

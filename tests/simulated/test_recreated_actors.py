@@ -115,7 +115,7 @@ def restart_from_snapshot(cluster):
     cluster.restart(cluster[1])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_new_member_of_the_same_actor_gets_its_history(cluster):
     cluster.upgrade(source(STORED))
     restart_from_snapshot(cluster)
@@ -124,7 +124,7 @@ def test_a_new_member_of_the_same_actor_gets_its_history(cluster):
     assert history(cluster, "eve") == ["old"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("deleting", "creating", "reading"),
     [

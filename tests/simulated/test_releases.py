@@ -75,7 +75,7 @@ def test_a_rollback_loses_values_only_by_consent():
         cluster.converge()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_class_is_split_in_one_release_after_a_refused_attempt():
     first = build_of(FIRST)
     with Cluster(first) as cluster:

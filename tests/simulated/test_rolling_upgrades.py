@@ -120,7 +120,7 @@ def test_twenty_successive_versions_lose_and_repeat_no_command():
     assert statistics.median(waits_s) <= 0.5
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("role", ["leader", "follower"])
 def test_a_replica_may_lose_power_at_any_moment_of_a_change_of_build(role):
     """The operator's commands switch the builds back and forth, so the moment is known."""
@@ -142,7 +142,7 @@ def test_a_replica_may_lose_power_at_any_moment_of_a_change_of_build(role):
         assert len(set(builds)) == 2
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_index_equals_a_scan_on_every_replica():
     """After random commands, rollbacks, kills, snapshots, and upgrades that add and remove indexes."""
     builds = [build_of(SOURCE.replace("SIZE", size)) for size in SIZES]

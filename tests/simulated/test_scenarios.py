@@ -35,7 +35,7 @@ def failover(seed):
         return cluster.timeline
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_seed_repeats_exactly():
     first = failover(1)
     assert failover(1) == first != failover(2)
@@ -50,7 +50,7 @@ def test_a_replica_that_is_alone_recovers():
         assert cluster.ask("alice", Account.deposit(2)) == 7
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_upgrade_a_rollback_and_a_new_member():
     first = build_of(FIRST)
     with Cluster(first) as cluster:

@@ -46,7 +46,7 @@ def all_at_once(cluster, build):
     cluster.run_until(lambda: all(replica.is_ready for replica in cluster))
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("options", "deploy"), [(ALONE, all_at_once), ({}, all_at_once), ({}, one_by_one)]
 )
@@ -77,7 +77,7 @@ def test_the_simulated_operator_takes_an_objection_as_the_verdict():
             deployment.upgrade(build_of(RENAMED))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_reverted_migration_runs_once_on_all_replicas_when_it_returns():
     without = FIRST.replace("@migration", "").replace("True", "True, past_migrations='double'")
     with Cluster(FIRST) as cluster:

@@ -28,7 +28,7 @@ def wait_after_a_jump_s(rate, query_share=0):
         return cluster.complete(longest_wait_s(cluster, other, 3))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("rate", "query_share"), [(4000, 0), (4000, 0.5)])
 def test_other_clients_wait_at_most_two_seconds(rate, query_share):
     assert wait_after_a_jump_s(rate, query_share) < 2

@@ -51,7 +51,7 @@ def waits_until_rung(cluster, count, command_ns=0):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("ticks", [0, 2000])
 def test_slow_timers_hardly_delay_a_client_even_after_quick_ones(ticks):
     with Cluster(APP, size=1) as cluster:
@@ -67,7 +67,7 @@ def test_timers_get_about_half_of_a_busy_replica():
         assert 3 < sum(waits_until_rung(cluster, 1000, command_ns=100 * MS)) < 5.5
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_new_leader_keeps_the_pace():
     with Cluster(APP) as cluster:
         cluster.ask(0, Bell.wind(0, 1000, 2 * MS))

@@ -83,7 +83,7 @@ def body_of(web, verb, method, key=""):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 def test_a_late_web_server_has_nothing_to_fill_its_wider_type_with(value):
     with Cluster(wide_for_staff(value), size=3) as cluster, serving_eve(cluster) as web:
         query = cluster.build.Employee.show()
@@ -100,7 +100,7 @@ def test_a_late_web_server_has_nothing_to_fill_its_wider_type_with(value):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 def test_a_stored_reply_gains_nothing_from_a_release_that_widens_its_type(value):
     with Cluster(narrow_for_users(value), size=3) as cluster:
         with serving_eve(cluster) as web:

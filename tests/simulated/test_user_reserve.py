@@ -81,7 +81,7 @@ def test_guests_fill_the_commands_for_leaving(percent, monkeypatch):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @with_and_without
 @pytest.mark.parametrize("kind", [protocol.WILL, protocol.PRESENT])
 def test_guests_fill_the_timers_by_leaving(percent, kind):
@@ -368,7 +368,7 @@ def test_refusals_do_not_pile_up_in_a_session_while_memory_is_short():
         assert {user.send(number, "hold") for number in range(1, 7)} == {Status.OK}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_commands_that_an_overload_holds_back_do_not_use_up_the_reserve():
     with open_shop(50, {"timers_max": 200}) as shop:
         page = Page(shop, GUEST)

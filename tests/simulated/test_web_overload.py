@@ -95,7 +95,7 @@ def assert_calms_down(web):
     assert overload.http.in_flight == overload.pages.in_flight == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("verb", "load"), [("ask", 1.5), ("ask", 10), ("query", 3)])
 def test_the_excess_of_a_lasting_overload_is_turned_away_soon(web, verb, load):
     visits = web.cluster.complete(crowd(web, load * CAPACITY, int(3 * load * CAPACITY), verb))
@@ -112,7 +112,7 @@ def test_the_excess_of_a_lasting_overload_is_turned_away_soon(web, verb, load):
     assert_calms_down(web)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @three_replicas
 @pytest.mark.parametrize("kill_at_s", [0.3, 1.5])
 def test_no_request_that_is_turned_away_has_run_despite_a_failover(web, kill_at_s):
@@ -135,7 +135,7 @@ def test_a_burst_that_reached_the_leader_is_recalled_if_the_overload_lasts(web):
     assert sorted(web.cluster.query(0, Show.held())) == sorted(served(visits))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_web_server_whose_event_loop_lags_keeps_the_leader_busy(web, monkeypatch):
     loop, lag_s = web.cluster.loop, 0.2
     call_at = loop.call_at
@@ -156,7 +156,7 @@ def test_a_single_burst_is_served_in_full(web):
     assert len(served(web.cluster.complete(crowd(web, 1000, 300)))) == 300
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_backlog_of_a_single_pause_is_served_in_full(web):
     visits = crowd(web, 0.7 * CAPACITY, 400)
     web.cluster.run(0.5)
@@ -172,7 +172,7 @@ def test_requests_whose_clients_have_hung_up_do_not_run(web):
     assert len(web.cluster.query(0, Show.held())) < 50
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_flood_leaves_other_users_and_other_clients_served(web):
     crowd(web, 5 * CAPACITY, 20 * CAPACITY)
     web.cluster.run(1.5)
@@ -180,7 +180,7 @@ def test_a_flood_leaves_other_users_and_other_clients_served(web):
     assert seconds_of_a_command(web.cluster) < 0.5
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("users", "share_min"), [(1, 0.4), (50, 0.09)])
 def test_a_crowd_leaves_a_busy_back_end_its_share(web, users, share_min):
     cluster, served_s = web.cluster, []
@@ -210,7 +210,7 @@ def click(web, pages, times):
             web.cluster.run(0.002)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @three_replicas
 @pytest.mark.parametrize("has_failover", [False, True])
 def test_pages_wait_in_order_and_are_told_that_they_are_behind(web, has_failover):
@@ -242,7 +242,7 @@ def test_the_commands_of_a_page_that_is_closed_while_they_wait_still_run(web):
     assert len(web.cluster.query(0, Show.held())) == 100
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_requests_that_are_never_answered_do_not_block_the_other_pages(web):
     unlucky, *pages = web.pages(11)
     click(web, pages, 10)
@@ -253,7 +253,7 @@ def test_requests_that_are_never_answered_do_not_block_the_other_pages(web):
     assert len(unlucky.unanswered) == 60
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_live_queries_and_commands_do_not_starve_each_other(web):
     (page,) = web.pages(1)
     for block in range(1, 9):
@@ -292,7 +292,7 @@ def test_invalid_requests_do_not_pass_for_capacity(web):
         assert web.server.overload.http.in_flight < 0.4 * CAPACITY
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_dear_live_queries_of_many_pages_delay_a_command_only_briefly(web, monkeypatch):
     monkeypatch.setattr(query_guard, "ANSWERS_NS", 0)  # Its clock does not see simulated costs.
     pages = web.pages(150)

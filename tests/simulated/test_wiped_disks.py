@@ -12,7 +12,7 @@ from leftfold import Unknown
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("removed", [None, "emptied", "witness"])
 @pytest.mark.parametrize("emptied_role", ["leader", "follower"])
 def test_a_deposed_leader_commits_nothing_with_a_member_that_lost_its_disk(emptied_role, removed):

@@ -159,7 +159,7 @@ both_directions = pytest.mark.parametrize("is_rollback", [False, True], ids=["re
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @both_directions
 @pytest.mark.parametrize("options", ["web=False", "web=True, needs_key=True"])
 def test_a_new_audience_does_not_meet_the_old_exposure(follow, options, is_rollback):
@@ -174,7 +174,7 @@ def test_a_new_audience_does_not_meet_the_old_exposure(follow, options, is_rollb
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @both_directions
 def test_a_new_audience_does_not_get_the_history_of_a_withdrawn_event(follow, is_rollback):
     builds = source(STAFF, audience=CURRENT), source(WITH_EVE, "web=False", CURRENT)
@@ -189,7 +189,7 @@ def test_a_new_audience_does_not_get_the_history_of_a_withdrawn_event(follow, is
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @both_directions
 @pytest.mark.parametrize("can_import", [True, False])
 def test_readers_continue_under_an_equal_policy(follow, is_rollback, can_import, monkeypatch):

@@ -100,7 +100,7 @@ def openings(cluster):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @each_release
 @pytest.mark.parametrize(
     ("verb", "method", "key"), [("query", "peek", ""), ("ask", "open", ""), ("ask", "open", "k")]
@@ -115,7 +115,7 @@ def test_an_http_request_needs_one_build_that_allows_it(web, release, is_open, v
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @each_release
 @pytest.mark.parametrize(
     ("kind", "method", "unanswered"),
@@ -140,7 +140,7 @@ def test_a_page_needs_one_build_that_allows_it(web, release, is_open, kind, meth
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @each_release
 @pytest.mark.parametrize(
     ("kind", "is_early"), [(WILL, True), (WILL, False), (PRESENT, False), (ABSENT, False)]
@@ -166,7 +166,7 @@ def test_a_will_needs_one_build_that_allows_it(web, release, is_open, kind, is_e
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("releases", "is_open"),
     [
@@ -261,7 +261,7 @@ each_release_for_a_list = pytest.mark.parametrize(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @each_release_for_a_list
 @pytest.mark.parametrize("is_late", [False, True])
 def test_a_listed_method_closes_when_it_loses_its_guard(release, is_open, is_late):
@@ -274,7 +274,7 @@ def test_a_listed_method_closes_when_it_loses_its_guard(release, is_open, is_lat
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @each_release_for_a_list
 def test_a_listed_will_is_cancelled_when_it_loses_its_guard(release, is_open):
     with served("listing", is_late=True, source=FOR_STAFFS_BACK_END) as web:

@@ -43,11 +43,6 @@ def in_campaign(*cases: object) -> list:
     return _marked(pytest.mark.campaign, cases)
 
 
-def in_sample(*cases: object) -> list:
-    """Cases of a parametrized test that CI samples: see commit_sample.py."""
-    return _marked(pytest.mark.sampled, cases)
-
-
 def in_long(*cases: object) -> list:
     """Cases of a parametrized test that only `make long` runs."""
     return _marked(pytest.mark.long, cases)

@@ -6,7 +6,6 @@ import os
 from collections import Counter
 from collections.abc import Generator
 
-import commit_sample
 import pytest
 from processes.turns import CLUSTER_TURNS
 
@@ -39,8 +38,6 @@ class RunReport:
         self.terminal.write_sep("=", title)
         for file, time_s in self.times_s.most_common(FILES_SHOWN):
             self.terminal.write_line(f"{time_s:6.1f} s  {file}")
-        if commit_sample.SEED:
-            self.terminal.write_line(f"To repeat this sample: LEFTFOLD_SAMPLE={commit_sample.SEED}")
 
 
 @pytest.hookimpl(trylast=True)

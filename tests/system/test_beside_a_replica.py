@@ -156,7 +156,7 @@ class Companions:
             assert member.next(35, 11) == ("8", "a")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_all_follow_a_leader_to_its_new_address(tmp_path):
     def assert_all_work(key):
         blocking.ask(key, Order.place(), caller="ann")
@@ -187,7 +187,7 @@ def test_all_follow_a_leader_to_its_new_address(tmp_path):
         assert_all_work("after")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_all_outlive_the_folder_of_their_release(tmp_path):
     old, new = release(tmp_path / "1", "query", "weigh"), release(tmp_path / "2", "command", "wrap")
     data = tmp_path / "data"
@@ -223,7 +223,7 @@ def test_all_outlive_the_folder_of_their_release(tmp_path):
         missing.value.close()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replica_and_its_tools_outlive_a_folder_that_links_to_their_data(tmp_path):
     def wait_for(condition, what):
         wait_until(condition, what, (tmp_path / "log").read_text)

@@ -366,7 +366,7 @@ def test_commands_on_a_followers_directory_use_its_authority_and_token(
         running.end()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_operators_can_inspect_and_extend_a_cluster_with_tls_and_a_token(
     tmp_path: Path, authority: Authority, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -432,7 +432,7 @@ def test_operators_can_inspect_and_extend_a_cluster_with_tls_and_a_token(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("flags", [["--host", "0.0.0.0"], ["--peer-address", "0.0.0.0:0"]])
 def test_a_replica_on_a_public_address_does_not_start_without_certificates(
     tmp_path: Path, flags: list[str]
@@ -468,7 +468,7 @@ def test_an_attempt_that_the_deadline_cuts_short_does_not_hide_the_reason(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("is_missing", [False, True], ids=["empty", "missing"])
 def test_a_crash_while_the_token_file_is_unusable_brings_back_no_removed_token(
     tmp_path: Path, is_missing: bool

@@ -65,7 +65,7 @@ def pay(running, till, numbers):
         return [event.position for event in client.events(actor=till, silence_s=0.2)]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_running_migration_is_named_and_stays_aborted(tmp_path, sources, till):
     directory = tmp_path / "replica"
     with replica(directory, APP, app_directory=str(sources)) as running:

@@ -218,7 +218,7 @@ def cluster(world: Machines) -> list[Machine]:
     return replicas
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_web_server_a_replacement_and_quorum_loss(
     world: Machines, cluster: list[Machine]
 ) -> None:

@@ -126,7 +126,7 @@ def test_the_commands_on_one_replica(tmp_path: Path, replica):
     assert "Order.fee" in run(lacking, "upgrade", "-d", data, "--check", NAME, exit_code=1)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_reports_on_a_release(tmp_path: Path, replica):
     data, new = tmp_path / "data", write_sources(tmp_path / "new", NEW)
     assert "fee" in run(new, "upgrade", "-d", data, "--check", NAME, "--allow-differences")

@@ -27,7 +27,7 @@ def metric(directory, name):
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_class_is_given_up_retried_and_discarded(tmp_path):
     def effects(*options, code=0):
         result = leftfold("effects", "--dir", directory, *options)
@@ -104,7 +104,7 @@ def test_an_operator_learns_of_the_header_that_tells_recipients_apart(tmp_path):
     assert listing.count("waits for a worker") == listing.count("X-Recipient") == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_console_shows_why_effects_wait(tmp_path):
     with replica(tmp_path / "data", "neighbors:app") as running:
         with BlockingClient.connect(f"127.0.0.1:{running.port}") as client:

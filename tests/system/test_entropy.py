@@ -30,7 +30,7 @@ def entropy_in(directory: Path) -> list[bytes]:
     return [body for body in bodies if len(body) == KEY_BYTES]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_restored_copy_deals_different_cards(tmp_path: Path) -> None:
     original, restored = tmp_path / "original", tmp_path / "restored"
     first = deal(original)

@@ -141,7 +141,7 @@ def call(addresses, key, method):
     return done.stdout + done.stderr
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_sentry_gets_each_failure_once_whichever_replica_leads(tmp_path, sentry):
     sources = write_app(tmp_path, SENTRY)
     expected = []
@@ -196,7 +196,7 @@ def test_a_tracker_that_hangs_stops_no_command_snapshot_or_shutdown(tmp_path):
         assert running.stop() == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_what_a_handler_tells_sentry_is_sent_once_and_stays_with_its_command(tmp_path, sentry):
     sources = write_app(tmp_path, SENTRY, REPORTING_APP)
     with cluster(tmp_path, "buggy:app", app_directory=sources, **STEADY) as running:

@@ -25,7 +25,7 @@ def metric(directory, name):
     return {sample.labels.get("handler"): sample.value for sample in samples if sample.name == name}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operator_sees_failures_and_retries_what_is_parked(tmp_path, capsys):
     def leftfold(*arguments, code=0):
         assert call([*map(str, arguments)]) == code

@@ -120,7 +120,7 @@ def forgetting(directory: Path) -> dict:
     return ask_replica(directory)["forgetting"] or {"oldest_copy_s": 0, "overdue": None}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.needs("pyrage")
 @pytest.mark.parametrize(
     ("period_s", "kills"), [(5, 1), pytest.param(24, 9, marks=pytest.mark.long)]
@@ -174,7 +174,7 @@ def test_markers_leave_three_replicas_and_their_backups(tmp_path: Path, period_s
         assert_intact(client, restored.directory)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_jump_of_the_clock_replaces_old_files_but_leaves_two_snapshots(tmp_path: Path):
     data = tmp_path / "data"
     with replica(data, APP) as running, planted(f"127.0.0.1:{running.port}") as client:
@@ -214,7 +214,7 @@ def test_a_jump_of_the_clock_replaces_old_files_but_leaves_two_snapshots(tmp_pat
         wait_until(lambda: ask_replica(data)["forgetting"] is None, "the end of forgetting")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_status_and_metrics_name_what_holds_forgetting_back(tmp_path: Path):
     def wait_for(keeper: str) -> str:
         """A busy machine may name another cause for a moment, so all must agree in one attempt."""
@@ -271,7 +271,7 @@ def test_the_console_and_the_audit_log_forget_too(tmp_path: Path, monkeypatch: p
         assert "inspect Person" in [record["request"] for record in audit]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.needs("pyrage")
 def test_run_passes_the_options_on_and_removes_what_a_killed_tool_has_left(tmp_path: Path):
     left, data = tmp_path / "leftfold-console-killed", tmp_path / "data"

@@ -80,7 +80,7 @@ def free_and_continue(client, stored, command):
     assert len(fill(client, command, 60_000)) > len(stored) // 4
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [pytest.param(LARGE, marks=pytest.mark.long), SMALL],
@@ -217,7 +217,7 @@ def in_background(*arguments, variables=None):
             process.wait()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_ticks_without_an_exporter_or_a_worker_wait_for_memory_and_nothing_is_lost(tmp_path):
     events, reports, beacon = tmp_path / "events.jsonl", tmp_path / "reports", beacons.Beacon
     reports.touch()
@@ -265,7 +265,7 @@ def test_ticks_without_an_exporter_or_a_worker_wait_for_memory_and_nothing_is_lo
         assert not any(member.events("died") for member in running.replicas.values())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_large_ticks_that_catch_up_stay_within_the_limit(tmp_path):
     directory, beacon = tmp_path / "data", beacons.Beacon
     with (
@@ -286,7 +286,7 @@ def test_large_ticks_that_catch_up_stay_within_the_limit(tmp_path):
         assert metric("memory_in_use_bytes") < OPTION_BYTES
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_one_huge_command_parks_the_replica_and_more_memory_is_the_first_advice(tmp_path):
     with replica(tmp_path / "data", APP) as running:
         under_ulimit(running)
@@ -304,7 +304,7 @@ def test_one_huge_command_parks_the_replica_and_more_memory_is_the_first_advice(
         assert client.query(0, Photo.size()) == LIMIT_BYTES
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
     with (
         replica(tmp_path / "data", APP, memory_bytes_max=OPTION_BYTES) as running,
@@ -339,7 +339,7 @@ def test_the_web_server_tells_programs_and_pages_that_memory_is_full(tmp_path):
         wait_until(lambda: retry()[0] == 200, "a refusal does not use up the key")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("percent", "for_users"), [("0", 503), ("25", 200)])
 def test_guests_who_fill_memory_leave_the_users_their_reserve(tmp_path, percent, for_users):
     options = "--http", "0", "--caller", "crews:who", "--user-reserve-percent", percent
@@ -358,7 +358,7 @@ def test_guests_who_fill_memory_leave_the_users_their_reserve(tmp_path, percent,
         assert store(50_000, Authorization="Bearer ann") == for_users
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_fix_member_stays_until_it_sends_an_order_and_is_then_told_why(tmp_path):
     app = "photo_desk:app"
     with (

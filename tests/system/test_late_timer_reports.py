@@ -72,7 +72,7 @@ def metrics(running: RunningReplica) -> dict[str, float]:
     return {" ".join([each.name, *each.labels.values()]): each.value for each in samples}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_late_timers_are_reported_with_the_busiest_method_until_they_have_caught_up(tmp_path):
     with backlog(tmp_path, "app") as (running, client, due_s):
         late_before_s = time.time() - due_s
@@ -108,7 +108,7 @@ def test_status_says_what_requests_wait_for(tmp_path):
         assert "timers" not in status(running).replace(str(tmp_path), "")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_wait_that_has_run_out_is_reported_and_counted(tmp_path):
     with backlog(tmp_path, "impatient_app") as (running, client, _):
         wait_until(lambda: RUN_OUT in status(running), "status says so")

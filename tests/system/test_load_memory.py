@@ -49,7 +49,7 @@ WAYS = {
 }
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("way", WAYS)
 def test_memory_does_not_grow_with_the_file(tmp_path, way):
     lines, command = WAYS[way]

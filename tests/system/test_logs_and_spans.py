@@ -78,7 +78,7 @@ def records(running) -> list[dict]:
     return [event for event in running.events("output") if "position" in event]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_they_lead_to_a_position_and_no_replay_repeats_them(tmp_path, sources) -> None:
     with replica(tmp_path / "replica", APP, app_directory=str(sources)) as running:
         positions = run(sources, sys.executable, "-c", CLIENT, f"127.0.0.1:{running.port}").split()
@@ -133,7 +133,7 @@ asyncio.run(sell())
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_first_call_of_a_client_without_with_makes_a_span(tmp_path, sources) -> None:
     with replica(tmp_path / "replica", APP, app_directory=str(sources)) as running:
         address = f"127.0.0.1:{running.port}"
@@ -143,7 +143,7 @@ def test_the_first_call_of_a_client_without_with_makes_a_span(tmp_path, sources)
     assert [span["leftfold.position"] for span in made] == positions
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("follower_logs", "copies"), [(False, 1), *in_long((True, 3))])
 def test_followers_are_silent_by_default(tmp_path, sources, follower_logs, copies) -> None:
     options = {"app_directory": str(sources), "follower_logs": follower_logs, **STEADY}
@@ -167,7 +167,7 @@ def test_followers_are_silent_by_default(tmp_path, sources, follower_logs, copie
     assert len(spans(sources, "selling")) == 2 * (SALES + 1) * copies
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_web_server_and_a_worker_make_spans(tmp_path, sources) -> None:
     trace = "ab" * 16
     with replica(tmp_path / "replica", APP, app_directory=str(sources)) as running:
@@ -210,7 +210,7 @@ def test_the_web_server_and_a_worker_make_spans(tmp_path, sources) -> None:
     assert not spans(sources, "ReadyEffects") and not spans(sources, "LeaseEffect")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_requests_of_a_page_make_spans(tmp_path, sources) -> None:
     lookup = "from traced import *\nfor m in Till.sell(1), Till.total(): print(app.encode(m)[0])"
     sell, total = map(int, run(sources, sys.executable, "-c", lookup).split())

@@ -77,7 +77,7 @@ def charging_worker(directory, connect, *options):
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_long_poll_outlasts_a_failover_and_is_answered_right_after_its_entry(tmp_path):
     async def main():
         async with Client.connect(running.addresses, connect_s=DEADLINE_S) as client:
@@ -102,7 +102,7 @@ def test_a_long_poll_outlasts_a_failover_and_is_answered_right_after_its_entry(t
         asyncio.run(main())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operator_sees_a_failing_effect_retries_it_and_gives_up_on_it(tmp_path, cli):
     data = tmp_path / "data"
     with replica(data, "charging:app") as running, BlockingClient(port=running.port) as client:
@@ -181,7 +181,7 @@ def test_the_webhook_of_the_manual_is_repeated_with_its_key_once_it_is_allowed(t
         assert keys == [(keys[0][0],) * 2] * 2
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_dropped_hold_and_a_bad_message_are_still_shown_after_a_restart(tmp_path, cli):
     data, lines = tmp_path / "data", tmp_path / "in.jsonl"
     lines.write_text('nonsense\n{"key": "a", "message": "PayOut", "fields": {"cents": 1}}\n')
@@ -259,7 +259,7 @@ def test_each_effect_has_one_key_and_one_result_after_a_killed_worker_and_a_rest
             assert final_charges(client, worker) == charges
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.timeout(1_200)
 @pytest.mark.parametrize(
     "kind",
@@ -404,7 +404,7 @@ def test_two_clusters_keep_the_sum_while_everything_is_killed(tmp_path):
         assert balances == cents and sum(balances.values()) == 10**7
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operator_lists_corrects_retries_and_discards_dead_letters(tmp_path, cli, monkeypatch):
     monkeypatch.chdir(tmp_path)
     pay_out = '{"key": "a", "message": "PayOut", "fields": {"cents": 1}}\n'

@@ -80,7 +80,7 @@ def deployment(tmp_path):
         yield deployment
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_night_a_forgotten_connection_and_a_week_without_the_cluster(deployment):
     check(deployment, quiet, NIGHT_S)
     check(deployment, forgotten_by_a_nat, NIGHT_S)

@@ -120,7 +120,7 @@ def append(path, message, fields, **more):
         print(json.dumps({"message": message, "fields": fields, **more}), file=file)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_workers_exporters_and_importers_work_across_an_upgrade_and_two_clusters(
     tmp_path, shop, capsys
 ):

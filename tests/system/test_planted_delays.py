@@ -79,7 +79,7 @@ def delayed_in(histogram):
     return sum(count for ns, count in histogram.counted() if ns >= DELAY_NS)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("process", "ring"), [("consensus", "ingress"), ("journal", "persist"), ("logic", "apply")]
 )
@@ -102,7 +102,7 @@ def test_all_requests_behind_a_stall_count_and_its_hop_shows_their_waits(running
     assert waits.max <= 1.02 * window.seconds * 1e9
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_suspended_process_leaves_a_line_although_none_of_its_work_was_slow(running):
     async def main():
         async with Client(port=running.port, deadline_s=DEADLINE_S) as client:
@@ -122,7 +122,7 @@ def test_a_suspended_process_leaves_a_line_although_none_of_its_work_was_slow(ru
     wait_until(lambda: logged_s() >= DELAY_S / 2, "the stall is in the slow log")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_slow_call_is_counted_once_and_leaves_one_line(running, capsys):
     def lines():
         events = slow_events(running.status())
@@ -167,7 +167,7 @@ def test_each_slow_call_is_counted_once_and_leaves_one_line(running, capsys):
     assert "guarded" in counted.stdout, "it was sent for a caller"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_line_of_a_query_names_its_scan_and_its_large_reply(running):
     def lines():
         return [e.sentence() for e in slow_events(running.status()) if e.method == "Cart.report"]
@@ -180,7 +180,7 @@ def test_the_line_of_a_query_names_its_scan_and_its_large_reply(running):
     assert expected in wait_until(lines, "its line")[0]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_status_counts_neither_its_own_requests_nor_shared_memory_five_times(running, capsys):
     wait_until(
         lambda: take_reading(running.directory).counter("consensus", "memory_limit_bytes"),

@@ -32,7 +32,7 @@ def tidy_phones() -> None:
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_runbook_undoes_a_bad_migration(tmp_path):
     data, code = tmp_path / "data", tmp_path / "people.py"
 
@@ -77,7 +77,7 @@ def test_the_runbook_undoes_a_bad_migration(tmp_path):
         assert "erased" in run("call", "User", "ann", "show", *address)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_restored_directory_keeps_its_data_files(tmp_path):
     prefix = tmp_path / "prefix.txt"
     source = GOOD.replace("return self.phone", "return PREFIX + self.phone")

@@ -353,7 +353,7 @@ def test_the_diagnosis_names_a_saturated_web_server(site):
     assert "The web server took up to" in diagnosis_under_load()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_web_process_keeps_its_counts_through_a_restart(tmp_path):
     with running(tmp_path, processes=2) as site:
         before = site.reading()
@@ -417,7 +417,7 @@ def test_every_tool_shows_the_same_counts(site):
         assert card["is_running"] and card["requests"].keys() == counts.keys()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_consoles_page_has_a_row_for_each_server(site):
     cards = "[...document.querySelectorAll('#live .card')]"
     table = f"{cards}.find((card) => card.textContent.startsWith('Servers')).querySelector('table')"

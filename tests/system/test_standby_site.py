@@ -12,7 +12,7 @@ from leftfold import BlockingClient
 from leftfold.runtime.client.errors import ClientError
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_learner_takes_over_and_the_old_site_must_be_fenced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):

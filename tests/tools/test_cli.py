@@ -57,7 +57,7 @@ def test_help_lists_every_command(capsys: pytest.CaptureFixture[str]) -> None:
     assert "--install-completion" in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_misspelled_command_gets_a_suggestion() -> None:
     process = leftfold("replya")
 
@@ -88,7 +88,7 @@ def test_too_few_or_too_many_arguments_are_a_one_line_error(
     assert output.err.count("\n") == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_misspelled_option_gets_a_suggestion() -> None:
     process = leftfold("doctor", "--jsom")
 
@@ -164,7 +164,7 @@ def test_every_number_of_every_command_has_a_range(name: str) -> None:
     assert unbounded == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operator_error_is_one_line_with_exit_code_1(tmp_path: Path) -> None:
     process = leftfold("doctor", str(tmp_path / "nowhere"))
 
@@ -244,7 +244,7 @@ def test_ctrl_c_stays_ignored_where_the_caller_had_it_ignored() -> None:
     assert process.stdout == VERSION + "\n"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_closed_pipe_causes_no_traceback(tmp_path: Path) -> None:
     """`leftfold doctor | true`, with the pipe closed before the first byte is written."""
     reading, writing = os.pipe()
@@ -264,7 +264,7 @@ def test_a_closed_pipe_causes_no_traceback(tmp_path: Path) -> None:
     assert process.returncode == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_completion_installs_for_the_shell_that_asks(tmp_path: Path) -> None:
     process = leftfold(
         "--install-completion",
@@ -344,7 +344,7 @@ def _leaf_commands() -> list[str]:
     return [name for name in names if cli.cli.parse_commands(name)[1][-1].default_command]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_command_accepts_every_spelling_of_directory_and_address() -> None:
     wanted = {
         "directory": (("--dir", "-d"), "some/data"),

@@ -17,7 +17,7 @@ def test_the_schema_commands_default_to_the_configured_app(tmp_path):
     assert "App 'tickets'" in named.stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("options", [(), ("--dir", "leftfold-data")])
 def test_a_bare_check_takes_the_configured_app(tmp_path, options):
     written_deposits(tmp_path / "leftfold-data").close()

@@ -27,7 +27,7 @@ assert cli.call(["--help"]) == 0
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_portable_parts_import_without_linux() -> None:
     command = [sys.executable, "-P", "-c", WITHOUT_LINUX]
     result = subprocess.run(command, capture_output=True, text=True, check=False)

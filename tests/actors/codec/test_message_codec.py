@@ -130,7 +130,7 @@ VALUES = st.one_of(
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(max_examples=500, deadline=None)
 @given(
     number=INTS,
@@ -186,7 +186,7 @@ def test_integer_width_boundaries_match_msgspec() -> None:
 NAMES = ["number", "text", "yes", "real", "data", "maybe", "some"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(max_examples=500, deadline=None)
 @given(
     fields=st.dictionaries(st.sampled_from([*NAMES, "other"]), VALUES, min_size=5)

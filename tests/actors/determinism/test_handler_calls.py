@@ -223,7 +223,7 @@ def test_the_first_call_gets_the_same_verdict_as_later_calls(
         Other.work()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_clock_mocked_during_the_first_test_is_checked_in_the_next() -> None:
     program = f"""
 import runpy, time

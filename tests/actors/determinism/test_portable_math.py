@@ -149,7 +149,7 @@ print(fold.actor(Saving, "a").digest)
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("without", ["", "-AVX2_Usable,-FMA_Usable,-AVX2,-FMA,-FMA4"])
 def test_a_cpu_without_fma_reaches_the_same_state(without: str) -> None:
     environment = os.environ | {"GLIBC_TUNABLES": f"glibc.cpu.hwcaps={without}"}

@@ -121,7 +121,7 @@ for rules in (6, 7):
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_limit_that_a_late_import_sets_holds_for_later_commands(tmp_path) -> None:
     """It lasts as long as the process, so this one must not have it."""
     module = "import sys\nsys.setrecursionlimit(5000)\ncount = lambda n: n and count(n - 1) + 1"

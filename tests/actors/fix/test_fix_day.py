@@ -198,7 +198,7 @@ def trade_through_ends_of_day(seed, skew_s):
     return engine, taken
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("count", [1, pytest.param(rounds(15) + 2, marks=pytest.mark.campaign)])
 def test_whichever_side_resets_first_no_order_runs_twice_and_no_report_is_lost(count):
     for seed in range(count, 2 * count):

@@ -79,7 +79,7 @@ def test_hours_that_come_at_noon_leave_the_numbers_until_the_close(fold):
     assert not bank.is_logged_on and fold.actor(member, "BANK").days == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("engine", [FixMember, Resetting])
 @pytest.mark.parametrize("away_hours", [1, 21])
 @pytest.mark.parametrize("before", ["nothing", "ended by the operator"])

@@ -117,7 +117,7 @@ class Item(Actor[int]):
 app = App(actors=[Item])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [0, pytest.param(1, marks=pytest.mark.long)])
 def test_every_index_equals_a_scan(seed, monkeypatch):
     monkeypatch.setattr(lookups, "FEW", 20)
@@ -205,7 +205,7 @@ def test_an_index_stays_exact_while_groups_of_leaves_come_and_go(span):
     assert not fold.machine.read(lambda: Score.find(order_by="points"))
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("kind", "values"),
     [

@@ -194,7 +194,7 @@ def shuffle(fold, cls, rng):
         fold.at(cls, 0).shuffle(rng.getrandbits(32))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("seed", range(rounds(20)))
 def test_lookups_and_jobs_agree_with_a_scan_through_rollbacks_and_releases(seed, monkeypatch):
     monkeypatch.setattr(lookups, "FEW", 3)
@@ -227,7 +227,7 @@ def test_lookups_and_jobs_agree_with_a_scan_through_rollbacks_and_releases(seed,
     assert sum(count > 2 for count in counts) > 100
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_live_queries_stay_true():
     rng, cls = Random(1), posts(INDEXES)
     fold = Folded(App(actors=[cls]), strict=False)

@@ -158,7 +158,7 @@ def results(seed, scan_max, rules):
         yield fold.machine.read(lambda: look(cls, asked, changes))  # noqa: B023
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("scan_max", "few", "rules"),
     [(100_000, 256, NEWEST), (100_000, 10, NEWEST), (150, 20, NEWEST), (150, 256, 7)],

@@ -68,7 +68,7 @@ def new_file(**options):
     return file
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("view", VIEWS)
 def test_no_use_of_a_buffer_leaves_a_wrong_entry_or_loses_a_write(view):
     file = new_file()

@@ -118,7 +118,7 @@ def history(seed):
     return digests, fold.machine.state_digest()
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(3))
 def test_the_shortcuts_change_no_output_and_no_state(seed, monkeypatch):
     fast = history(seed)

@@ -136,7 +136,7 @@ def reports(fold, seed):
     return seen
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("rules", "reads_max"), [(6, 2048), (NEWEST, 2048), (NEWEST, 3)])
 def test_c_reports_what_python_reports(rules, reads_max, monkeypatch):
     monkeypatch.setattr(read_log, "READS_MAX", reads_max)

@@ -342,7 +342,7 @@ def test_entries_of_other_kinds_change_nothing_but_the_position() -> None:
     assert machine.state.index == 5 and machine.state.time_ns == 5
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(max_examples=300, deadline=None)
 @given(id=st.integers(0, 20), key=st.binary(max_size=60), body=st.binary(max_size=100))
 def test_arbitrary_bytes_in_a_command_or_query_never_crash_the_machine(

@@ -205,7 +205,7 @@ def history(seed, rules):
     return fold
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("rules", range(6, NEWEST + 1))
 def test_the_fast_paths_change_no_output_and_no_state(rules):
     fold = history(rules, rules)

@@ -195,7 +195,7 @@ def history(seed, rules):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("rules", range(6, NEWEST + 1))
 def test_the_fast_paths_change_no_output_and_no_state(rules):
     fold = history(rules, rules)
@@ -206,7 +206,7 @@ def test_the_fast_paths_change_no_output_and_no_state(rules):
     assert len(fold.events) > 20
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_steps_of_an_effect_keep_no_memory():
     fold = Folded(app, strict=False)
     outcome = fold.app.encode_result(Weigh([]), LINE)

@@ -206,7 +206,7 @@ def effects_of(fold: Folded, maker: type):
     return fold.actor(maker, "a").count, *map(len, outputs)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("name", CASES)
 def test_each_wrong_value_fails_each_kind_of_message(name):
     hint, right, wrong = CASES[name]

@@ -100,7 +100,7 @@ def test_an_older_cluster_version_evicts_nothing_and_stores_nothing_about_it():
         assert list(table.machine.state.sessions.eviction_order()) == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replica_that_restarts_evicts_the_same_sessions():
     rng, steady, restarting = random.Random(1), Table(), Table()
     for index in range(1, 400):

@@ -67,7 +67,7 @@ def test_cancelled_timers_do_not_accumulate() -> None:
     assert sys.getsizeof(timers.by_id) < 20_000
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("first_id", [1, 2**63 - 500, 2**64 - 500, 2**79])
 def test_the_table_agrees_with_a_dict(first_id: int) -> None:
     rng, timers = random.Random(first_id), Timers(first_id)
@@ -226,7 +226,7 @@ def test_commands_never_fire_a_timer() -> None:
     assert fold.actor(Account, "a").cents == 7
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("rules", "count", "expected"),
     [(12, 1, 1), (12, 32, 32), (12, 1024, 40), (12, None, UNLISTED_COUNT), (11, 1, 40)],

@@ -92,7 +92,7 @@ def converted(old: App, new: App, state: State) -> State:
     return convert(old, new, state, LIMITS, SEED)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @given(st.data())
 @settings(max_examples=150)
 def test_any_field_change_gives_the_same_result_as_a_snapshot_restore(data: st.DataObject) -> None:

@@ -43,7 +43,7 @@ FILLED = {
 }
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("remedy", ["replace", "empty", "consent"])
 @pytest.mark.parametrize("part", FILLED)
 def test_what_a_rollback_has_dropped_does_not_return_empty(release, part, remedy):
@@ -288,7 +288,7 @@ def reverted(release, part):
     return fold, release(source + LAMP, "Account, Lamp")
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("part", ["Account.credit", "Account.bill"])
 def test_a_reverted_migration_is_not_skipped_and_blocks_no_rollback(release, part):
     fold, again = reverted(release, part)

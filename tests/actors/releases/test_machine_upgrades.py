@@ -483,7 +483,7 @@ def test_an_upgrade_frees_the_old_state_without_the_garbage_collector() -> None:
     assert state() is None
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.usefixtures("gc_disabled")
 def test_a_restore_frees_the_replaced_machine_without_the_garbage_collector() -> None:
     machine_of("first")  # The frames of the self-test keep the first machine of a process alive.
@@ -498,7 +498,7 @@ def test_a_restore_frees_the_replaced_machine_without_the_garbage_collector() ->
     assert answer(apply(machine, command(2, 1, {"n": 5}))) == {"n": 10}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operator_can_skip_an_upgrade_that_crashed_the_process() -> None:
     position = memoryview(bytearray(24)).cast("Q")
     machine = Machine(APPS["first"], None, SEED, position=position, load=load)

@@ -46,7 +46,7 @@ COPYING = account(
 BACKFILL = once("fill", "context.for_each(Account.copy())")
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "later",
     [

@@ -203,7 +203,7 @@ def act(fold, module, rng):
         fold.advance(seconds=1)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("seed", range(2))
 def test_a_prepared_switch_equals_a_direct_one(change, seed):
@@ -218,7 +218,7 @@ def test_more_prepared_switches(change):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("rules", [7, NEWEST])
 def test_a_switch_that_an_operator_has_had_prepared_equals_a_direct_one(change, rules):

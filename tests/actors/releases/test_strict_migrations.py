@@ -50,7 +50,7 @@ def test_a_past_migration_has_finished_its_backfill(strict):
     fold.upgrade(later.app)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("first_options", ["", "strict_releases=True"])
 @pytest.mark.parametrize(
     ("word", "cents"),

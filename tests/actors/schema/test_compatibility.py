@@ -89,7 +89,7 @@ def decodes_unchanged(cls: type, value: dict[str, Any], strictly: bool) -> bool:
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("seed", seeds(1, SEEDS))
 def test_compare_agrees_with_decoding_on_random_changes(seed: int) -> None:
     rng = Random(seed)

@@ -121,7 +121,7 @@ VALUES = st.builds(
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("run", seeds(1, 5))
 @settings(max_examples=50, deadline=None)
 @given(values=st.lists(st.tuples(st.integers(-3, 3), VALUES), max_size=4))

@@ -171,7 +171,7 @@ os._exit(0)
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.skipif(sys.platform != "linux", reason="only replicas fork")
 def test_an_idle_snapshot_of_ordinary_actors_copies_little(tmp_path):
     script = tmp_path / "accounts.py"

@@ -54,7 +54,7 @@ def test_compatible_bundled_apps_keep_their_first_release_names(
     assert len(other.names) == 1 and not other.is_same_as(build)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "first"),
     [("leftfold.actors.cache", "cc9a199ff4ffaae8"), ("guarded", "6e56d71caac26728")],

@@ -124,7 +124,7 @@ def test_old_code_runs_alongside_new_code_with_its_own_submodules(tmp_path) -> N
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("files", "name"),
     [(LOOSE, "bank:app"), (PACKAGE, "shop.bank:app"), (WITH_CACHE, "guarded:app")],
@@ -141,7 +141,7 @@ def test_apps_of_every_layout_can_be_stored(files, name: str, tmp_path) -> None:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("name", ["ledger", "tickets", "exchange", "cache"])
 def test_a_bundled_app_can_be_stored(name: str, tmp_path) -> None:
     name = f"leftfold.actors.{name}:app"
@@ -268,7 +268,7 @@ FROM_FACTORY = (
 """The same app, with the actor's class created inside a function."""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("source", [NESTED, FROM_FACTORY])
 def test_replicas_started_with_old_or_new_code_agree_through_an_upgrade(
     source: str, tmp_path
@@ -342,7 +342,7 @@ def rate():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("how", READERS)
 def test_a_build_reads_its_own_version_of_its_data_files(how: str, tmp_path) -> None:
     """Only the file changes, so the two builds have the same name but still differ."""
@@ -489,7 +489,7 @@ if sys.argv[1:]:
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_django_prometheus_and_logging_see_one_build_at_a_time(tmp_path) -> None:
     def run(vat: int, *arguments: Path) -> list[str]:
         files = {
@@ -544,7 +544,7 @@ UNKEPT = {
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("case", UNKEPT)
 def test_code_that_cannot_be_stored_is_reported_at_startup_and_still_runs(
     case: str, tmp_path, monkeypatch
@@ -586,7 +586,7 @@ def test_a_compiled_module_has_no_source_to_store(tmp_path) -> None:
     assert loader.unkept == "Module bank has no source to compute its build from"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_library_that_is_missing_for_the_old_code_is_named(tmp_path, monkeypatch) -> None:
     library = write(tmp_path / "site-packages", {"gone_library.py": ""})
     with monkeypatch.context() as installed:
@@ -648,7 +648,7 @@ def test_the_log_says_which_attributes_are_constants(tmp_path, monkeypatch, is_a
     assert [field["name"] for field in actor["fields"]] == ["HITS"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_code_that_would_be_refused_today_is_loaded_from_the_log(tmp_path) -> None:
     """A later release may refuse more than the one that wrote the log."""
     faulty = bank(
@@ -664,7 +664,7 @@ def test_code_that_would_be_refused_today_is_loaded_from_the_log(tmp_path) -> No
     assert deposit(loader.load(old), 5) == 5
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_only_a_trial_that_the_same_sources_have_passed_is_skipped(tmp_path, monkeypatch) -> None:
     def start(source: str, outcome: str) -> tuple[str, bool]:
         trials = []

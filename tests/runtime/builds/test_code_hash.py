@@ -132,13 +132,13 @@ OTHER = {
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("change", SAME)
 def test_equivalent_code_has_the_same_hash(change: str, tmp_path: Path) -> None:
     assert hash_in(write(tmp_path / "a", SHOP)) == hash_in(write(tmp_path / "b", SAME[change]))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_change_in_behavior_gives_a_different_hash(tmp_path: Path) -> None:
     hashes = {change: hash_in(write(tmp_path / change, files)) for change, files in OTHER.items()}
     hashes["none"] = hash_in(write(tmp_path / "a", SHOP))
@@ -146,7 +146,7 @@ def test_each_change_in_behavior_gives_a_different_hash(tmp_path: Path) -> None:
     assert len(set(hashes.values())) == len(hashes), hashes
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_module_imported_by_a_computed_name_is_hashed(tmp_path: Path) -> None:
     computed = "import importlib\nimportlib.import_module('un' + 'used')\n"
     files = SHOP | {"bank.py": computed + BANK, "unused.py": "A = 1\n"}

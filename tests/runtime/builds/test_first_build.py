@@ -47,7 +47,7 @@ def test_imports_of_every_form_are_found(source: str, expected: list[str]) -> No
     assert set(expected) <= set(imports("top.sub.__init__", source.encode()))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_archives_hold_the_code_of_the_first_release(tmp_path: Path) -> None:
     release = TESTS / "released/c87f290/leftfold.tar.xz"
     for archive in rebuild.HERE.glob("*.xz"):

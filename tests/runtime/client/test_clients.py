@@ -108,7 +108,7 @@ def test_ask_many_fills_the_window_and_returns_replies_in_order(served: RunningG
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_command_is_applied_once_despite_cut_connections(
     served: RunningGateway,
 ) -> None:

@@ -99,7 +99,7 @@ async def transcript(client):
     return [type(each).__name__ if isinstance(each, Exception) else each for each in seen]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_it_agrees_with_a_client_of_a_replica(tmp_path):
     with replica(tmp_path, "chat_rooms:app") as running:
         real = asyncio.run(transcript(Client.connect(f"127.0.0.1:{running.port}", caller="ann")))

@@ -219,7 +219,7 @@ def test_an_interrupted_batch_reports_each_command_once_at_any_line(client):
     assert 20 < line < 999
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore::ResourceWarning")  # For a socket that was not stored yet.
 def test_a_client_that_resumes_a_session_survives_an_interrupt_at_any_line(served):
     address, folder, interrupted = [(served.host, served.port)], dirname(batch.__file__), set()

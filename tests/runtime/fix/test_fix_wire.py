@@ -32,7 +32,7 @@ def parse(*parts: bytes) -> list:
     return [frame for part in parts for frame in parser.feed(part)]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(max_examples=150, deadline=None)
 @given(st.lists(st.sampled_from(PIECES) | st.binary(max_size=4), max_size=30), st.integers(1, 40))
 def test_the_result_does_not_depend_on_the_reads(pieces, size):
@@ -92,7 +92,7 @@ def fuzz(seed: int, translator: Translator) -> None:
     assert set(fold.machine.failures.counts) <= {"Member.order"}, seed
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("count", [5, pytest.param(rounds(400), marks=pytest.mark.campaign)])
 def test_bad_input_costs_only_its_sender(count):
     dictionaries = [None, Dictionary.read(DICTIONARY) if CASES else None]

@@ -441,7 +441,7 @@ def test_all_requests_behind_a_stall_are_counted_with_their_waits(sessions: int)
     assert [took_ns[5_000], took_ns[9_900]] == pytest.approx([5_000, 9_900], rel=0.01)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_random_bytes_from_a_client_affect_only_its_connection(rng: random.Random) -> None:
     connections = SocketlessConnections()
     for _ in range(3000):

@@ -296,7 +296,7 @@ print("fine")
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_histogram_stays_mapped_while_the_loop_writes_to_it(tmp_path: Path) -> None:
     search_path = f"{Path(__file__).parent}:{SUPPORT}:{APPS}"
     command = [sys.executable, "-c", RECORD_AFTER_CLOSE, search_path, str(tmp_path / "counters")]

@@ -65,7 +65,7 @@ def test_input_that_is_read_ahead_stays_in_order_and_within_its_limit(tmp_path: 
     assert totals["taken"] > 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_sanitizers_find_nothing_in_the_event_loop(
     tmp_path: Path,
 ) -> None:
@@ -78,7 +78,7 @@ def test_sanitizers_find_nothing_in_the_event_loop(
     assert min(totals.values()) > 0, f"the harness missed some cases: {totals}"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_sanitizers_find_nothing_in_the_fast_paths_of_journal_links_and_logic(
     tmp_path: Path,
 ) -> None:

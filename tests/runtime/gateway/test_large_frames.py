@@ -48,7 +48,7 @@ def test_a_large_frame_is_accepted(gateway):
     assert feed(gateway, gateway.open(), (LARGEST + SMALL) * 3) == (LARGEST + SMALL) * 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_10_000_unfinished_frames_stay_within_their_budget(gateway):
     before = resident_bytes()
     clients = begin_frames(gateway, 10_000, FRAME_BYTES_MAX - 1)

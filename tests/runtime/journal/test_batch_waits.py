@@ -277,7 +277,7 @@ def compare(steps, monkeypatch, name, seed, rounds):
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("number", range(3))
 def test_c_and_python_produce_the_same_files_and_answers(steps, monkeypatch, number):
     compare(steps, monkeypatch, f"some {number}", random.randrange(1 << 32), 250)

@@ -68,7 +68,7 @@ def written(directory, is_direct):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("cause", ["flag", "blocks"])
 def test_direct_and_buffered_io_write_the_same_bytes(tmp_path, monkeypatch, supports_direct, cause):
     monkeypatch.setattr(os, "urandom", bytes)

@@ -328,7 +328,7 @@ def last_record(path):
     return content, offset, offset + RECORD_HEADER_BYTES + size
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_torn_last_batch_is_removed_and_the_log_continues(journal):
     """The last batch is cut at every 7th byte. The log then continues, and the next start finds no
     trace of the torn batch."""
@@ -610,7 +610,7 @@ for index in range(1, 1000):
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_no_reported_entry_is_lost_when_the_kernel_refuses_a_sync(tmp_path):
     """strace fails the 20th fdatasync of a real process with EIO. After a restart, the journal has
     every entry that was reported durable."""

@@ -177,7 +177,7 @@ others = st.sampled_from([("close",), ("kill",), ("idle",), ("read",)])
 failures = st.tuples(st.just("failure"), st.integers(0, 12))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(max_examples=250, deadline=None)
 @given(
     st.lists(st.one_of(batches, batches, batches, others, failures), max_size=40),

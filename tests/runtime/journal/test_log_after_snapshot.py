@@ -246,7 +246,7 @@ def test_the_log_of_a_running_journal_is_replaced(journal, directory):
     assert open_journal(directory, received).recovered.last == 21
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_crash_while_the_log_is_replaced_leaves_the_old_or_the_new_one(
     journal, directory, tmp_path
 ):

@@ -103,7 +103,7 @@ def flips(offsets, end):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("marked", [False, True])
 def test_a_flipped_bit_is_corruption_unless_it_is_in_the_last_unmarked_batch(marked):
     """The error has the right offset, and the records before it are read. An unmarked last batch

@@ -168,7 +168,7 @@ def test_entries_that_no_snapshot_covers_are_noted_as_lost(tmp_path: Path) -> No
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("call", ["unlink", "sync", "rename_file", "write"])
 def test_a_failure_at_any_step_does_not_lose_the_note(tmp_path: Path, call: str) -> None:
     """The next start recovers the same state, whichever steps had completed."""
@@ -205,7 +205,7 @@ def test_failing_to_remove_the_note_stops_the_replica_like_any_disk_error(
     journal.abandon()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_damage_at_any_byte_is_handled(tmp_path: Path) -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

@@ -109,7 +109,7 @@ def test_the_content_is_the_same_whatever_the_header_and_the_level(path, tmp_pat
     assert list(contents(path)) == list(contents(other))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_flipped_byte_of_a_small_file_is_detected(path):
     """Checksums cover every byte of the header, the chunks and the trailer."""
     whole = sample(7)
@@ -122,7 +122,7 @@ def test_every_flipped_byte_of_a_small_file_is_detected(path):
     assert refusal_now(path) is None
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_truncation_and_every_extension_is_detected(path):
     whole = sample(7)
     path.write_bytes(whole)
@@ -133,7 +133,7 @@ def test_every_truncation_and_every_extension_is_detected(path):
         assert isinstance(refusal(path, whole + addition), CorruptSnapshot)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_sampled_flips_in_a_large_body_are_detected(path):
     seed = random.SystemRandom().randrange(1 << 32)
     print("seed", seed)
@@ -265,7 +265,7 @@ def test_a_damaged_file_is_not_resealed(path):
             list(resealed(path, OWNER))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_random_bytes_cause_no_unexpected_exception(path):
     seed = random.SystemRandom().randrange(1 << 32)
     print("seed", seed)

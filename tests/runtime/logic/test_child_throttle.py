@@ -49,7 +49,7 @@ def test_there_is_no_pause_while_logic_is_idle() -> None:
         assert cpu_time_ns(idle.pid) > 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_child_pauses_while_its_parent_is_busy() -> None:
     """The kernel counts a pause as a voluntary context switch, and the child's work causes no
     others."""
@@ -67,7 +67,7 @@ def test_a_child_pauses_while_its_parent_is_busy() -> None:
     assert switches > 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_pages_that_logic_copies_count_toward_the_cost_of_a_fork():
     pages = 16_384
     state, child = bytearray(b"a") * (pages * 4096), ForkedChild("a test")

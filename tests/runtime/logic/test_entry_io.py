@@ -128,7 +128,7 @@ def test_the_fast_path_gives_the_same_outputs_and_state_as_python(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("name", ["ledger", "tickets"])
 def test_c_and_python_report_timers_and_session_expiry_alike(tmp_path, monkeypatch, name):
     """In a run of many entries, C carries the deadline from one entry to the next."""
@@ -149,7 +149,7 @@ def test_c_and_python_report_timers_and_session_expiry_alike(tmp_path, monkeypat
     assert results[0] == results[1]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_child_that_is_slow_to_exit_does_not_block_the_next_snapshot(tmp_path, monkeypatch):
     monkeypatch.setattr("leftfold.runtime.logic.snapshot_child._write", lambda *_: Event().wait())

@@ -153,7 +153,7 @@ def test_a_search_for_dropped_cycles_goes_on_while_no_request_arrives(rings):
     assert not rings.logic.more and not alive()
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("fork", ["snapshot", "digest"])
 def test_a_fork_freezes_no_garbage(rings, monkeypatch, fork):
     monkeypatch.setattr(process, "COLLECT_EVERY_NS", 1 << 62)

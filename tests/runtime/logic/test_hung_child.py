@@ -44,7 +44,7 @@ def seconds_until_killed(child):
     pytest.fail("it was left alone")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_blocked_child_is_killed_and_the_next_gets_twice_as_long():
     child = ForkedChild("a blocked test child")
     for seconds in (20, 40):

@@ -107,7 +107,7 @@ def ended(child: SnapshotChild) -> int:
     return status[0]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_child_sends_the_file_while_the_machine_continues(
     sockets: tuple[socket.socket, socket.socket], tmp_path: Path
 ) -> None:
@@ -142,7 +142,7 @@ def test_the_child_sends_the_file_while_the_machine_continues(
     assert restored.state.index == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_unencodable_state_is_reported_and_the_snapshot_fails(
     sockets: tuple[socket.socket, socket.socket],
 ) -> None:
@@ -179,7 +179,7 @@ def test_only_one_child_runs_at_a_time_and_a_kill_is_reported(
     journal.close()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_child_keeps_no_descriptor_except_its_socket(
     sockets: tuple[socket.socket, socket.socket], tmp_path: Path
 ) -> None:
@@ -208,7 +208,7 @@ def _link(descriptor: int) -> str:
     return os.readlink(f"/proc/self/fd/{descriptor}")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_child_exits_when_the_journal_is_gone(
     sockets: tuple[socket.socket, socket.socket],
 ) -> None:

@@ -17,7 +17,7 @@ from leftfold.runtime.protocol.digests import NO_STATE_DIGEST
 pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_child_computes_the_digest_on_any_core_while_logic_is_pinned() -> None:
     machine = Machine(app)
     cores = os.sched_getaffinity(0)
@@ -42,7 +42,7 @@ def test_the_child_computes_the_digest_on_any_core_while_logic_is_pinned() -> No
     assert child.pid == 0 and child.ended() is None
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_child_works_when_its_original_cores_are_gone() -> None:
     """The kernel refuses the cores, as it does after the container's cpuset changes."""
     child = ForkedChild("a child of a test", cores=frozenset({100_000}))
@@ -51,7 +51,7 @@ def test_the_child_works_when_its_original_cores_are_gone() -> None:
     assert wait_until(child.ended, "the child exits") == 42
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("failing", [(os, "fork"), (Machine, "comparable_digest")])
 def test_consensus_learns_that_there_will_be_no_digest(tmp_path, monkeypatch, failing) -> None:
     """Otherwise a leader would wait for its own digest, and never repeat the CHECK."""

@@ -24,7 +24,7 @@ NAMES = st.lists(
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @given(NAMES, st.integers(0, 16_383), st.binary(max_size=300), st.sampled_from([b"", b"12345678"]))
 def test_a_record_round_trips(names: list[str], rules: int, sources: bytes, id: bytes) -> None:
     entropy = b"e" * entropy_bytes_under(rules) if id else b""

@@ -39,7 +39,7 @@ def test_an_unknown_name_raises_a_plain_import_error() -> None:
         from leftfold import Actress  # noqa: F401  # type: ignore[attr-defined]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_importing_the_root_package_imports_nothing_but_its_table_of_names() -> None:
     program = (
         "import sys, leftfold; print(*sorted(n for n in sys.modules if n.startswith('leftfold')));"

@@ -177,7 +177,7 @@ def test_processes_that_have_exited_are_not_moved(placed: Placement, counters_pa
     assert placed.together
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @several_cores
 @pytest.mark.skipif(len(CORES) >= 4, reason="the default profile here is not shared")
 def test_a_replica_with_one_client_runs_on_one_core(tmp_path: Path) -> None:
@@ -322,7 +322,7 @@ def test_runnable_time_includes_the_wait_for_a_core(monkeypatch):
     assert runnable_time_ns(1) == 320
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @several_cores
 @pytest.mark.parametrize(
     ("above", "below"),

@@ -43,7 +43,7 @@ def test_a_standalone_replica_saves_no_address_and_any_file_can_be_loaded(tmp_pa
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("content", [b"", b"[1]", b"{", b"\xff" * 64])
 def test_a_start_does_not_forget_its_tokens_with_a_damaged_file(
     tmp_path: Path, content: bytes

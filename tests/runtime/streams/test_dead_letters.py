@@ -64,7 +64,7 @@ def run(*processes):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", [0, 1, *in_long(2)])
 def test_no_dead_letter_is_lost_or_retried_twice_despite_kills(tmp_path, seed):
     job, rng = Import(tmp_path, 350), random.Random(seed)
@@ -81,7 +81,7 @@ def test_no_dead_letter_is_lost_or_retried_twice_despite_kills(tmp_path, seed):
     job.cluster.fold.check_replay(every=97)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_two_importers_and_two_retries_share_one_file(tmp_path):
     job = Import(tmp_path, 250)
     run(job.importer(), job.importer())

@@ -45,7 +45,7 @@ def exported(cluster, module, path, format=None):
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("emitting", "later", "is_rollback"),
     [
@@ -86,7 +86,7 @@ def test_code_that_cannot_read_a_retained_version_exports_it_but_is_refused(rele
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("price", "format"), [("Decimal", str), ("Annotated[Decimal, Was('cost')]", None)]
 )

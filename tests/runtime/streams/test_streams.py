@@ -109,7 +109,7 @@ def link(request, server_of):
     return Link(server_of(request.param))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @on(*SERVERS)
 def test_two_exporters_write_each_event_once_and_in_order(link):
     run(link.exporter())
@@ -130,7 +130,7 @@ def test_two_exporters_write_each_event_once_and_in_order(link):
     }
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @on(*BROKERS, "file")
 def test_a_sink_that_loses_its_events_is_refilled_while_idle(link):
     async def main():
@@ -226,7 +226,7 @@ def test_a_foreign_stream_is_not_written_to(link):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @on(*BROKERS)
 def test_a_custom_format_may_skip_more_events_than_are_retained(link):
     def rare(event):
@@ -333,7 +333,7 @@ def test_an_earlier_releases_table_gets_the_audience_once_it_needs_it(link):
     assert "NULL in the existing rows" in events.warnings.pop() and not events.warnings
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @on("postgresql")
 @pytest.mark.parametrize(
     ("statement", "cause"),
@@ -369,7 +369,7 @@ def test_an_exporter_names_the_session_that_it_waits_for(link, monkeypatch, stat
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @on(*BROKERS, "file")
 def test_two_importers_apply_each_message_once_and_bad_ones_block_nothing(link):
     bad = {
@@ -420,7 +420,7 @@ def test_a_new_stream_under_the_old_name_is_detected(link):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @on(*BROKERS)
 def test_an_idle_importer_is_woken_and_does_not_poll(link, monkeypatch):
     async def counted(**options):
@@ -591,7 +591,7 @@ def test_large_messages_are_read_in_several_pulls(link):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @on("nats", "postgresql", "file")
 def test_an_event_that_the_sink_rejects_is_reported_after_earlier_ones_are_written(link):
     def format(event):
@@ -636,7 +636,7 @@ def test_an_export_to_a_work_queue_resumes_when_its_messages_are_gone(link, is_k
     assert exporter.written == link.server.count(link.name) == 2
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @on("postgresql")
 def test_exporters_work_through_pgbouncer_in_transaction_mode(link):
     with PgBouncer(link.server) as link.server:
@@ -675,7 +675,7 @@ def test_a_refused_login_is_not_retried(link):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @on("file")
 @pytest.mark.parametrize(
     "directives", ["create", "copytruncate\ncompress", "nocreate\ncompress\ndelaycompress"]

@@ -91,7 +91,7 @@ def shop(tmp_path, monkeypatch):
     return Path("shop.py")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_supervisor_of_a_restart_imports_neither_the_app_nor_its_api(shop):
     Path("leftfold.toml").write_text("[app]\nstep = 2\n")
     events, code, _ = run(until="handler_failed", SHOP_COLOUR="red")
@@ -104,7 +104,7 @@ def test_the_supervisor_of_a_restart_imports_neither_the_app_nor_its_api(shop):
     assert "shop.py:6 reads SHOP_COLOUR from the environment" in warning
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_restart_refuses_a_wrong_app_or_setting_as_a_first_start_does(shop):
     def refusal():
         events, code, errors = run()
@@ -145,7 +145,7 @@ def test_the_table_of_lazy_names_is_complete():
     assert sorted(" ".join(actors._NAMES.values()).split()) == sorted(actors.__all__)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_submodule_does_not_hide_the_function_of_its_name():
     source = """
 import leftfold.actors.effect, leftfold.actors.message, leftfold.actors as actors

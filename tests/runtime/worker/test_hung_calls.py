@@ -42,7 +42,7 @@ def worker_with(function, orders, concurrency):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("is_async", [False, True])
 def test_a_hung_call_loses_its_slot_and_its_late_result_counts(release, is_async):
     def charge(effect, key):
@@ -106,7 +106,7 @@ def test_a_declared_concurrency_is_never_exceeded_so_the_worker_exits(release):
     assert len(entered) == 2
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_too_many_hung_calls_end_the_worker(release, monkeypatch):
     monkeypatch.setattr(process, "HUNG_MAX", 1)
 
@@ -137,7 +137,7 @@ OTHER_LOOP = "(other := asyncio.new_event_loop()).run_in_executor(None, int)"
 """Its idle thread is of no use to the worker's loop."""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("work", "what"),
     [
@@ -155,7 +155,7 @@ def test_the_watchdog_ends_a_worker_whose_loop_or_threads_are_blocked(work, what
         assert re.search(rf"{what} has been blocked for \d+ s, in .*hang \(<string>:9\)", output)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("work", ["hang()", IN_THREADS])
 def test_sigterm_ends_it_in_bounded_time(work):
     command = [sys.executable, "-c", WATCHED.format(work=work, lease_s=1)]

@@ -11,7 +11,7 @@ from sanitized.build import SanitizedBuild, runtime_library
 from sanitized.invariants import require_invariants
 
 PYTEST = "-m pytest -q -p no:xdist --assert=plain"  # Rewriting assertions takes long here.
-WHOLE = f"{PYTEST} -m 'sampled or not long'"
+WHOLE = f"{PYTEST} -m 'not long'"
 SHORT_STEPS = {
     "the command loop, back pressure, TLS and the Redis port": (
         f"{PYTEST} -m 'not long' tests/actors/machine/test_command_loop.py "

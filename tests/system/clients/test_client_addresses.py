@@ -119,7 +119,7 @@ def test_a_connection_cut_mid_frame_loses_nothing(cluster: ScriptedCluster, kind
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 def test_circular_hints_are_followed_with_backoff_until_a_replica_leads(
     cluster: ScriptedCluster, kind: str
 ) -> None:
@@ -150,7 +150,7 @@ def test_circular_hints_are_followed_with_backoff_until_a_replica_leads(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 def test_a_hinted_address_that_never_answers_is_abandoned(
     cluster: ScriptedCluster, kind: str
 ) -> None:
@@ -201,7 +201,7 @@ def test_reordered_answers_are_matched_to_their_requests(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 def test_a_client_leaves_a_leader_that_stopped_answering(
     cluster: ScriptedCluster, kind: str
 ) -> None:
@@ -301,7 +301,7 @@ def test_a_gateway_whose_welcome_names_another_cluster_is_not_used(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 def test_a_slow_replica_is_waited_for_only_if_there_is_no_other(kind: str) -> None:
     cluster = ScriptedCluster(app, 2)
     cluster.slow = (cluster.replicas[0],)
@@ -421,7 +421,7 @@ def test_a_subscriber_that_changes_replicas_gets_each_event_once() -> None:
         asyncio.run(run(cluster))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_idle_subscriber_leaves_a_replica_that_stopped_answering() -> None:
     with ScriptedCluster(cells.app, 2) as cluster:
         first, second = cluster.replicas

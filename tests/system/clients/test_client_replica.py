@@ -29,7 +29,7 @@ with BlockingClient.connect(sys.argv[1], session=session) as client:
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_client_that_is_killed_repeatedly_continues_its_session(tmp_path: Path) -> None:
     """Commands are in flight each time; none is applied twice, and the next process learns which
     were applied."""
@@ -72,7 +72,7 @@ def test_a_client_that_is_killed_repeatedly_continues_its_session(tmp_path: Path
                     assert before == Total(total.value, total.commands + 1)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_unknown_outcome_is_resolved_when_the_replica_resumes(
     tmp_path: Path,
 ) -> None:
@@ -110,7 +110,7 @@ def test_histories_are_linearizable_while_processes_of_the_replica_are_killed(
     print(f"{report.answered} answered, {report.unknown} unknown, gap {report.gap_s:.2f} s")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_outcomes_are_resolved_after_several_resumptions(tmp_path: Path) -> None:
     with replica(tmp_path / "r") as running:
         address = f"127.0.0.1:{running.port}"

@@ -39,7 +39,7 @@ def test_a_pickled_client_has_the_same_options_and_another_session(kind):
     assert copy.session_id != client.session_id
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_tasks_of_a_pools_worker_share_one_session_until_it_is_closed(tmp_path):
     with (
         replica(tmp_path / "data") as running,

@@ -35,7 +35,7 @@ def client_and_server(tmp_path_factory):
         yield client, server
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_client_gets_many_at_once(client_and_server):
     client, _ = client_and_server
 
@@ -71,7 +71,7 @@ def test_http_gets_one_and_pays_for_it(client_and_server):
     refused.value.close()
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("kind", [SlotType.QUERY, LIVE])
 def test_a_page_gets_one(client_and_server, kind):
     _, server = client_and_server

@@ -33,7 +33,7 @@ def has_run(client, outcome):
         return False
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("send", [as_list, in_threads])
 def test_exactly_the_commands_that_were_not_given_up_have_run(tmp_path, send):
     with (

@@ -101,7 +101,7 @@ def scouted(address, cluster_id, **options):
     return scout
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_clients_with_a_token_outlive_every_member_that_they_were_given(tmp_path, monkeypatch):
     def replace(old):
         new = running.join(old)
@@ -126,7 +126,7 @@ def test_clients_with_a_token_outlive_every_member_that_they_were_given(tmp_path
         asyncio.run(main())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_kind_of_client_goes_on_to_a_member_that_proves_itself(members):
     follower = members.followers[0]
 
@@ -156,7 +156,7 @@ def test_every_kind_of_client_goes_on_to_a_member_that_proves_itself(members):
     assert scouted(follower, members.cluster_id, trust=trust_from(members, members.chief)).welcome
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_member_still_proves_itself_when_it_restarts_alone(tmp_path, monkeypatch):
     monkeypatch.setenv("LEFTFOLD_TOKEN", TOKEN)
     with cluster(tmp_path, count=2, tokens=(TOKEN,)) as running:
@@ -215,7 +215,7 @@ def test_a_replica_that_needs_no_token_needs_no_proof(tmp_path):
         assert "another cluster" in scouted(address, b"x" * 16).failure
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_commands_work_through_a_proxy(members, firewall):
     with proxy(*members.addresses) as (address, _):
         with BlockingClient.connect([address], token=TOKEN) as client:

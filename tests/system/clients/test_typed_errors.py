@@ -96,7 +96,7 @@ def test_http_has_the_name_and_the_fields_that_openapi_describes(server, headers
         jsonschema.validate(problem | {"rejection": OVER_BUDGET | {"name": "SoldOut"}}, schema)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.skipif(not shutil.which("node"), reason="needs node")
 def test_a_page_gets_the_name_and_the_fields(server):
     script = (FOLDER / "leftfold.js").as_uri()

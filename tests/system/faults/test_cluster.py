@@ -113,7 +113,7 @@ def check(running: Cluster, work: Load) -> None:
     running.agree()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_three_replicas_elect_a_leader_and_serve_clients_at_any_address(tmp_path: Path) -> None:
     """A client that knows only a follower is redirected to the leader."""
     with cluster(tmp_path, **STEADY) as running:
@@ -151,7 +151,7 @@ def test_kill_9_of_the_leader_under_load_loses_and_repeats_no_command(tmp_path: 
         check(running, work)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_backup_of_one_replica_can_start_a_new_cluster(tmp_path: Path) -> None:
     """This is for when all other replicas are lost: the new cluster needs no vote but its own.
     While the others are still running, it refuses to start at the missing replica's address."""

@@ -122,7 +122,7 @@ def test_a_power_cut_of_all_three_replicas_loses_no_acknowledged_command(tmp_pat
             progress(working)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("injection", "pattern"),
     [
@@ -149,7 +149,7 @@ def test_a_leader_whose_disk_fails_stops_and_the_others_continue(
         running.wait_ready(leader)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_leader_with_a_full_disk_hands_over(tmp_path: Path) -> None:
     """Until then it refuses commands, and never applies a refused one. Afterward the cluster works
     as before."""

@@ -91,7 +91,7 @@ def test_a_leader_that_can_receive_but_not_send_is_replaced(tmp_path: Path) -> N
         progress(working)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_network_that_loses_one_packet_in_five(tmp_path: Path) -> None:
     """Packets between all replicas are lost at random: the cluster is slow and holds elections, but
     its answers are correct."""
@@ -123,7 +123,7 @@ def test_a_network_with_long_and_varying_delays(tmp_path: Path) -> None:
 # Stopped processes
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_process_of_the_leader_may_be_paused(tmp_path: Path) -> None:
     """Clients are served in the meantime, except that they wait while its logic is paused. If its
     journal is paused, it transfers its leadership."""
@@ -181,7 +181,7 @@ def add(running: Cluster, amount: int, but: int = 0) -> Total:
     return asyncio.run(inner())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_two_replicas_with_the_same_id_are_reported(tmp_path: Path) -> None:
     """A copy of a follower's directory is started elsewhere. No replica links to it, and both sides
     report the reason."""

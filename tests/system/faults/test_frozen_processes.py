@@ -85,7 +85,7 @@ def test_clients_are_answered_whenever_the_leader_dies_next_to_a_frozen_member(t
         wait_until(lambda: health_of(running.path(frozen)).is_serving, "it is ready again")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_leader_that_hands_over_does_not_tell_redis_clients_that_their_writes_failed(tmp_path):
     with cluster(tmp_path, "leftfold.actors.cache:app", resp_port=0, **STEADY) as running:
         frozen = running.leader()
@@ -102,7 +102,7 @@ def test_a_leader_that_hands_over_does_not_tell_redis_clients_that_their_writes_
             assert (answer, cache.get("visits")) == (b"", b"2")
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("process", ["gateway", "consensus", "journal", "logic"])
 def test_a_frozen_process_is_reported_and_replaced(tmp_path, process):
     with (
@@ -117,7 +117,7 @@ def test_a_frozen_process_is_reported_and_replaced(tmp_path, process):
         assert client.query("a", Look()).n == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_gateway_that_spins_is_not_ready_and_is_replaced(tmp_path):
     with replica(
         tmp_path / "data", "spinning_gateway:app", resp_port=0, spinning_ms=2_000

@@ -19,7 +19,7 @@ RUN = (sys.executable, "-m", "leftfold.tools.cli", "run", "counting:app", "--por
 LIMITS = "import os, resource as r; print(os.sysconf('SC_OPEN_MAX'), *r.getrlimit(r.RLIMIT_NOFILE))"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.skipif(platform.libc_ver()[0] != "glibc", reason="the preloaded library is for glibc")
 def test_a_replica_works_with_a_billion_open_files_allowed_and_nowhere_to_print(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -49,7 +49,7 @@ def test_a_replica_works_with_a_billion_open_files_allowed_and_nowhere_to_print(
             run.kill()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_start_on_a_read_only_disk_exits_with_a_one_line_error(tmp_path: Path) -> None:
     with mounted(tmp_path / "disk", "-t", "tmpfs", "-o", "ro", "tmpfs"):
         result = subprocess.run(

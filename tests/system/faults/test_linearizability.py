@@ -149,7 +149,7 @@ def test_the_checker_agrees_with_a_search_through_all_orders(kind: str) -> None:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("kind", MODELS)
 def test_linearizable_histories_are_accepted_even_with_unknown_outcomes(kind: str) -> None:
     seed = random.randrange(2**32)
@@ -161,7 +161,7 @@ def test_linearizable_histories_are_accepted_even_with_unknown_outcomes(kind: st
         assert verdict, verdict
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_histories_with_a_fault_are_rejected() -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

@@ -183,7 +183,7 @@ def test_killing_the_supervisor_ends_all_processes_and_the_next_start_recovers(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("signal_number", [signal.SIGINT, signal.SIGHUP])
 def test_sigint_and_sighup_let_the_replica_answer_accepted_commands_and_stop(
     directory: Path, signal_number: signal.Signals

@@ -87,7 +87,7 @@ def halt(running: RunningReplica) -> None:
 # Full rings
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("process", ALL_PROCESSES)
 def test_no_answer_is_lost_when_a_process_is_stopped_until_the_rings_are_full(
     directory: Path, process: str
@@ -289,7 +289,7 @@ def kill_if_running(running: RunningReplica, victim: str) -> bool:
 # A real order flow
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.skipif(not PITCH.exists(), reason=PITCH_ABSENT)
 def test_a_real_order_flow_has_the_same_answers_and_state_after_kills(directory: Path) -> None:
     """Every answer, and the digest after recovery, match an offline replay of the log."""

@@ -222,7 +222,7 @@ REFUSED: list[Callable[[Path, Path], str]] = [
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("damage", REFUSED, ids=lambda damage: damage.__name__)
 def test_a_start_with_unusable_files_prints_one_line_and_changes_nothing(
     directory: Path,

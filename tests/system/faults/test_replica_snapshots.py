@@ -333,7 +333,7 @@ def blocked_child(running: RunningReplica) -> int:
 
 @pytest.mark.parametrize("victim", ["child", "logic", "journal", "supervisor"])
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 def test_kill_9_during_a_snapshot_loses_only_that_snapshot(directory: Path, victim: str) -> None:
     with replica(directory, "hoarding:app") as running, connected(running) as client:
         for request in range(1, 41):
@@ -727,7 +727,7 @@ def test_a_skipped_command_stays_skipped_after_a_snapshot_is_restored(directory:
 # The disk limit
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replica_that_reaches_its_disk_limit_frees_space_with_snapshots(
     directory: Path,
 ) -> None:
@@ -756,7 +756,7 @@ def test_a_replica_that_reaches_its_disk_limit_frees_space_with_snapshots(
         assert sum(path.stat().st_size for path in kept) < 1400 * KIB
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replica_that_cannot_free_space_refuses_commands_and_answers_queries(
     directory: Path,
 ) -> None:

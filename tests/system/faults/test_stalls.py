@@ -24,7 +24,7 @@ from leftfold.tools.replicas.health import health_of
 APP = "stalling:app"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_query_that_never_ends_or_crashes_is_answered_with_an_error(tmp_path: Path) -> None:
     with (
         replica(tmp_path / "replica", APP, query_budget_ms=1_000) as running,
@@ -57,7 +57,7 @@ def test_a_crashing_query_does_not_reach_the_next_leader(tmp_path: Path) -> None
         assert sum(len(member.events("died")) for member in running.replicas.values()) <= 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_one_command_gets_a_stuck_cluster_going_again(tmp_path: Path) -> None:
     with (
         ThreadPoolExecutor(1) as pool,
@@ -99,7 +99,7 @@ def test_one_command_gets_a_stuck_cluster_going_again(tmp_path: Path) -> None:
         running.agree()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_stuck_replica_accepts_a_skip_despite_a_flood_of_commands(tmp_path: Path) -> None:
     """They fill the ring to logic, and the operator's request waits behind them."""
     limits = TransportLimits.smallest()
@@ -120,7 +120,7 @@ def test_a_stuck_replica_accepts_a_skip_despite_a_flood_of_commands(tmp_path: Pa
         wait_until(lambda: client.query("b", Look()).n == 200, "all other commands are applied")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_poison_command_parks_a_cluster_until_it_is_skipped(tmp_path: Path) -> None:
     with (
         ThreadPoolExecutor(1) as pool,
@@ -151,7 +151,7 @@ def test_a_poison_command_parks_a_cluster_until_it_is_skipped(tmp_path: Path) ->
         assert client.ask("a", Work()).n == 2
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_skip_of_a_command_in_the_snapshot_is_refused(tmp_path: Path) -> None:
     data = tmp_path / "replica"
     with replica(data, APP) as running:
@@ -183,7 +183,7 @@ CONVERTING = """
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_build_whose_upcaster_crashes_is_not_activated(tmp_path: Path) -> None:
     data, source = tmp_path / "replica", (APPS / "stalling.py").read_text()
     source = source.replace("key=str)", "key=str, version=1)")
@@ -210,7 +210,7 @@ def migrate() -> None:
 app = App("""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("remedy", ["--skip", "--retry"])
 def test_an_upgrade_that_crashes_is_skipped_or_retried(remedy: str, tmp_path: Path) -> None:
     """A library crashes in the migration. The remedy is to go back to the old code, or to install

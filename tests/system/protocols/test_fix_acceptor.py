@@ -100,7 +100,7 @@ def test_passwords_are_checked_over_tls_and_reloaded(desk, tmp_path):
     assert "hunter" not in server.log.read_text()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_member_stays_only_while_its_logon_would_be_admitted(desk, tmp_path):
     changes = {
         "EVE": 'password = "hunter3"',
@@ -127,7 +127,7 @@ def test_a_member_stays_only_while_its_logon_would_be_admitted(desk, tmp_path):
     assert "hunter" not in server.log.read_text()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_member_needs_its_own_certificate_and_all_messages_are_logged(desk, tmp_path):
     def tls(name=None):
         context = ssl.create_default_context(cafile=authority.certificate)
@@ -163,7 +163,7 @@ def test_a_member_needs_its_own_certificate_and_all_messages_are_logged(desk, tm
     assert [line[4] for line in lines[3:]] == [invalid, reject] and b"554=***" in lines[1][4]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_authorities_of_members_are_replaced_without_a_restart(desk, tmp_path):
     def logs_on(issuer):
         context = ssl.create_default_context(cafile=old.certificate)
@@ -187,7 +187,7 @@ def test_the_authorities_of_members_are_replaced_without_a_restart(desk, tmp_pat
         assert logs_on(new)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_message_log_that_cannot_be_written_stops_no_trading(desk, tmp_path):
     with acceptor(tmp_path, desk, "--message-log", tmp_path / "log") as server:
         (tmp_path / "log").rmdir()
@@ -199,7 +199,7 @@ def test_a_message_log_that_cannot_be_written_stops_no_trading(desk, tmp_path):
             assert peer.next(11) == ("a",)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operator_lists_and_changes_sessions(desk, tmp_path):
     def call(*words):
         result = leftfold("call", "Member", "OPS", *words, "--reason", "asked", "--connect", desk)
@@ -231,7 +231,7 @@ def test_an_operator_lists_and_changes_sessions(desk, tmp_path):
             assert server.wait_for("notice", text)["member"] == "OPS"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_low_rate_also_holds_for_messages_that_arrive_together(desk, tmp_path):
     with acceptor(tmp_path, desk, "--rate", 10) as server:
         with SocketPeer(server.port, name="BURST") as peer:
@@ -243,7 +243,7 @@ def test_a_low_rate_also_holds_for_messages_that_arrive_together(desk, tmp_path)
         assert time.monotonic() - began_s > 0.9
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_dead_acceptor_disconnects_its_members_and_a_live_one_does_not(desk, tmp_path):
     with (
         acceptor(tmp_path, desk, "--grace-s", 3) as live,
@@ -262,7 +262,7 @@ def test_a_dead_acceptor_disconnects_its_members_and_a_live_one_does_not(desk, t
         assert counts(desk, "STAYS")[3] == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("process", ["logic", *in_long("journal")])
 def test_a_stalled_replica_disconnects_only_the_members_of_a_dead_acceptor(process, tmp_path):
     with replica(tmp_path / "data", DESK) as running:
@@ -295,7 +295,7 @@ def test_orders_before_a_half_close_are_answered(desk, tmp_path):
         assert [peer.next(35)[0] for _ in range(5)] == [*"Ajjj8"] and peer.receive() is None
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("others", [0, 2])
 def test_an_order_that_outgrows_a_command_is_rejected(desk, tmp_path, others):
     with acceptor(tmp_path, desk) as server, SocketPeer(server.port, name=f"BIG{others}") as peer:
@@ -308,7 +308,7 @@ def test_an_order_that_outgrows_a_command_is_rejected(desk, tmp_path, others):
         assert [peer.next(11) for _ in range(others)] == [("small",)] * others
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_flood_is_slowed_to_the_rate_and_loses_nothing(desk, tmp_path):
     with acceptor(tmp_path, desk, "--rate", 1_000) as server:
         with SocketPeer(server.port, name="FLOOD") as peer:
@@ -320,7 +320,7 @@ def test_a_flood_is_slowed_to_the_rate_and_loses_nothing(desk, tmp_path):
         assert time.monotonic() - began_s > 1.0  # A second's worth and one read come free.
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_member_that_does_not_read_is_disconnected_and_others_are_not(desk, tmp_path):
     with (
         acceptor(tmp_path, desk) as server,
@@ -354,7 +354,7 @@ def test_strangers_cannot_keep_a_member_out(desk, tmp_path):
         assert late.log_on()[35] == "A" and first.receive() is None
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_change_of_leader_keeps_the_connection_and_every_order(tmp_path):
     with cluster(tmp_path, DESK) as running:
         addresses = ",".join(map(address_text, running.addresses))
@@ -398,7 +398,7 @@ def test_an_app_without_a_session_is_refused():
     assert result.returncode == 1 and "0 subclasses of fix.Session" in result.stderr
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("command", [["run"], *in_long(["up", "--replicas=1"])], ids=["run", "up"])
 def test_the_fix_section_starts_an_acceptor_that_is_supervised_and_reported(command, tmp_path):
     (tmp_path / "leftfold.toml").write_text('[fix]\nport = 0\ncomp-id = "FX"')

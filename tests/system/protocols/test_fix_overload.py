@@ -20,7 +20,7 @@ from leftfold.runtime.fix.connection import FIRST_BATCH, ask_patiently, next_bat
 APP = "fix_slow:app"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_backlog_that_outlasts_the_grace_period_hangs_up_on_nobody(tmp_path):
     orders = [str(number) for number in range(20)]
     with (

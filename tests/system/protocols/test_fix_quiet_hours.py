@@ -22,7 +22,7 @@ def has_got_a_command(replica):
     return any(HEADER.unpack_from(frame)[1] == SlotType.COMMAND for frame in list(replica.asked))
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("are_wills_in_doubt", [False, True])
 def test_the_first_logons_after_an_expiry_are_answered_and_leave_wills(
     tmp_path, are_wills_in_doubt

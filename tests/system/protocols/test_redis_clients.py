@@ -50,7 +50,7 @@ def client(served: RunningReplica) -> Iterator[Any]:
     client.close()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_commands_of_redis_py_work_unchanged(client: Any) -> None:
     assert client.ping() is True
     assert client.set("k", "v") is True and client.get("k") == b"v"
@@ -115,7 +115,7 @@ def test_a_key_expires_while_no_commands_arrive(served: RunningReplica, client: 
     wait_until(lambda: client.dbsize() == 0, "its memory is free")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("depth", [1, 64])
 def test_redis_benchmark_runs(served: RunningReplica, depth: int) -> None:
     program = shutil.which("redis-benchmark")
@@ -263,7 +263,7 @@ def test_a_ttl_decreases_without_writes(client: Any) -> None:
     wait_until(lambda: 0 < client.pttl("k") < first - 20, "the time to live falls")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_followers_give_redis_clients_the_leaders_port(tmp_path: Path) -> None:
     with cluster(tmp_path, "leftfold.actors.cache:app", resp_port=0) as members:
 

@@ -86,7 +86,7 @@ def in_threads(count: int, work: Callable[[], object]) -> None:
         raise failures[0]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_locks_and_pipelines_of_redis_py(port: int) -> None:
     client: Any = redis.Redis(port=port, db=1, decode_responses=True)
 
@@ -115,7 +115,7 @@ def test_locks_and_pipelines_of_redis_py(port: int) -> None:
     client.close()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_django_redis(port: int) -> None:
     with django_cache(f"redis://default:any@127.0.0.1:{port}/2") as cache:
         cache.set("hits", 0, timeout=None)

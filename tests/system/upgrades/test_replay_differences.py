@@ -78,7 +78,7 @@ def total(running: RunningReplica, command) -> int:
         return client.ask("ann", command).cents
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_changed_library_stops_a_replica_until_it_is_reverted_or_accepted(tmp_path, buy) -> None:
     data, sources = tmp_path / "replica", install(tmp_path / "app", 119)
     with replica(data, APP, app_directory=sources) as running:
@@ -110,7 +110,7 @@ def test_a_changed_library_stops_a_replica_until_it_is_reverted_or_accepted(tmp_
         assert total(running, buy(0)) == 121
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_pipeline_that_allows_differences_fails_for_such_a_library(tmp_path, buy) -> None:
     data, sources = tmp_path / "replica", install(tmp_path / "app", 119)
     with replica(data, APP, app_directory=sources) as running:
@@ -130,7 +130,7 @@ def ends_with_a_digest(directory: Path) -> bool:
     return entry.kind == EntryKind.TIME
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_restored_backup_checks_the_last_command_too(tmp_path, buy) -> None:
     data, sources = tmp_path / "replica", install(tmp_path / "app", 119)
     with replica(data, APP, app_directory=sources, idle_digest_ms=1) as running:
@@ -227,7 +227,7 @@ app = App(actors=[Meter])
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("edit", ["# The same build.\n", "RELEASE = 2\n"])
 def test_an_old_build_keeps_its_tracebacks(tmp_path, edit) -> None:
     texts = []

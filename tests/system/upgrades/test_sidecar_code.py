@@ -76,7 +76,7 @@ def server(command):
             yield sidecar, loaded
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("command", ["web", pytest.param("fix", marks=pytest.mark.long)])
 def test_a_crash_loads_nothing_of_the_release_on_disk(folder, command):
     with server(command) as (sidecar, loaded):

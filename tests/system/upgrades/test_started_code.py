@@ -110,7 +110,7 @@ def steps(totals):
     return {after - before for before, after in zip([0, *totals], totals, strict=False)}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_under_load_no_crash_activates_the_release_on_disk_and_a_restart_does(folder):
     with shop(folder, resp_port=0) as running:
         running.wait_for("ready")
@@ -127,7 +127,7 @@ def test_under_load_no_crash_activates_the_release_on_disk_and_a_restart_does(fo
         wait_until(lambda: abs(add(client) - add(client)) == 222, "the new build")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "extra",
     [
@@ -148,7 +148,7 @@ def test_the_folder_may_be_gone(folder, extra, monkeypatch):
         assert add(client) == 222
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("text", ["DISCOUNT = 5", "DISCOUNT = ("])
 def test_a_file_that_was_only_added_is_not_deployed(folder, text):
     with shop(folder) as running, connect(running) as client:

@@ -50,7 +50,7 @@ def restart(running, id, directory, **options):
     running.wait_ready(id)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_old_build_serves_on_and_corrected_code_takes_effect(tmp_path):
     old = sources(tmp_path, "old")
     with imports_undone():

@@ -88,7 +88,7 @@ def open_page(chromium: Browser, server: RunningWebServer) -> Page:
     return page
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_values_round_trip_exactly_or_throw(chromium: Browser, server: RunningWebServer) -> None:
     page = open_page(chromium, server)
     echoed = json.loads(
@@ -126,7 +126,7 @@ def test_values_round_trip_exactly_or_throw(chromium: Browser, server: RunningWe
     chromium.close(page)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_command_that_is_too_large_fails_alone(
     chromium: Browser, server: RunningWebServer
 ) -> None:
@@ -141,7 +141,7 @@ def test_a_command_that_is_too_large_fails_alone(
     chromium.close(page)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_reload_resumes_the_session_and_a_duplicated_tab_does_not(
     chromium: Browser, server: RunningWebServer, echo: RunningReplica
 ) -> None:
@@ -207,7 +207,7 @@ def test_no_click_is_lost_or_doubled_while_leaders_are_killed(
             assert statistics.median(waits_ms) < 1000
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_new_web_server_repeats_no_event(chromium: Browser, pages: Path, tmp_path: Path) -> None:
     """The page reconnects before the web server has received the events that the page already
     saw."""
@@ -234,7 +234,7 @@ def test_a_new_web_server_repeats_no_event(chromium: Browser, pages: Path, tmp_p
             chromium.close(page)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_page_is_told_when_the_cluster_has_no_room(
     chromium: Browser, pages: Path, tmp_path: Path
 ) -> None:
@@ -255,7 +255,7 @@ def test_a_page_is_told_when_the_cluster_has_no_room(
             chromium.close(page)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_subscription_made_while_the_cluster_is_down_starts_when_it_returns(
     chromium: Browser, pages: Path, tmp_path: Path
 ) -> None:
@@ -276,7 +276,7 @@ def test_a_subscription_made_while_the_cluster_is_down_starts_when_it_returns(
                 chromium.close(page)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_sleeping_tab_catches_up(
     chromium: Browser, server: RunningWebServer, echo: RunningReplica
 ) -> None:
@@ -320,7 +320,7 @@ def test_two_players_keep_playing_snakes_when_the_replica_is_killed(
                 page.wait("document.querySelector('#players li').textContent")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_page_notices_a_lost_network_and_catches_up(
     chromium: Browser, server: RunningWebServer
 ) -> None:
@@ -338,7 +338,7 @@ def test_a_page_notices_a_lost_network_and_catches_up(
     assert page.run("errors") == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_page_continues_with_a_new_cluster_and_reports_unknown_outcomes(
     chromium: Browser, pages: Path, tmp_path: Path
 ) -> None:
@@ -370,7 +370,7 @@ def test_a_page_continues_with_a_new_cluster_and_reports_unknown_outcomes(
                 assert page.run("errors") == ["EventsLost: Counted: the cluster was replaced"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_refused_page_gets_the_reason_and_no_call_hangs(
     chromium: Browser, pages: Path, echo: RunningReplica
 ) -> None:
@@ -394,7 +394,7 @@ def test_a_refused_page_gets_the_reason_and_no_call_hangs(
         ).startswith("Pages of null may not connect")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_strings_and_integers_survive_at_the_edges_of_their_encodings(
     chromium: Browser, server: RunningWebServer
 ) -> None:

@@ -63,7 +63,7 @@ def check(page):
     assert page.run("document.documentElement.scrollWidth") <= 375
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("demo", "count"), CASES)
 def test_no_page_has_an_error(tmp_path, demo, count):
     app, file, use = DEMOS[demo]

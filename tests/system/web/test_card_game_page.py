@@ -128,7 +128,7 @@ def settle(hands: dict[Tab, set[str]], folder: Tab, ante: int, chips: dict[Tab, 
     assert sum(chips.values()) == 3000
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "launch",
     [

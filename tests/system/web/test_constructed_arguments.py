@@ -127,7 +127,7 @@ def forged(cents):
     return {"tip": {"cents": cents, "paid": True}}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_presences_patches_and_streams_have_declared_values(tmp_path):
     (tmp_path / "room.py").write_text(ROOM)
     lines = ({"message": "Room.leave", "key": "r", "fields": forged(cents)} for cents in (1, -1))

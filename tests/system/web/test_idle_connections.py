@@ -24,7 +24,7 @@ def read_script(client):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("has_tls", [False, True])
 def test_the_longest_idle_connections_give_way(tmp_path, has_tls):
     options, tls = (), None

@@ -68,7 +68,7 @@ def server(tmp_path_factory):
         yield web
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("token", ["", "ann"])
 def test_a_page_goes_on_in_a_new_session_and_leaves_only_when_it_is_closed(server, token):
     seen = run_in_node(server, f"const token = {token!r}; {PAGE}")
@@ -95,7 +95,7 @@ CROWD = """
     return { states, isEvicted: clientOf(early).session.id !== id, lines: await early.Logbook("all").query("read") };"""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_visitors_who_have_left_use_up_neither_sessions_nor_routes(tmp_path):
     with replica(tmp_path / "data", APP):
         path = tmp_path / "data/identity.json"

@@ -116,7 +116,7 @@ def test_a_move_is_drawn_in_the_next_frame_and_costs_other_pages_little(chromium
         chromium.close(other)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_paginated_list_follows_random_changes_and_a_leader_kill(chromium, tmp_path):
     rng, ids = random.Random(1), [*range(500)]
     with (

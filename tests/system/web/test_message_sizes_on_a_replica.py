@@ -103,7 +103,7 @@ def test_many_large_replies_over_http_at_once(server):
     assert replies == [(200, text_for(LIMIT, seed, VALUE_BYTES)) for seed in range(30)]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @each_size
 def test_a_page(page, size):
     text = text_for(size, size)

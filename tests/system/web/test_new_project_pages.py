@@ -65,7 +65,7 @@ def assert_nothing_was_mixed_up(page):
     assert [error for error in page.errors if "ws://" not in error] == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_plain_page_logs_users_in_and_out(tmp_path):
     new(project := tmp_path / "lunch")
     with (

@@ -65,7 +65,7 @@ class Machine(ExitStack):
         return self.enter_context(client)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_user_pays_uploads_and_downloads_through_nginx(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     save_project(tmp_path)

@@ -159,7 +159,7 @@ def test_a_file_is_limited_in_size_and_goes_only_to_its_owner(site):
     assert fay.send("POST", "/ask/Vault/fay/add", json={"id": id, "name": "b"}).status_code == 404
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_saving_the_service_restarts_nothing_else(site):
     source, starts = (site.root / "routes.py").read_text(), site.output.count("Ready on")
 
@@ -171,7 +171,7 @@ def test_saving_the_service_restarts_nothing_else(site):
     assert site.output.count("Ready on") == starts
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_saving_a_shared_module_restarts_all_and_keeps_the_logins(site):
     hal, starts = site.user("hal", credits=1), site.output.count("Ready on")
 
@@ -181,7 +181,7 @@ def test_saving_a_shared_module_restarts_all_and_keeps_the_logins(site):
     assert site.output.count("Ready on") == starts + 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_page_signs_up_and_shows_an_upload(site):
     subprocess.run([sys.executable, "pay.py"], cwd=site.root, env=ENVIRONMENT, check=True)
     with browser() as chromium:

@@ -93,7 +93,7 @@ PAGE = """
     return heard;"""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_pages_and_server_sent_events_resume_at_another_web_server_without_a_gap(tmp_path):
     with ExitStack() as stack:
         pool = stack.enter_context(ThreadPoolExecutor())

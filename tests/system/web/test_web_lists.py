@@ -46,7 +46,7 @@ def run(tmp_path_factory):
         yield lambda body: run_in_node(web, f"{PRELUDE} {body}; return null")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("options", ["{ pageSize: 5 }", "{ pageSize: 5, cursor }"])
 def test_a_list_keeps_its_items_while_it_grows_at_either_end(run, options):
     run(f"""await toggle(down(112, 100));
@@ -62,7 +62,7 @@ def test_a_list_keeps_its_items_while_it_grows_at_either_end(run, options):
         assert.deepEqual([list.numbers, list.hasMore, list.errors], [down(124, 88), false, []])""")
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("options", ["{ pageSize: 4 }", "{ pageSize: 4, cursor }"])
 def test_later_items_take_the_place_of_a_first_page_that_is_removed(run, options):
     run(f"""await toggle(down(10, 1));
@@ -75,7 +75,7 @@ def test_later_items_take_the_place_of_a_first_page_that_is_removed(run, options
         assert(list.drawn.every(numbers => numbers.length === 4))""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("query", ["refusing", "cutting"])
 def test_with_a_cursor_a_bound_on_the_page_does_not_end_the_list(run, query):
     run(f"""await toggle(down(30, 1));
@@ -84,7 +84,7 @@ def test_with_a_cursor_a_bound_on_the_page_does_not_end_the_list(run, query):
         assert.deepEqual([list.numbers, list.errors], [down(30, 1), []])""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_refused_load_keeps_the_items_and_reports_its_error(run):
     run("""const lists = [await open("refusing", { pageSize: 10 }), await open("refusing", { pageSize: 10, cursor })];
         await toggle(down(30, 1));
@@ -96,13 +96,13 @@ def test_a_refused_load_keeps_the_items_and_reports_its_error(run):
         assert.deepEqual([lists[1].numbers, lists[1].error], [down(30, 11), null])""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_cursor_that_repeats_is_an_error(run):
     run("""await toggle(down(9, 1));
         assert.deepEqual((await open("latest", { cursor: () => 5 })).errors[0], "TypeError")""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_gap_is_filled_although_items_arrive_in_every_round_trip(run):
     run("""await toggle(down(12, 1));
         const list = await open("latest", { pageSize: 10, cursor });
@@ -151,7 +151,7 @@ def growing(query, options, count, after_adding=""):
         assert.deepEqual([list.numbers, list.errors], [down(list.numbers[0], list.numbers.at(-1)), []]);"""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("options", ["{ pageSize: 4 }", "{ pageSize: 4, cursor }"])
 def test_a_list_that_grows_by_a_page_in_each_round_trip_soon_draws(run, options):
     run(f"""{growing("latest", options, 4)}
@@ -159,19 +159,19 @@ def test_a_list_that_grows_by_a_page_in_each_round_trip_soon_draws(run, options)
         assert.equal(list.numbers.at(-1), last)""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_list_keeps_its_items_if_all_are_pushed_out_while_it_waits_for_more(run):
     run(f"""{growing("latest", "{ pageSize: 4 }", 4, after_adding="await updated;")}
         assert.equal(list.numbers.at(-1), last)""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("query", ["refusing", "cutting"])
 def test_a_growing_list_reports_no_error_if_the_app_bounds_its_pages(run, query):
     run(growing(query, "{ pageSize: 6, cursor }", 4))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_flood_ends_the_list_early_instead_of_holding_up_the_page(run):
     run("""await toggle(down(5, 1));
         const list = await open("latest", { pageSize: 2, cursor });
@@ -180,7 +180,7 @@ def test_a_flood_ends_the_list_early_instead_of_holding_up_the_page(run):
         assert.deepEqual([list.numbers, list.hasMore], [down(200, 157), true])""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("query", "size"),
     [
@@ -211,7 +211,7 @@ def test_a_list_with_a_cursor_follows_random_changes(run, query, size):
         assert.deepEqual(list.errors, [])""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_optimistic_changes_cannot_spoil_each_other_or_the_list(run):
     run("""await toggle(down(9, 1));
         const list = await open("latest", { pageSize: 3 }), line = { number: 10, text: "" }, thrown = [];
@@ -230,7 +230,7 @@ def test_optimistic_changes_cannot_spoil_each_other_or_the_list(run):
         assert(thrown.includes("halfway"))""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_list_that_opens_while_a_reply_is_lost_draws_the_change_once(run):
     run("""await toggle([1]);
         const [deaf] = sockets;

@@ -158,7 +158,7 @@ def test_the_operator_is_warned_of_exceptions(
 # Tokens
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_token_is_renewed_on_the_open_connection_or_the_connection_closes(page: Page) -> None:
     states, reason = run(
         page,
@@ -578,7 +578,7 @@ def test_a_web_server_and_its_pages_follow_an_upgrade(
             chromium.close(page)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_open_page_follows_a_restore(chromium: Browser, directory: Path, tmp_path: Path) -> None:
     backup = tmp_path / "backup.tar"
     options = ("--static", str(directory / "pages"), "--caller", "whispers:who")
@@ -621,7 +621,7 @@ def test_an_open_page_follows_a_restore(chromium: Browser, directory: Path, tmp_
             chromium.close(page)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_pages_use_the_marked_methods_of_plain_actors_by_name(
     chromium: Browser, directory: Path, tmp_path: Path
 ) -> None:

@@ -29,7 +29,7 @@ def server(directory):
         yield web
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_call_has_the_values_that_it_was_made_with(server):
     assert run_in_node(
         server,
@@ -44,7 +44,7 @@ def test_every_call_has_the_values_that_it_was_made_with(server):
     ) == [[1, 1], []]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_welcome_has_an_index_between_earlier_and_later_commands(server):
     welcomed, later = run_in_node(
         server,
@@ -76,7 +76,7 @@ OPTIMISTIC = """const app = connect("ann"), board = app.Board(key), drawn = [];
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_optimistic_update_is_replaced_without_a_flicker_or_taken_back(server):
     at_once, drawn = run_in_node(
         server,
@@ -116,7 +116,7 @@ def test_an_update_is_not_shown_twice_when_its_reply_is_lost(server):
     ) == ["01", "201"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_more_items_are_loaded_until_there_are_none(server):
     steps = run_in_node(
         server,
@@ -187,7 +187,7 @@ def test_a_subscription_is_told_of_its_access_and_stays_open(server):
     }
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_guest_gets_only_what_is_opened(server, directory):
     def status(path, body=None):
         try:

@@ -23,7 +23,7 @@ def server(tmp_path_factory):
         yield web
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_page_may_use_former_names(server):
     page = """
         const app = connect("ann"), notes = app.Notes("ann"), events = [];
@@ -52,7 +52,7 @@ def test_an_event_stream_may_use_former_names(server):
         assert response.headers.get_content_type() == "text/event-stream"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_http_request_may_use_former_names(server):
     headers = {"Authorization": "Bearer bob", "Content-Type": "application/json"}
     command = Request(f"{server.url}/ask/Notes/bob/jot", b'{"text": "one"}', headers)

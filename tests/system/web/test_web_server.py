@@ -83,7 +83,7 @@ def query(browser: PlainBrowser, number: int, message: object, key: str = "BTC")
     return frames.query(encoded.message_id, browser.session, number, encoded.key, encoded.body)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_pages_the_script_and_the_health_check_are_served(server: RunningWebServer) -> None:
     assert get(server, "/") == (200, "home")
     assert get(server, "/healthz") == (200, "The cluster is connected.\n")
@@ -180,7 +180,7 @@ def test_a_request_that_the_app_does_not_list_fails_alone(server: RunningWebServ
         assert REPLY.unpack_from(browser.bytes())[7] == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_browser_over_the_rate_limit_is_delayed_and_loses_nothing(
     server: RunningWebServer,
 ) -> None:
@@ -236,7 +236,7 @@ def test_the_web_server_and_not_the_browser_decides_who_the_caller_is(tmp_path: 
         assert client.query("one", NamesOf()) == Names(["Ann", "Ann"])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_renewed_certificate_is_served_without_a_restart(tmp_path: Path) -> None:
     authority = Authority(tmp_path, "authority")
     used, new = (authority.issue(name, "127.0.0.1") for name in ("used", "new"))

@@ -96,7 +96,7 @@ def history(server, key):
 # Logging in and out
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_page_logs_in_and_out_and_drops_the_previous_users_data_at_once(page, server):
     for user in ("ann", "bob"):
         call(server, user, f"/ask/Locker/{user}/put", {"text": f"of {user}"})
@@ -139,7 +139,7 @@ def test_a_page_recovers_from_an_outage_of_its_token_service(page):
     assert (caller, errors) == ("cy", ["Disconnected"])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "before",
     [
@@ -256,7 +256,7 @@ def test_nan_reaches_only_a_field_that_asks_for_it(page, server):
 # Presence
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_cancel_function_cancels_only_its_own_registration(page, server):
     run(
         page,
@@ -271,7 +271,7 @@ def test_a_cancel_function_cancels_only_its_own_registration(page, server):
     wait_until(lambda: history(server, "wills") == "-hal2", "the second one runs")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_user_is_present_until_the_last_page_leaves(page, server):
     run(
         page,
@@ -313,7 +313,7 @@ def test_presence_follows_the_login(page, server):
     assert history(server, "change").startswith("+kit -kit? ")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_sleeping_browser_leaves_and_enters_again(directory, running, server):
     options = ("--caller", "lounge:who", "--grace-s", "0.5", "--silence-s", "3")
     with serving(directory, running, *options) as web, browser() as laptop:
@@ -356,7 +356,7 @@ def test_a_stalled_replica_makes_only_disconnected_users_leave(chromium, directo
         chromium.close(page)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_guests_share_no_idempotency_keys(directory, running):
     def knock(group, key):
         headers = {"Group": group, "Idempotency-Key": key}
@@ -371,7 +371,7 @@ def test_guests_share_no_idempotency_keys(directory, running):
         assert call(web, "visitor", "/ask/Door/front/knock", {}, **headers)[0] == 422
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_group_of_guests_is_charged_for_the_actors_that_it_addresses(server):
     def knock(group, door):
         return call(server, "guest", f"/ask/Door/{door}/knock", {}, Group=group)[0]

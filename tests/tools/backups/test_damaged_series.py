@@ -34,7 +34,7 @@ def test_a_substitute_holds_the_same_point():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("has_more", [False, True])
 def test_a_restore_gets_past_a_damaged_backup(has_more, tmp_path, monkeypatch, capsys):
     monkeypatch.chdir(tmp_path)

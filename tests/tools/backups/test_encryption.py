@@ -52,7 +52,7 @@ def everything() -> set[Path]:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @needs_pyrage
 @pytest.mark.parametrize(
     "target",
@@ -83,7 +83,7 @@ def test_any_of_the_keys_restores_and_only_encrypted_bytes_are_stored(target: st
 
 
 @needs_pyrage
-@pytest.mark.sampled
+@pytest.mark.long
 def test_s3_and_pipes(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys):
     key = new_key(Path("key"))
     with mock_bucket(tmp_path, monkeypatch) as url:
@@ -171,7 +171,7 @@ def test_a_wrong_key_or_a_short_write_fails_the_backup(monkeypatch, capsys):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @needs_pyrage
 @pytest.mark.parametrize("gap", ["\n", "\r\n\n# the second\n", " ", ","])
 def test_every_ssh_key_in_one_text_can_restore(gap):
@@ -218,7 +218,7 @@ def test_the_example_of_the_manual_and_the_program_age_in_both_directions():
         assert restores("theirs.tar.age", "--identity", "key.txt")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_plain_text_in_an_encrypted_series_is_reported(capsys):
     cluster, now = load_identity(Path("data")).cluster_id.hex(), datetime.now(UTC)
     history = lineage_of(open_history(Path("data"))).history
@@ -287,7 +287,7 @@ def test_keys_that_only_age_takes_are_named_for_what_they_are(capsys):
     assert not restores("b.tar", "--identity", "pkcs8") and "PKCS#8" in capsys.readouterr().err
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_ages_take_the_units_of_keep_and_a_mistaken_one_is_noticed():
     ages = [Retention.parse("all", age) for age in ("6m", "2w", "6mo", "1y")]
     assert [age.max_age_s // 86_400 for age in ages] == [0, 14, 180, 365]

@@ -94,7 +94,7 @@ def refund(fold, order):
     return fold.at(Account, "ann").refund(order)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_effect_is_listed_with_its_key_its_result_and_its_fate():
     fold = Folded(app)
     pending, expired = refund(fold, "a"), fold.at(Account, "ann").mail()
@@ -150,7 +150,7 @@ app = App(actors=[Seller])
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_effect_that_a_restore_revives_is_listed_however_it_had_ended(capsys):
     Path("revived_payouts.py").write_text(PAYOUTS)
     identity = evolve(IDENTITY, app="revived_payouts:app")
@@ -198,7 +198,7 @@ def test_every_effect_that_a_restore_revives_is_listed_however_it_had_ended(caps
     assert "4 pending effects STOPPED later" in capsys.readouterr().out
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_effects_that_an_operator_gives_up_or_retries_in_bulk_are_listed():
     Path("unheard_payouts.py").write_text(re.sub(r"    @on_result\n.*\n.*\n", "", PAYOUTS))
     identity = evolve(IDENTITY, app="unheard_payouts:app")
@@ -236,7 +236,7 @@ def test_an_effect_that_goes_in_any_other_way_is_noticed():
     assert (event.effect.effect_key, event.effect.outcome) == (key, "removed")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_series_and_a_survivor_are_joined_and_an_unreadable_backup_leaves_a_gap(capsys):
     fold, snapshot = Folded(app), None
     for order in "abc":
@@ -256,7 +256,7 @@ def test_a_series_and_a_survivor_are_joined_and_an_unreadable_backup_leaves_a_ga
     assert "INCOMPLETE" in capsys.readouterr().out
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_entries_that_a_later_leader_has_replaced_are_listed_as_it_wrote_them():
     deposed, leader = Folded(app), Folded(app)
     for order in "abc":
@@ -271,7 +271,7 @@ def test_entries_that_a_later_leader_has_replaced_are_listed_as_it_wrote_them():
     ] == [key]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_command_that_crashes_the_replay_ends_the_list_but_not_the_restore():
     fold = Folded(app)
     refund(fold, "a")
@@ -361,7 +361,7 @@ class Shard:
             yield from account.bookings
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed", [*range(4), *(pytest.param(seed, marks=pytest.mark.long) for seed in range(4, 50))]
 )

@@ -107,7 +107,7 @@ def test_a_schedule_warns_at_once_and_lets_no_other_history_expire(tmp_path, mon
     assert "none yet" in text and "ANOTHER HISTORY" in text
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_both_histories_are_kept_and_a_restore_asks_which(tmp_path, capsys):
     def serve_and_back_up(name, commands):
         with (

@@ -329,7 +329,7 @@ def bucket(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
         yield url
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("kind", ["folder", pytest.param("bucket", marks=pytest.mark.long)])
 def test_a_series_expires_is_listed_and_restores_to_a_time(
     kind: str,
@@ -371,7 +371,7 @@ def test_a_series_expires_is_listed_and_restores_to_a_time(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("fault", ["cannot be replayed", "reads back differently", "catch up"])
 def test_a_backup_that_fails_its_check_displaces_none(
     fault: str,
@@ -417,7 +417,7 @@ def test_unverified_backups_expire_too_but_displace_no_verified_one(
     assert not newest.verified and newest.name in str(failure.value)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_backup_is_stored_even_if_there_is_no_memory_to_verify_it(
     running: RunningReplica, folder: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -443,7 +443,7 @@ if score.read_text() == "1000\\n":
     assert not stored.verified and "libraries" not in str(failure.value)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_status_and_metrics_show_failures_and_then_the_last_good_backup(
     running: RunningReplica, folder: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -483,7 +483,7 @@ def test_s3_gets_no_checksum_that_only_amazon_knows(monkeypatch: pytest.MonkeyPa
     assert stores._s3_config({}).request_checksum_calculation is None
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_no_file_of_the_replica_stays_open_between_backups(
     running: RunningReplica, folder: str
 ) -> None:

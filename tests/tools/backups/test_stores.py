@@ -90,7 +90,7 @@ def data(tmp_path):
     return tmp_path / "data"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_locked_backup_stays_without_failing_the_next(bucket, data, capsys):
     for _ in range(2):
         assert call(["backup", str(data), "s3://locked", "--keep", "1"]) == 0
@@ -102,7 +102,7 @@ def test_a_locked_backup_stays_without_failing_the_next(bucket, data, capsys):
         stores.open_store("s3://locked").remove("any")
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("code", "message"),
     [
@@ -117,7 +117,7 @@ def test_a_lock_is_known_by_its_code_or_a_phrase(bucket, code, message):
     assert not stores.open_store("s3://locked").remove("any")
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "message",
     [
@@ -133,7 +133,7 @@ def test_a_missing_permission_is_not_taken_for_a_lock(bucket, message):
         stores.open_store("s3://locked/retention policy").remove("any")
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("refusal", ["Access Denied", "Object Lock"])
 def test_a_damaged_upload_that_stays_is_named(bucket, refusal):
     bucket.objects["new"], bucket.refusal = {2: b"a part too many"}, refusal
@@ -151,7 +151,7 @@ def test_an_archived_backup_is_not_blamed_on_the_keys(bucket, tmp_path, monkeypa
         stores.open_store("s3://locked").get("old", tmp_path)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_part_of_a_large_backup_has_its_checksum(bucket, tmp_path):
     (tmp_path / "large").write_bytes(os.urandom(9 << 20))
 
@@ -160,7 +160,7 @@ def test_each_part_of_a_large_backup_has_its_checksum(bucket, tmp_path):
     assert len(bucket.objects["large"]) == 2
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_what_root_adds_to_a_series_belongs_to_the_replicas_user(data, tmp_path, monkeypatch):
     given = []
     if os.geteuid() == 0:
@@ -189,7 +189,7 @@ def test_a_folder_that_refuses_another_owner_still_takes_the_backup(tmp_path, mo
     assert store.sizes().keys() == {"backup.tar"}
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("name", "has_md5"), [("locked", True), ("fast--use1-az4--x-s3", False)])
 def test_only_a_directory_bucket_gets_no_md5(bucket, monkeypatch, tmp_path, name, has_md5):
     def put(handler):

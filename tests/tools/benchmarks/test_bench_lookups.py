@@ -6,7 +6,7 @@ from attrs import evolve
 from leftfold.tools.benchmarks import lookups
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_kind_is_checked_and_timed(capsys):
     results = lookups.run(loans=4_000, rounds=1)
     lookups.show(results)

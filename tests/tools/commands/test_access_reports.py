@@ -92,7 +92,7 @@ def upgrade(directory, cwd, *arguments):
     return done.stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_upgrade_reports_a_release_before_it_and_a_rollback(tmp_path):
     directory = tmp_path / "data"
     first = write_sources(tmp_path / "first", OPEN)
@@ -109,7 +109,7 @@ def test_upgrade_reports_a_release_before_it_and_a_rollback(tmp_path):
     assert f"warning: {OPENED}" in rolled_back
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_build_is_judged_by_the_modules_that_its_guard_imports(tmp_path):
     """A replica that starts after the release has never imported the build that a rollback restores."""
     directory = tmp_path / "data"

@@ -128,7 +128,7 @@ def test_a_log_without_a_snapshot_is_copied_whole(tmp_path: Path) -> None:
     assert not (tmp_path / "again" / "snapshots").exists()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_from_includes_older_snapshots_and_entries(
     log: WrittenLog, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -142,7 +142,7 @@ def test_from_includes_older_snapshots_and_entries(
     assert not (tmp_path / "more").exists()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_from_and_to_accept_a_time(
     log: WrittenLog, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -160,7 +160,7 @@ def test_from_and_to_accept_a_time(
         assert restored_to(target) == index
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_complete_log_restores_to_its_first_entry(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -260,7 +260,7 @@ def test_restore_changes_only_the_header_of_the_snapshot(
     assert new.membership == b""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replica_can_open_the_restored_journal(copy: Path, tmp_path: Path) -> None:
     call_quietly("restore", copy, tmp_path / "again", "--to", 35)
 
@@ -273,7 +273,7 @@ def test_a_replica_can_open_the_restored_journal(copy: Path, tmp_path: Path) -> 
     assert (recovered.term, recovered.voted_for, recovered.last_term) == (1, 0, 1)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("to", [30, 31, LAST])
 def test_a_backup_restores_to_any_index_that_it_covers(
     log: WrittenLog, archive: Path, tmp_path: Path, to: int
@@ -349,7 +349,7 @@ def leftfold(*arguments: object, **options: Any) -> "subprocess.CompletedProcess
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_stream_is_a_tar_that_restore_reads_from_stdin(log: WrittenLog, tmp_path: Path) -> None:
     sent = leftfold("backup", log.directory, "-")
     taken = leftfold("restore", "-", tmp_path / "again", input=sent.stdout)
@@ -363,7 +363,7 @@ def test_a_stream_is_a_tar_that_restore_reads_from_stdin(log: WrittenLog, tmp_pa
     assert sorted(path.name for path in tmp_path.iterdir()) == ["again", "data"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_reader_that_hangs_up_is_an_error(log: WrittenLog) -> None:
     reading, writing = os.pipe()
     os.close(reading)
@@ -376,7 +376,7 @@ def test_a_reader_that_hangs_up_is_an_error(log: WrittenLog) -> None:
     assert len(process.stderr.splitlines()) == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_full_disk_on_stdout_is_an_error(log: WrittenLog) -> None:
     with Path("/dev/full").open("wb") as full:
         process = leftfold("backup", log.directory, "-", stdout=full, stderr=subprocess.PIPE)
@@ -421,7 +421,7 @@ def test_every_flipped_bit_is_named_by_file_and_offset(
     call_quietly("restore", copy, tmp_path / "again")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_truncation_is_named_by_file_and_offset(
     copy: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -614,7 +614,7 @@ def digest_of(directory: Path, index: int) -> str:
     return digest
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replica_is_backed_up_under_load_and_the_restored_one_serves(
     directory: Path, tmp_path: Path
 ) -> None:
@@ -661,7 +661,7 @@ def test_only_the_owner_can_read_data_directories_and_backups(
         assert {member.mode for member in members} == {0o600}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("how", ["loops", "loops in C"])
 def test_a_restore_does_not_wait_for_a_stuck_command_after_a_library_has_changed(
     how: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

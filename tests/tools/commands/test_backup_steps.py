@@ -112,7 +112,7 @@ def at_each_step(
     assert complete_count < len(all_steps)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("ending", ["", pytest.param(".tar", marks=pytest.mark.long)])
 def test_kill_9_at_each_step_of_a_backup(log: WrittenLog, tmp_path: Path, ending: str) -> None:

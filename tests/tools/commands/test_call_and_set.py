@@ -54,7 +54,7 @@ def test_call_needs_no_copy_of_the_app_and_no_more_than_a_clients_token(clinic):
     assert call("Patient", "bo", "secret", "--caller", "bo", role="gateway") == (0, '"bo: 100"')
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("length", [100_000, 8_000_000])
 def test_call_shows_an_answer_of_any_size_that_a_query_may_have(clinic, length):
     run(clinic, "call", "Patient", "wordy", "deposit", "1")
@@ -62,7 +62,7 @@ def test_call_shows_an_answer_of_any_size_that_a_query_may_have(clinic, length):
     assert json.loads(done.stdout) == "a\n" * (length // 2)  # Its JSON is half as long again.
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_set_asks_first_and_every_record_shows_who_and_why(clinic):
     run(clinic, "call", "Patient", "al", "deposit", "100")
     words = "set", "Patient", "al", "cents=500", "--reason", "refund 4711"
@@ -104,7 +104,7 @@ def test_set_asks_first_and_every_record_shows_who_and_why(clinic):
     ]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operator_starts_a_job_over_a_class(clinic):
     for key in ("ed", "fi"):
         run(clinic, "call", "Patient", key, "deposit", "1")
@@ -155,7 +155,7 @@ def test_call_uses_the_replicas_token_file_and_names_the_option_for_a_caller(cli
     assert leftfold(*words, "--caller", "eve").returncode == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_preview_may_be_larger_than_a_slot(clinic):
     count = 600
     with BlockingClient(port=clinic.port, token="client!") as client:

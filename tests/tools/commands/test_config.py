@@ -194,7 +194,7 @@ def test_config_shows_every_option_with_its_source_and_no_token(
     assert flags - options.keys() == {"directory", "config", "alone", *hidden}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_setting_that_the_app_does_not_ask_for_is_refused(file: Path) -> None:
     file.write_text("[app]\nstpe = 2\n")
 
@@ -218,7 +218,7 @@ def test_a_setting_has_the_type_of_its_default() -> None:
         use_settings(before)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_old_entries_are_replayed_with_the_settings_of_their_time(file: Path) -> None:
     text = '[run]\napp = "stepping:app"\nport = 0\n[app]\nstep = {}\n'
     file.write_text(text.format(10))
@@ -237,7 +237,7 @@ def test_old_entries_are_replayed_with_the_settings_of_their_time(file: Path) ->
     assert '"n":210' in replayed.stdout.replace(" ", ""), replayed
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_systemd_is_notified_of_readiness_liveness_and_shutdown() -> None:
     name = f"leftfold-test-{os.urandom(8).hex()}"
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as systemd:
@@ -262,7 +262,7 @@ def test_systemd_is_notified_of_readiness_liveness_and_shutdown() -> None:
             assert process.wait(DEADLINE_S) == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_same_settings_join_a_cluster_once(file: Path, tmp_path: Path) -> None:
     """Even after a start without `join`, which left an initial member's identity in the directory."""
     seed_address, own_address, unused_address = (

@@ -87,7 +87,7 @@ def test_a_file_is_not_cut_at_the_number_of_generated_orders(
     assert command.demo(file=path) == 30
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_ctrl_c_stops_the_demo_and_its_replica(tmp_path: Path) -> None:
     """The signal arrives while orders are being sent: no process and no file of the demo is
     left."""
@@ -107,7 +107,7 @@ def test_ctrl_c_stops_the_demo_and_its_replica(tmp_path: Path) -> None:
     assert shm_leftovers(tmp_path / "kept" / "exchange") == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("arguments", "expected"),
     [
@@ -135,7 +135,7 @@ def test_a_file_without_orders_is_named(tmp_path: Path, capsys: pytest.CaptureFi
     assert f"There are no orders in {empty}" in capsys.readouterr().err
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_malformed_line_is_reported_with_its_number(tmp_path: Path) -> None:
     flow = tmp_path / "flow.csv"
     lines = list(write_csv(generate(3, 5)))
@@ -157,7 +157,7 @@ def test_percentiles_are_those_of_the_sorted_latencies() -> None:
     assert sent.percentile_ns(99.9) == 1_000_000
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_of_three_replicas_the_leader_is_killed_and_nothing_is_lost_or_doubled(
     tmp_path: Path,
 ) -> None:

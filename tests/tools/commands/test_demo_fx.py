@@ -16,7 +16,7 @@ def buy(page) -> str:
     return page.wait("answer.value")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_user_deals_and_the_sessions_survive_the_leader(tmp_path):
     CLUSTER_TURNS.wait()
     wait_for_open_venue()

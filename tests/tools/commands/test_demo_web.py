@@ -30,7 +30,7 @@ def click_a_price_while_it_changes(page: Page, side: str) -> None:
     assert page.run("price.value") == page.run("pressed")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_user_trades_and_kills_the_leader(tmp_path: Path) -> None:
     CLUSTER_TURNS.wait()
     command = (sys.executable, "-P", "-m", "leftfold.tools", "demo", "--web", "--port", "0")

@@ -38,7 +38,7 @@ def checked(*command: str) -> str:
     return process.stdout + process.stderr
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.skipif(not shutil.which("systemd-analyze"), reason="needs systemd-analyze")
 @pytest.mark.parametrize(
     "name", ["bank.service", "bank-metrics.service", "bank-worker.service", "bank-routes.service"]
@@ -100,7 +100,7 @@ def test_the_metrics_are_served_from_the_replicas_directory(platform, capsys) ->
     assert f'dir = "{options["directory"]}"' in text and options["host"] == "::"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_manifests_fit_their_schemas() -> None:
     Path("leftfold.toml").write_text(ROUTES)
     for platform in ("compose", "kubernetes"):
@@ -153,7 +153,7 @@ def test_a_machine_gets_its_own_secrets_and_nothing_is_overwritten() -> None:
     assert (options["host"], options["member"]) == ("::", ("1=a:7800", "2=[fd00::2]:7800"))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("platform", "config", "host", "static"),
     [
@@ -183,7 +183,7 @@ def test_the_web_section_is_carried_over_without_its_secret(platform, config, ho
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("platform", "config", "members", "written"),
     [
@@ -205,7 +205,7 @@ def test_the_fix_section_gets_an_empty_list_of_members(platform, config, members
     assert platform != "kubernetes" or file.name in Path("d/kustomization.yaml").read_text()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("platform", "config", "writable"),
     [
@@ -235,7 +235,7 @@ def test_the_manual_names_the_data_directory_and_how_to_pass_a_flag(monkeypatch)
     assert f"`--skip {options['skip'][0]}`" in page
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_renewed_certificates_are_in_the_folder_that_a_container_mounts() -> None:
     assert deploy("compose", "bank:app", "--to", "d") == 0
     volumes = yaml.safe_load(Path("d/compose.yaml").read_text())["services"]["bank-1"]["volumes"]
@@ -299,7 +299,7 @@ def test_encryption_and_the_periods_of_forgetting_are_carried_over(platform, cap
     assert platform == "systemd" or "leftfold[age," in files["Containerfile"]
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
 def test_every_setting_is_carried_over_or_named(platform, capsys, monkeypatch):
     run = {"backup": "s3://b/p", "backup-every": "15m", "memory-max-gib": 4, "fast-path": False}
@@ -332,7 +332,7 @@ def specs_by_kind(text: str) -> dict[str, Any]:
     return {each["kind"]: each["spec"] for each in yaml.safe_load_all(text)}
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("platform", ["systemd", "compose", "kubernetes"])
 def test_backups_stay_with_the_data_only_by_choice(platform, capsys):
     command = ["deploy", platform, "bank:app", "--no-worker", "--to", "d"]

@@ -117,7 +117,7 @@ def root(tmp_path: Path) -> Iterator[Path]:
     assert shm_leftovers(directory / "leftfold-data") == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_it_starts_the_console(root: Path):
     (port,) = free_ports("127.0.0.1", 1)
     with Dev(root, f"--console-port={port}") as dev:
@@ -128,7 +128,7 @@ def test_it_starts_the_console(root: Path):
         assert dev.process.wait(DEADLINE_S) == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_it_serves_a_network_address_with_the_variable_of_the_compose_file(root: Path, monkeypatch):
     monkeypatch.setenv("LEFTFOLD_INSECURE_I_KNOW", "true")
     with network(), Dev(root, "--host", "0.0.0.0", "--no-console") as dev:
@@ -137,7 +137,7 @@ def test_it_serves_a_network_address_with_the_variable_of_the_compose_file(root:
         assert dev.process.wait(DEADLINE_S) == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_save_shows_changed_replies_and_the_new_code_keeps_the_state(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -240,7 +240,7 @@ def tally_call(root: Path, method: str) -> subprocess.Popen[bytes]:
     return subprocess.Popen(words, cwd=root, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_handlers_are_heard_and_a_save_gets_past_an_endless_loop(root: Path):
     (root / "bank.py").write_text(TALLY)
     with Dev(root, "--no-console") as dev:
@@ -364,7 +364,7 @@ def test_values_are_dropped_only_after_an_answer(root: Path):
         os.close(terminal)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_incompatible_change_offers_empty_data_and_keeps_the_old(root: Path):
     (root / "bank.py").write_text(COUNTER)
     keyboard, terminal = os.openpty()
@@ -431,7 +431,7 @@ def test_a_new_package_is_a_save_and_the_replicas_files_are_not(root, path, is_n
     assert is_save(root / path, root, root / "leftfold-data", "bank:app", is_new=is_new) == reloads
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_save_ends_an_import_that_hangs(root: Path):
     with Dev(root, "--no-console") as dev:
         dev.wait_for("Ready on")
@@ -444,7 +444,7 @@ def test_a_save_ends_an_import_that_hangs(root: Path):
         dev.wait_for("Ready on", times=2)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_older_copy_that_replaces_the_project_is_left_intact(root: Path):
     (root / "bank.py").write_text(COUNTER)
     with Dev(root, "--web=0", "--no-console") as dev:
@@ -466,7 +466,7 @@ def test_an_older_copy_that_replaces_the_project_is_left_intact(root: Path):
         assert add(url, {"step": 1}) == "2"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_replica_does_not_outlive_dev(root: Path) -> None:
     dev = Dev(root)
     dev.wait_for("Ready on")
@@ -485,7 +485,7 @@ def children_of(pid: int) -> list[int]:
     return [int(child) for path in lists for child in path.read_text().split()]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_check_reads_the_code_late_and_reports_after_the_log_is_gone(root: Path, monkeypatch):
     (root / "bank.py").write_text(COUNTER)
     with Dev(root, "--web=0", "--no-console") as dev:
@@ -507,7 +507,7 @@ def test_a_check_reads_the_code_late_and_reports_after_the_log_is_gone(root: Pat
             assert wait_until(check.report, "the report")["different_answers"] == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_save_does_not_stop_a_replica_whose_log_has_a_hole(root: Path):
     source = COUNTER.replace("step: int", "step: int, note: str = ''")
     (root / "bank.py").write_text(source)
@@ -525,7 +525,7 @@ def test_a_save_does_not_stop_a_replica_whose_log_has_a_hole(root: Path):
         assert add(url, {"step": 1}) == "61"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_save_starts_no_interpreter_and_imports_the_app_six_times(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ):

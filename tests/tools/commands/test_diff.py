@@ -131,7 +131,7 @@ def fields(report: dict[str, Any]) -> dict[tuple[str, str], tuple[Any, Any]]:
     }
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_two_positions_in_one_log_show_what_changed_between_them(
     new_log: Callable[..., WrittenLog], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -149,7 +149,7 @@ def test_two_positions_in_one_log_show_what_changed_between_them(
     assert created[("carol", "")][0] == ABSENT and created[("carol", "")][1]["cents"] == 7
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_identical_positions_do_not_differ(
     new_log: Callable[..., WrittenLog], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -162,7 +162,7 @@ def test_identical_positions_do_not_differ(
     assert "No actor differs at 4." in capsys.readouterr().out
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_two_versions_diverge_at_the_first_different_reply(
     new_log: Callable[..., WrittenLog], charging: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -182,7 +182,7 @@ def test_two_versions_diverge_at_the_first_different_reply(
     assert report["log"] is None
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_text_output_shows_the_command_both_replies_and_the_fields(
     new_log: Callable[..., WrittenLog],
     charging: Path,
@@ -201,7 +201,7 @@ def test_text_output_shows_the_command_both_replies_and_the_fields(
     assert "One actor differs at 4.1:" in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_versions_with_the_same_replies_do_not_differ(
     new_log: Callable[..., WrittenLog],
     sources: Path,
@@ -218,7 +218,7 @@ def test_versions_with_the_same_replies_do_not_differ(
     assert report["outputs"] is None and report["compared"]["to"] == 5
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_side_can_name_its_own_app(
     new_log: Callable[..., WrittenLog], charging: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -240,7 +240,7 @@ def test_each_side_can_name_its_own_app(
     assert report["b"]["app"] == "other_bank:app" and report["outputs"] is None
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_two_directories_diverge_where_their_logs_do(
     new_log: Callable[..., WrittenLog], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -256,7 +256,7 @@ def test_two_directories_diverge_where_their_logs_do(
     assert (report["compared"]["last_a"], report["compared"]["last_b"]) == (5, 4)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_copy_of_a_directory_is_the_same(
     new_log: Callable[..., WrittenLog], capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -298,7 +298,7 @@ def test_a_log_that_begins_later_is_compared_from_its_snapshot_on(
     assert fields(report)[("alice", "fees")] == (0, 1)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_app_that_cannot_replay_is_named_with_its_side(
     new_log: Callable[..., WrittenLog], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -339,7 +339,7 @@ def test_an_invalid_comparison_is_a_one_line_error(
     assert expected in output and len(output.splitlines()) == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_worker_process_exits_with_the_comparison(
     new_log: Callable[..., WrittenLog], sources: Path
 ) -> None:

@@ -82,7 +82,7 @@ def depot(tmp_path_factory):
         yield SimpleNamespace(run=run, folder=folder, data=data)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_tools_open_it_by_name(depot):
     (kept,) = json.loads(depot.run("status", "--json"))["kept"]
     assert kept["bytes"] > 0 and kept["until_s"] - kept["released_s"] == 7 * 86_400
@@ -99,7 +99,7 @@ def test_the_tools_open_it_by_name(depot):
         assert [each["name"] for each in page.api("live")["replicas"]] == ["data"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_tools_reach_the_commands_from_before_the_journal(depot):
     status = json.loads(depot.run("status", "--json"))
     assert status["history"]["first_index"] == 1 < open_history(depot.data).first
@@ -127,7 +127,7 @@ def test_the_tools_reach_the_commands_from_before_the_journal(depot):
         assert page.indexed()["first_entry"] > index
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_changes_of_a_release_leave_out_renames_and_new_defaults(depot):
     assert depot.run("diff", "--release", "last", code=3).splitlines()[1:] == [
         "Shipment.tracking: reset in 2,999 actors",
@@ -138,7 +138,7 @@ def test_the_changes_of_a_release_leave_out_renames_and_new_defaults(depot):
     ]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_changes_since_a_release_leave_out_renames_and_new_defaults(depot):
     since = json.loads(depot.run("diff", "--before", "last", "--json", code=3))
     assert {each["field"] for each in since["state"]["differences"]} == {"tracking"}
@@ -168,7 +168,7 @@ def test_the_values_go_back_by_the_manual_and_the_audit_log_counts_them(depot):
     assert len(counts()) < 100
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_no_replica_starts_in_it_and_an_operator_can_discard_it(depot, tmp_path):
     shutil.copytree(depot.data / "kept", tmp_path / "kept", ignore=lambda *_: [HISTORY_NAME])
     shutil.copy(depot.data / "identity.json", tmp_path)

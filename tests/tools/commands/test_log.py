@@ -181,7 +181,7 @@ def test_a_torn_tail_is_ignored_and_earlier_damage_is_reported(written: WrittenL
         open_history(written.directory)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_closed_pipe_is_not_an_error(written: WrittenLog) -> None:
     for _ in range(200):
         written.commands(*[written.command("main", Deposit("alice", 1)) for _ in range(20)])

@@ -49,7 +49,7 @@ def scrape(address: str) -> Samples:
     }
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_scrape_matches_the_counters_of_a_running_and_a_dead_replica(tmp_path: Path) -> None:
     (tmp_path / "replica").mkdir()
     with endpoint(tmp_path / "replica") as address:
@@ -115,7 +115,7 @@ def test_a_missing_directory_is_a_one_line_error(
     assert output.err.count("\n") == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_port_in_use_and_a_missing_package_are_reported(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -16,7 +16,7 @@ from leftfold.tools.commands.new import new
 from leftfold.tools.replicas.local_cluster import free_ports
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_project_passes_its_test_and_runs_without_arguments(tmp_path):
     new(tmp_path / "My-Poll")
 
@@ -40,7 +40,7 @@ def test_a_bad_name_is_refused_before_anything_is_written(tmp_path, name, reason
     assert [path.read_text() for path in tmp_path.rglob("*") if path.is_file()] == ["mine"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_pytest_settings_of_a_folder_above_do_not_apply(tmp_path):
     (tmp_path / "pyproject.toml").write_text('[tool.pytest.ini_options]\naddopts = "--unknown"\n')
     new(tmp_path / "shop")
@@ -56,7 +56,7 @@ def test_an_existing_compose_file_is_kept(tmp_path):
     assert (tmp_path / "shop/compose.yaml").read_text() == "mine"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_commands_of_the_compose_file_serve_the_project(tmp_path):
     """Without containers, so on loopback addresses and free ports."""
     project = tmp_path / "poll"

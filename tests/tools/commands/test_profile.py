@@ -87,7 +87,7 @@ def content_of(page: Path) -> dict[str, Any]:
     return content
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_page_of_a_replica_under_load_draws_everything_in_a_browser(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -242,7 +242,7 @@ def test_a_dead_replica_is_an_error(tmp_path: Path, capsys: pytest.CaptureFixtur
     assert "is not running" in capsys.readouterr().err
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_page_that_breaks_is_noticed(tmp_path: Path) -> None:
     page = tmp_path / "report.html"
     page.write_text(page_of({"app": "no data"}))

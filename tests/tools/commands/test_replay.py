@@ -40,7 +40,7 @@ def replay(directory: Path, *arguments: str, typed: str = "") -> subprocess.Comp
     return leftfold("replay", directory, *arguments, typed=typed)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_command_re_executes_with_the_hash_seed_of_the_replica(directory: Path) -> None:
     command = [
         sys.executable,
@@ -136,7 +136,7 @@ def test_quitting_the_debugger_is_not_an_error(directory: Path) -> None:
     assert "Left the debugger" in result.stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_debugger_works_on_a_terminal(directory: Path) -> None:
     """Types into a pseudo-terminal once the prompt appears, as a user would."""
     primary, secondary = pty.openpty()

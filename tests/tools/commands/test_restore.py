@@ -72,7 +72,7 @@ def sealed(records: list[bytes]) -> bytes:
     return b"".join(records) + record(Kind.END, digest.end())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(deadline=None, max_examples=20)
 @given(st.integers(0, 10_000), st.lists(st.integers(1, 150), max_size=4))
 def test_restoring_from_any_snapshots_gives_the_same_results(seed: int, points: list[int]) -> None:
@@ -138,7 +138,7 @@ def test_every_truncation_at_a_record_and_a_sample_of_others_is_refused(seed: in
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(2))
 def test_every_flipped_bit_of_a_sample_is_refused(seed: int) -> None:
     """Covers every byte of the header record and of each record's head, and a sample of the rest."""

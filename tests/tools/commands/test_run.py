@@ -76,7 +76,7 @@ def status_of(directory: Path, capsys: pytest.CaptureFixture[str], code: int = 0
     return report
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replica_says_that_it_is_ready_and_ctrl_c_stops_it_without_a_traceback(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -132,7 +132,7 @@ def test_status_works_for_a_replica_that_was_killed(
     assert verbose.startswith(output) and "p99.9" in verbose and "in use" in verbose
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_with_json_every_event_is_an_object(directory: Path) -> None:
     running = Run(directory, "--json")
     running.wait_for('"ready"')
@@ -171,7 +171,7 @@ def test_a_process_that_is_killed_is_named_and_all_four_start_again(tmp_path: Pa
     assert "The journal process was killed by signal 9" in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_second_replica_in_the_same_directory_is_refused(directory: Path) -> None:
     first = Run(directory)
     first.wait_for("Ready on")
@@ -234,7 +234,7 @@ def test_a_bad_listener_option_is_a_one_line_error_and_creates_nothing(
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_later_start_on_a_port_in_use_says_so_before_it_starts_anything(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -288,7 +288,7 @@ def test_member_without_cluster_is_refused(
     assert not (tmp_path / "data").exists()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_cluster_is_bootstrapped_with_one_command_per_machine(tmp_path: Path) -> None:
     """Each command lists all members; loopback addresses stand in for machines. If a list omits a
     member, the cluster does not form until that is fixed. Later starts need only the directory.
@@ -393,7 +393,7 @@ def test_an_overrun_during_replay_suggests_skip(
     assert "start with --skip 7.1" in capsys.readouterr().err.splitlines()[-1]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_quarantine_is_reported_at_each_start_and_in_the_status(
     directory: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -432,7 +432,7 @@ def test_status_of_a_directory_without_a_replica_is_an_error(
     assert "holds no replica" in capsys.readouterr().err
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_status_watch_runs_until_ctrl_c(directory: Path) -> None:
     running = Run(directory)
     running.wait_for("Ready on")

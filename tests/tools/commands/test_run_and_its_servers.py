@@ -107,7 +107,7 @@ def listens(port: int) -> bool:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_web_server_that_cannot_start_does_not_hold_back_the_ready_signal(systemd):
     with (
         socket.create_server(("127.0.0.1", 0)) as taken,

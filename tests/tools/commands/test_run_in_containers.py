@@ -76,7 +76,7 @@ def get(url: str) -> str | None:
         return refusal.close()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_ready_replica_serves_browsers_prometheus_and_its_operator(capsys, monkeypatch) -> None:
     Path("bank.py").write_text(
         readme_file("bank.py").replace("@query", '@query(web=True, allow="anyone")')
@@ -104,7 +104,7 @@ def test_a_ready_replica_serves_browsers_prometheus_and_its_operator(capsys, mon
         assert call(["snapshot"]) == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_deleted_token_file_is_reported_until_it_is_back(capsys) -> None:
     def is_reported() -> bool:
         call(["status", "data"])
@@ -127,7 +127,7 @@ def test_a_deleted_token_file_is_reported_until_it_is_back(capsys) -> None:
         wait_until(lambda: not is_reported(), "the report ends", output.read_text)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replicas_servers_get_a_new_token_only_when_theirs_is_removed() -> None:
     def rotate(*names: str) -> None:
         Path("tokens").write_text(tokens(*names))
@@ -206,7 +206,7 @@ def test_a_replica_beyond_the_initial_members_is_told_to_join(capsys) -> None:
     assert "set `join` in the config file" in capsys.readouterr().err
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_member_rejoins_is_removed_by_its_address_and_is_restored(capsys) -> None:
     def voters() -> list[int]:
         capsys.readouterr()

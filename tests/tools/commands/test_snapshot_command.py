@@ -30,7 +30,7 @@ def directory(tmp_path: Path) -> Iterator[Path]:
     assert shm_leftovers(path) == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_snapshot_of_a_running_replica_is_valid_when_the_command_exits(
     directory: Path,
 ) -> None:

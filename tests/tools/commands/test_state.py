@@ -70,7 +70,7 @@ def test_a_directory_shows_the_state_at_any_position(log: WrittenLog) -> None:
     assert (at_three["index"], at_three["ordinal"]) == (3, 0)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_time_is_in_the_operators_zone_although_the_replay_is_in_utc(log: WrittenLog) -> None:
     start = datetime.fromtimestamp(START_NS / 1e9, timezone(timedelta(hours=9)))
     at = (start + timedelta(seconds=5.5)).replace(tzinfo=None)  # There is one entry a second.
@@ -151,7 +151,7 @@ def last_index(running: RunningReplica) -> int:
     return open_history(running.directory).last
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_running_replica_is_asked_and_its_log_does_not_grow(directory: Path) -> None:
     with replica(directory) as running:
         with connected(running) as client:
@@ -237,7 +237,7 @@ def test_addresses_are_parsed_and_validated() -> None:
             parse_address(wrong)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_follower_is_asked_for_its_leader_and_without_one_for_whom_it_lacks(
     tmp_path: Path, monkeypatch, capsys
 ) -> None:

@@ -166,7 +166,7 @@ def test_a_setting_is_no_default_for_an_argument(schema):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("folder", ["libs", "site-packages"])
 def test_a_declared_package_is_part_of_the_build(schema, monkeypatch, folder):
     fees = f"{IMPORTS}\nFEE = 5\n@event\nclass Paid: ...\ndef tell(context): context.emit(Paid())\n"
@@ -235,7 +235,7 @@ def upgrade(*options):
     return done.returncode, json.loads(done.stdout)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_cluster_is_told_of_repeated_and_overtaking_upcasters(schema):
     schema("freeze", "FEE = 5" + versioned(TRIPLE, body=PAY))
     write_log()
@@ -250,7 +250,7 @@ def test_a_cluster_is_told_of_repeated_and_overtaking_upcasters(schema):
     assert "before bonus, which comes from an earlier release" in report["errors"][1]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("settings", "fee"), [("", 5), ("fee = 6", 6)])
 def test_each_build_is_replayed_with_its_own_settings(settings, fee):
     save("from stays.fees import FEE" + account(body=PAY))
@@ -284,7 +284,7 @@ def test_only_a_refusal_ends_a_wait_early(changes, words, is_final):
     assert words in obstacle and is_over == is_final
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_pipeline_waits_for_its_own_build(tmp_path):
     source = "FEE = 5" + account(body=PAY)
     save(source)
@@ -302,7 +302,7 @@ def test_a_pipeline_waits_for_its_own_build(tmp_path):
         assert upgrade("--wait", report["build"])[0] == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_wait_may_begin_before_the_replica(tmp_path, monkeypatch, capsys):
     save(account(), "build='first'")
     with ExitStack() as stack:

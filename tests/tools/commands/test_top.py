@@ -78,7 +78,7 @@ def row_of(frame: str, *start: str) -> list[str]:
     return []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_stat_has_every_metric_of_a_replica_under_load(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -122,7 +122,7 @@ def test_stat_has_every_metric_of_a_replica_under_load(
     assert stats["whole"]["in to out"]["count"] > 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_hop_times_are_consistent_with_one_command_in_flight(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -140,7 +140,7 @@ def test_hop_times_are_consistent_with_one_command_in_flight(
     assert hops["applied"]["wait_ns"]["count"] >= 200, "one in flight: each entry is followed"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_stat_and_top_read_a_killed_replica_and_say_that_it_is_dead(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -173,7 +173,7 @@ def test_stat_and_top_read_a_killed_replica_and_say_that_it_is_dead(
     assert terminal.end() == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_top_shows_a_replica_under_load_until_q(tmp_path: Path) -> None:
     with replica(tmp_path / "replica", LEDGER) as running, under_load(running):
         terminal = Terminal("top", str(running.directory), "--interval", "0.5")
@@ -208,7 +208,7 @@ def test_top_shows_a_replica_under_load_until_q(tmp_path: Path) -> None:
     assert terminal.received.endswith("\x1b[?25h") or "\x1b[?1049l" in terminal.received
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_top_counts_the_failures_of_a_handler(tmp_path: Path) -> None:
     with (
         replica(tmp_path / "replica", "shaky_bank:app") as running,
@@ -318,7 +318,7 @@ def test_the_histograms_of_a_replica_go_to_a_file_that_hdrhistogram_reads(
     assert "journal.fsync_ns" in decoded
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_metrics_stay_at_zero_when_recording_is_off(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

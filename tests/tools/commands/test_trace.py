@@ -46,7 +46,7 @@ def traced(
     return trace
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_command_is_followed_from_the_log_to_its_reply(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -146,7 +146,7 @@ def test_an_operators_commands_find_the_cluster_in_the_current_directory(tmp_pat
     assert "replica-" in traced.stdout or "leftfold-cluster has no command" in traced.stderr
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_up_starts_a_cluster_that_supports_transfer_kill_pause_and_restart(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -338,7 +338,7 @@ def test_a_port_in_use_is_an_error_and_creates_nothing(
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replica_joins_a_running_cluster_with_one_command(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -100,7 +100,7 @@ def check(log: WrittenLog, cwd: Path, *more: object, code: int) -> Any:
     return json.loads(process.stdout)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_different_replies_are_reported_by_command_and_by_actor(
     log: WrittenLog, sources: dict[str, Path]
 ) -> None:
@@ -119,7 +119,7 @@ def test_different_replies_are_reported_by_command_and_by_actor(
     assert output.count("This compares two replays") == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("login", ["def who(token): ...", "raise KeyError('SECRET')"])
 def test_the_caller_function_is_tried_but_is_no_part_of_the_build(
     log: WrittenLog, tmp_path: Path, login: str
@@ -160,7 +160,7 @@ def test_check_names_the_directory_that_it_picked(
         command.upgrade(check=NAME, address="127.0.0.1:1")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["first", "same", "unused"])
 def test_equivalent_code_passes(log: WrittenLog, sources: dict[str, Path], name: str) -> None:
     """A new field that keeps its default is not a difference."""
@@ -169,7 +169,7 @@ def test_equivalent_code_passes(log: WrittenLog, sources: dict[str, Path], name:
     assert (report["passes"], report["commands"], report["build_has_sources"]) == (True, 4, True)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_code_that_cannot_load_the_state_is_refused_with_the_reason(
     log: WrittenLog, sources: dict[str, Path]
 ) -> None:
@@ -183,7 +183,7 @@ def test_code_that_cannot_load_the_state_is_refused_with_the_reason(
     assert "SyntaxError" in broken.stderr
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_breaking_change_is_printed_once(tmp_path: Path) -> None:
     old = FIRST.replace("    cents: int = 0\n", "    cents: int = 0\n    sales: int = 0\n")
     first = write_sources(tmp_path / "old", old)
@@ -200,7 +200,7 @@ def test_each_breaking_change_is_printed_once(tmp_path: Path) -> None:
     assert output.startswith("error: The cluster would refuse") and output.count("error:") == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_refused_build_is_not_reported_as_active(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -221,7 +221,7 @@ def test_a_refused_build_is_not_reported_as_active(
     assert (report["build"], report["commands"]) == (record.name, 1)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_commands_that_newer_rules_treat_differently_are_shown(tmp_path: Path) -> None:
     """The code is the same. Under version 5 the second sale quarantines the till."""
     text = FIRST.replace("return Total", "1 // command.cents\n        return Total")
@@ -240,7 +240,7 @@ def test_commands_that_newer_rules_treat_differently_are_shown(tmp_path: Path) -
     assert re.search(r"3\.2  Sell.* was QUARANTINED.* would be Total\(cents=105\)", output)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_without_the_old_sources_nothing_is_claimed(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -255,7 +255,7 @@ def test_without_the_old_sources_nothing_is_claimed(
     assert "does not have the sources of the active build" in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_operator_rolls_a_build_back_and_forward(
     sources: dict[str, Path], tmp_path: Path
 ) -> None:
@@ -313,7 +313,7 @@ PRICE = int(FILE.read_text()) if FILE.exists() else 5
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("old", "new"), [(20, 300), (5, 300), (20, 5)])
 def test_a_rollback_undoes_a_release_of_only_a_data_file(
     sources: dict[str, Path], tmp_path: Path, old: int, new: int
@@ -350,7 +350,7 @@ def test_a_rollback_undoes_a_release_of_only_a_data_file(
         assert price_at(running) == new
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_refused_rollback_names_its_cause(sources: dict[str, Path], tmp_path: Path) -> None:
     directory = tmp_path / "data"
     sell = load_app(NAME, sources["first"]).messages[2]
@@ -490,7 +490,7 @@ app = App(actors=[User, Address])
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_split_loses_nothing_and_is_known_to_have_no_way_back(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     whole, split = write_sources(tmp_path / "a", WHOLE), write_sources(tmp_path / "b", SPLIT)
@@ -549,7 +549,7 @@ app = App(actors=[User, Visit])
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_large_migration_is_counted_by_class_and_field(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     old, new = write_sources(tmp_path / "a", CROWD), write_sources(tmp_path / "b", CROWD_SPLIT)
@@ -608,7 +608,7 @@ CROWD_UPCAST = (
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_upcast_actors_are_counted_and_a_migration_runs_once_on_each_state(tmp_path: Path) -> None:
     directory = tmp_path / "data"
     old, new = write_sources(tmp_path / "a", CROWD), write_sources(tmp_path / "b", CROWD_UPCAST)
@@ -628,7 +628,7 @@ def test_upcast_actors_are_counted_and_a_migration_runs_once_on_each_state(tmp_p
     assert work["migrate"] == 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_only_the_actors_that_a_command_or_a_migration_changes_are_compared(tmp_path: Path) -> None:
     """The migration sees the last command's work on one side only."""
     directory, old = tmp_path / "data", write_sources(tmp_path / "a", CROWD)
@@ -666,7 +666,7 @@ class Till:
 )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("factor", [1, 2])
 def test_the_check_shows_what_an_upcaster_does(
     sources: dict[str, Path], tmp_path: Path, factor: int
@@ -705,7 +705,7 @@ def _log_of_three_tills(tmp_path: Path) -> Path:
     return tmp_path / "data"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_check_loads_a_snapshot_once_and_finds_what_only_one_side_changes(
     tmp_path: Path,
 ) -> None:
@@ -725,7 +725,7 @@ def test_the_check_loads_a_snapshot_once_and_finds_what_only_one_side_changes(
     assert work["restore_nearest"] == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_diff_of_two_positions_reads_only_the_actors_that_have_changed(tmp_path: Path) -> None:
     directory = _log_of_three_tills(tmp_path)
 
@@ -798,7 +798,7 @@ def test_only_an_uncommitted_switch_times_out(monkeypatch: pytest.MonkeyPatch) -
         command._wait_until_applied(("127.0.0.1", 0), 8)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_check_shows_that_it_waits_for_the_state(
     log: WrittenLog,
     sources: dict[str, Path],

@@ -31,7 +31,7 @@ def data(tmp_path_factory):
     return folder / "data"
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("code", "config", "reason"),
     [

@@ -125,7 +125,7 @@ def is_stopping(pid: int) -> bool:
     return bool(int(pending, 16) >> (signal.SIGTERM - 1) & 1)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replica_is_ready_while_one_listens_and_a_new_parent_keeps_the_code():
     def printed(pattern: str):
         return wait_until(lambda: re.search(pattern, out.read_text()), pattern, out.read_text)
@@ -157,7 +157,7 @@ def test_a_replica_is_ready_while_one_listens_and_a_new_parent_keeps_the_code():
         process.wait(DEADLINE_S)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_proxy_is_refused_rather_than_kept_waiting_until_one_serves():
     Path("login.py").write_text(SLOW_IMPORT + LOGIN)
     port, no_replica = free_ports("127.0.0.1", 2)
@@ -185,7 +185,7 @@ def test_the_sockets_of_a_port_do_not_listen_yet(host):
         assert not bound.getsockopt(socket.SOL_SOCKET, socket.SO_ACCEPTCONN)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_mistake_is_reported_once():
     command = "web", "mirror:app", "--connect=127.0.0.1:1", "--port=0", "--processes=2"
     os.mkfifo("pipe")

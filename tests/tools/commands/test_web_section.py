@@ -39,7 +39,7 @@ def page_at(url: str) -> bytes | None:
         return None
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [["run"], *in_long(["dev", "--no-console", "--caller=whispers:who"], ["up", "--replicas=1"])],

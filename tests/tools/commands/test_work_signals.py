@@ -115,7 +115,7 @@ def test_a_forked_child_can_be_terminated_and_the_worker_carries_on(site):
     assert site.worker.check() and site.worker.stop() == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("signals", "finished"), [([signal.SIGTERM, signal.SIGHUP], 1), ([signal.SIGINT], 0)]
 )

@@ -49,7 +49,7 @@ def run_test(source: str) -> None:
     test()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_actors_are_shown_as_they_were_with_their_last_change_marked(bank):
     assert [row["key"] for row in bank.api("actors", at=1)["rows"]] == ["alice"]
     assert [row["key"] for row in bank.api("actors", at=4, search="O")["rows"]] == ["bob", "carol"]
@@ -103,7 +103,7 @@ def test_a_command_shows_its_calls_lines_values_and_events(bank):
     assert bank.api("explain", step=3)["calls"][0]["raised"] == "Rejected: insufficient funds"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_each_command_can_be_copied_as_a_test_that_passes(bank):
     sources = [bank.api("pytest", step=step)["source"] for step in (1, 2, 3, 4)]
     assert 'scenario.given("alice", Account(cents=100, deposited=100))' in sources[1]
@@ -179,7 +179,7 @@ def test_other_hosts_origins_and_bad_requests_are_refused(bank):
             bank.api(route, **arguments)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_plain_actors_and_functions(tmp_path: Path):
     fold = Folded(plain.app)
     fold.at(plain.Account, "alice").deposit(100)
@@ -196,7 +196,7 @@ def test_plain_actors_and_functions(tmp_path: Path):
             run_test(running.api("pytest", step=step)["source"])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_timers_effects_and_failures(tmp_path: Path):
     fold = Folded(timers.app)
     fold.ask("shop", timers.Cancel(fold.ask("shop", timers.Place("tea")).order))
@@ -246,7 +246,7 @@ def test_a_table_too_large_for_the_index_is_answered_by_checkpoints(tmp_path: Pa
         assert (changed["path"], changed["text"]) == (["accounts", "account 299"], "150")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_it_follows_a_running_replica_and_leaves_no_process(tmp_path: Path):
     directory = tmp_path / "data"
     with replica(directory, "planted.rounding:app") as served, console(directory) as running:

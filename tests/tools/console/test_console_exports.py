@@ -96,7 +96,7 @@ def failure(source):
     return failure_in_directory(source, source.partition("\ndef ")[2].partition("(")[0])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_events_posts_effects_timers_and_deletions_are_asserted(tmp_path, monkeypatch):
     monkeypatch.chdir(write_sources(tmp_path / "code", APP))
     with imports_undone():
@@ -203,7 +203,7 @@ def test_a_forbidden_command_is_given_the_actor_that_its_guard_read(tmp_path, mo
     assert failure(forbidden) == ""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_step_gets_its_secret_uuids_and_not_their_key(tmp_path):
     with replica(tmp_path / "data", "invitations:app") as running:
         with BlockingClient(port=running.port) as client:

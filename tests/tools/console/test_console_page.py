@@ -53,7 +53,7 @@ def brightness(page: Page, theme: str) -> list[float]:
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_three_clicks_lead_from_a_balance_to_the_command_that_changed_it(
     page: Page, tmp_path: Path
 ):
@@ -116,7 +116,7 @@ def test_three_clicks_lead_from_a_balance_to_the_command_that_changed_it(
         assert page.errors == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_list_says_how_each_command_arrived_and_hides_ours(page: Page, tmp_path: Path):
     rows = "document.querySelectorAll('#steps .row').length"
     with console(save_log(arrivals_log(), NAME, tmp_path / "data")) as running:
@@ -179,7 +179,7 @@ def test_the_grid_sorts_and_no_value_breaks_the_layout(page: Page, tmp_path: Pat
         assert page.errors == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_live_tab_shows_rates_a_waterfall_and_recent_failures(page: Page, tmp_path: Path):
     directory = tmp_path / "data"
     with (
@@ -298,7 +298,7 @@ BEFORE_THE_INDEX = """{
 """The page hears that the indexer is still loading its first state."""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_live_tab_does_not_wait_for_the_index(page: Page, tmp_path: Path):
     with replica(tmp_path / "data", "kanban:app"), console(tmp_path / "data") as running:
         running.indexed()
@@ -313,7 +313,7 @@ def test_the_live_tab_does_not_wait_for_the_index(page: Page, tmp_path: Path):
         assert page.errors == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_job_is_one_row_that_opens_into_its_visits(page: Page, tmp_path: Path):
     fold = Folded(betting.app)
     cup = fold.at(betting.Market, "cup")
@@ -360,7 +360,7 @@ app = App(actors=[Bell, Book])
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_it_opens_on_one_class_with_the_columns_of_that_time(page: Page, tmp_path: Path):
     headings = "[...document.querySelectorAll('#actors th')].map((each) => each.textContent).join()"
     for key, field in (("old", "name: str"), ("new", 'title: Annotated[str, Was("name")]')):

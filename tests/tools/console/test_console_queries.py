@@ -51,7 +51,7 @@ def test_no_click_scans_the_log(tmp_path: Path):
         assert 1_000 * len(thousands) < STEPS, "SQLite ran more instructions than there are steps"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_grid_and_its_counts_do_not_read_all_actors(tmp_path: Path):
     create_index(tmp_path)
     with closing(sqlite3.connect(tmp_path / DATABASE)) as database:
@@ -95,7 +95,7 @@ def keys_by_cents(queries, at, **options):
     ]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_only_the_first_page_of_a_sorted_grid_reads_all_actors(tmp_path: Path, monkeypatch):
     monkeypatch.setattr(queries_module, "SORTED_GROWTH", 4)
     monkeypatch.setattr(queries_module, "FIRST_SORTED", 400)
@@ -198,7 +198,7 @@ def test_a_step_is_reached_by_one_replay(tmp_path, monkeypatch, route):
     assert len(replays) == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_grid_orders_tuples_by_part_and_counts_follow_deletions(tmp_path: Path):
     fold = Folded(app)
     for number in (10, 9, 2, 11):

@@ -27,7 +27,7 @@ def number_of(*step):
     return STEPS.index(step) + 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_step_is_listed_and_ours_only_on_request(running):
     listed = steps(running, internal=True)
 
@@ -73,7 +73,7 @@ def test_a_step_shows_its_result_and_its_events_audience(running):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("via", ["idempotency_key", "on_leave", "import", "post"])
 def test_a_command_is_traced_and_reproduced_however_it_arrived(running, via):
     for status, expected in (("OK", "assert scenario.ask"), ("REJECTED", "raises(Rejected)")):

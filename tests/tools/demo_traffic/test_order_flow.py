@@ -48,7 +48,7 @@ def test_the_real_file_holds_what_its_description_says() -> None:
     assert actions == sorted(actions, key=lambda action: action.time_ns)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @real
 def test_every_real_execution_finds_the_order_that_the_feed_names() -> None:
     """This shows that our matching priority is the real exchange's, and that nothing else in the
@@ -103,7 +103,7 @@ def test_a_generated_flow_depends_only_on_its_seed() -> None:
     assert list(generate(6, 2_000)) != flow
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_generated_flow_has_the_shape_of_the_real_one(seed: int) -> None:
     """Within 30 % for the rate and the middle of distributions, 6 points for the cancels.
@@ -133,7 +133,7 @@ def test_a_generated_flow_has_the_shape_of_the_real_one(seed: int) -> None:
         assert abs(generated.distance_ticks[index] - REAL.distance_ticks[index]) <= 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_generated_flow_has_only_valid_actions() -> None:
     """Cancels and reductions find their orders, new orders never cross, times never go back."""
     flow = list(generate(4, 10_000))

@@ -55,7 +55,7 @@ def test_a_bad_line_is_reported_before_anything_is_sent(tmp_path: Path) -> None:
         orders_of_file(tmp_path / "none.csv")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_parsing_keeps_only_open_orders_in_memory() -> None:
     """Each order is cancelled by the next line, and nothing is left of it."""
 

@@ -62,7 +62,7 @@ def test_a_src_folder_is_on_the_path(install, tmp_path):
     assert Path("project-src.pth").read_text() == f"{tmp_path / 'src'}\n"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_lock_file_that_misses_a_requirement_is_refused(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(install_project, "_sync", lambda _: None)

@@ -255,7 +255,7 @@ def test_a_routes_stream_and_its_large_cookies_pass():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_server_with_another_authoritys_certificate_gets_no_request():
     assert call(["certificates", "other", "--name", "bank-1"]) == 0
     with Site() as site:
@@ -265,7 +265,7 @@ def test_a_server_with_another_authoritys_certificate_gets_no_request():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_routes_certificate_cannot_pass_for_a_web_servers():
     Path("leftfold.toml").write_text(ROUTES)
     with Site() as site:
@@ -275,7 +275,7 @@ def test_the_routes_certificate_cannot_pass_for_a_web_servers():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled
+@pytest.mark.long
 def test_no_post_is_lost_to_a_container_that_is_starting():
     """Docker accepts connections to a published port, and closes them if the container refuses."""
 
@@ -318,7 +318,7 @@ def routes_unit(port: int) -> Iterator[None]:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_apps_own_routes_get_their_paths_their_visitor_and_their_token():
     Path("leftfold.toml").write_text(ROUTES)
     Path("routes.py").write_text(SERVICE)
@@ -336,7 +336,7 @@ def test_the_apps_own_routes_get_their_paths_their_visitor_and_their_token():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled
+@pytest.mark.long
 def test_containers_of_routes_are_where_the_proxy_looks_and_have_their_token(capsys):
     Path("leftfold.toml").write_text(ROUTES)
     files = generated(capsys, "compose", "bank:app", "--site=bank.example", "--to=d")["files"]

@@ -34,7 +34,7 @@ def release(state, *arguments, **changes):
     return done
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_second_release_of_the_same_code_keeps_the_image_for_a_rollback():
     assert (
         call(["deploy", "--backup=beside-data", "compose", "bank:app", "--no-worker", "--to", "d"])
@@ -71,7 +71,7 @@ def images(state):
     return list(state["pods"].values())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_broken_image_reaches_one_pod_even_if_the_others_lose_their_quorum(pods):
     assert "bank-2 is not ready" in release(pods, image=BROKEN).stderr
     assert pods["strategy"] == pods["declared_strategy"]
@@ -91,7 +91,7 @@ def test_pods_that_all_need_the_release_get_it_by_force(pods):
     assert images(pods) == ["2"] * 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_container_of_a_worker_or_of_routes_gets_only_an_active_build():
     assert (
         call(["deploy", "--backup=beside-data", "compose", "bank:app", "--no-worker", "--to", "d"])
@@ -107,7 +107,7 @@ def test_a_container_of_a_worker_or_of_routes_gets_only_an_active_build():
     assert state["containers"]["worker"] == state["containers"]["routes-1"] == "3/2"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_pod_of_a_worker_or_of_routes_gets_only_an_active_build(pods):
     assert release(pods, image="2", worker="1", routes="1", is_refused=True).returncode == 1
     assert (images(pods), pods["worker"], pods["routes"]) == (["2"] * 3, "1", "1")

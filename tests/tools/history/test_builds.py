@@ -66,7 +66,7 @@ def shop(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Shop]:
     log.close()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("name", ["first", "second", "elsewhere"])
 def test_the_state_comes_from_the_builds_that_were_active(shop: Shop, name: str) -> None:
     assert shop.till(name, 3) == {"cents": 100}
@@ -78,7 +78,7 @@ def test_a_named_app_replays_all_entries(shop: Shop) -> None:
     assert shop.till("second", 7, "--app", NAME) == {"cents": 570, "sales": 3}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_warning_says_when_the_local_code_is_another_build(shop: Shop) -> None:
     first, second = shop.names
     warning = shop.run("second", "replay", LOG, "--to", 3).stderr
@@ -90,7 +90,7 @@ def test_a_warning_says_when_the_local_code_is_another_build(shop: Shop) -> None
     assert shop.run("elsewhere", "replay", LOG, "--to", 5).stderr == ""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_debugger_and_tracebacks_show_the_lines_of_that_time(shop: Shop) -> None:
     typed = "longlist\n!import traceback; traceback.print_stack()\np self\ncontinue\n"
 
@@ -106,7 +106,7 @@ def test_the_debugger_and_tracebacks_show_the_lines_of_that_time(shop: Shop) -> 
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("condition", "position"),
     [
@@ -148,14 +148,14 @@ def test_the_log_shows_builds_and_decodes_by_them(shop: Shop) -> None:
     assert counted["entries"]["upgrade"] == 2
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_reply_is_that_of_the_build_that_gave_it(shop: Shop) -> None:
     trace = json.loads(shop.run("first", "trace", LOG, SESSION.hex(), 2, "--json").stdout)
 
     assert trace["reply"] == {"status": "OK", "reply": "Total", "fields": {"cents": 300}}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_digests_do_not_depend_on_the_current_directory(
     shop: Shop, monkeypatch: pytest.MonkeyPatch
 ) -> None:

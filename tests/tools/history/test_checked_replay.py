@@ -99,7 +99,7 @@ def shop(tmp_path, monkeypatch):
         shop.log.close()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("position", [(4,), (4, 1), (5,), (6,), (7,)])
 def test_a_difference_is_found_wherever_the_replay_stops(shop, position):
     shop.buy(1)
@@ -129,7 +129,7 @@ def test_the_check_runs_only_commands_that_a_replica_has_finished(shop, monkeypa
     assert DIFFERS in shop.replayed(21, 4).difference()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_replay_that_stops_before_the_difference_matches(shop):
     shop.append(EntryKind.TIME, covers=4)
 
@@ -137,7 +137,7 @@ def test_a_replay_that_stops_before_the_difference_matches(shop):
     assert shop.replayed(19, 4, 0).difference() == ""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("position", [(4,), (4, 1)])
 def test_the_replicas_own_digest_covers_the_last_entry(shop, position):
     assert shop.replayed(21, *position).difference() == ""
@@ -166,7 +166,7 @@ def test_entries_that_were_applied_unchecked_raise_no_false_alarm(shop):
     assert machine.difference() == ""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -188,7 +188,7 @@ def test_a_tool_warns_once_and_its_json_survives_a_print(shop, arguments):
     assert "12102" in json.dumps(json.loads(done.stdout))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("statement", ["from Cart", "from commands", "from events"])
 def test_sql_fails_at_a_difference_unless_that_is_accepted(shop, statement):
     shop.append(EntryKind.TIME, covers=4)
@@ -213,7 +213,7 @@ def test_the_console_shows_a_difference_that_a_new_entry_reveals(shop, monkeypat
     assert DIFFERS in warning and CHANGED in warning
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_backup_that_differs_fails_but_is_kept_and_its_restore_warns(shop):
     shop.acknowledge(4)
     series, restored = shop.root.parent / "series", shop.root.parent / "restored"

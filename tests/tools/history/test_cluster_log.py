@@ -34,7 +34,7 @@ def test_the_leader_comes_before_the_most_up_to_date_log(cluster, monkeypatch):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "command",
     [

@@ -67,7 +67,7 @@ def check(directory, tmp_path, old, new):
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("old", "new", "position", "was", "would_be"),
     [
@@ -98,12 +98,12 @@ def test_a_change_that_only_shows_later_is_a_difference(
     assert verdict.startswith("If you intend these differences, go ahead")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_same_effects_and_timers_pass(directory, tmp_path):
     assert check(directory, tmp_path, "Charge(cents)", "Charge(self.cents)").returncode == 0
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_active_build_is_named_although_the_new_one_cannot_load_the_state(directory, tmp_path):
     result = check(directory, tmp_path, "    cents: int = 0", "    cents: str = ''")
 

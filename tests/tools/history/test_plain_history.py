@@ -145,7 +145,7 @@ def commands(build_directory: Path) -> list[dict]:
     return logged(build_directory, "../data")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_log_names_each_call_as_its_build_did(
     build_directory: Path, commands: list[dict]
 ) -> None:
@@ -196,7 +196,7 @@ def test_a_condition_names_a_method_and_the_debugger_stops_in_it(build_directory
     assert "2 Account, 0 quarantined" in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_function_is_traced_without_a_key(build_directory: Path, commands: list[dict]) -> None:
     output = tool(
         build_directory, "trace", "../data", commands[2]["session"], commands[2]["request"]
@@ -211,7 +211,7 @@ def test_a_deleted_actor_is_reported_as_deleted(build_directory: Path) -> None:
     assert "deleted" in tool(build_directory, "state", "Wallet", "b", "--dir", "../data", code=1)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_console_follows_an_actor_through_a_rename(build_directory: Path) -> None:
     with console(build_directory / "../data", build_directory) as running:
         last = running.indexed()["steps"]
@@ -227,7 +227,7 @@ def test_the_console_follows_an_actor_through_a_rename(build_directory: Path) ->
         assert change == {"step": rename + 1, "was": "35", "text": "75"}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_declared_rename_passes_the_check_of_an_upgrade(
     build_directory: Path, tmp_path: Path
 ) -> None:
@@ -260,7 +260,7 @@ def test_diff_names_the_call_and_the_field_that_differ(
     assert ["Wallet", "a", "cents", "75", "76"] in rows
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_diff_shows_changed_created_and_deleted_actors(
     build_directory: Path, commands: list[dict]
 ) -> None:
@@ -275,7 +275,7 @@ def test_diff_shows_changed_created_and_deleted_actors(
     assert changes(5, 6) == {("b", ""): ({"cents": 3}, ABSENT)}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_diff_follows_a_renamed_actor_type(build_directory: Path, commands: list[dict]) -> None:
     span = "--from", commands[4]["index"], "--to", commands[5]["index"]
 
@@ -312,7 +312,7 @@ def test_an_argument_with_a_default_needs_no_change_to_the_log_or_to_clients(
         assert add(old, running.port, "5") == 38
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_frozen_schema_follows_names(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -33,7 +33,7 @@ def replay(tmp_path):
     return lambda *arguments: leftfold("replay", log.directory, *arguments, cwd=APPS)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("to", "calls", "scans"), [("5.1", 2, [600]), ("5", 42, [12_600]), ("4.1", 6, [])]
 )

@@ -66,7 +66,7 @@ def test_the_state_is_the_same_from_a_snapshot_and_from_the_beginning(log: Writt
         assert expected.digest == actual.digest
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_digests_are_those_of_the_whole_log_when_its_beginning_is_gone(log: WrittenLog) -> None:
     whole, before = digest_log(log.directory), digest_log(log.directory, 30)
     log.snapshot(20)

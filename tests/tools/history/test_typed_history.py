@@ -24,7 +24,7 @@ def run(command, directory, *arguments, code=0, sources="second", typed=""):
     return result
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("sources", ["first", "second"])
 @pytest.mark.parametrize(
     ("text", "position"),
@@ -43,7 +43,7 @@ def test_until_names_the_types_of_the_active_build(directory, sources, text, pos
     assert (state["index"], state["ordinal"]) == position
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("test", "has_hint"),
     [
@@ -58,7 +58,7 @@ def test_an_enum_compared_with_a_string_gets_a_hint(directory, test, has_hint):
     assert ("did you mean Status.DONE?" in result.stderr) == has_hint
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("options", [(), ("--pdb",)])
 def test_replay_names_the_timers_that_ran(directory, options):
     until = "any(r.is_late for r in Rental.all())"
@@ -68,7 +68,7 @@ def test_replay_names_the_timers_that_ran(directory, options):
     assert f"then            Rental.expire on {KEYS[2]}, " in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_replay_names_the_handler_of_an_effects_result(directory):
     gave_up = run("replay", directory, "--invariants").stdout
     paid = run("replay", directory, "--to", "5.0").stdout
@@ -95,7 +95,7 @@ def test_the_log_shows_an_effects_result(directory):
     assert line["fields"]["outcome"].keys() == {"message_id", "version", "body"}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_check_shows_an_effects_result(directory):
     source = SECOND.replace("Billed(charge.amount)", "Billed(2 * charge.amount)")
     write_sources(directory.parent / "third", source)
@@ -105,7 +105,7 @@ def test_a_check_shows_an_effects_result(directory):
     assert "result=Paid(receipt='r-1')): was event Billed(amount='1')" in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("name", "kind", "rows"),
     [
@@ -130,7 +130,7 @@ def test_a_command_outside_the_range_needs_no_explanation(directory):
     assert run("log", directory, "--type", "Rental.open", "--from", 4).stderr == ""
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("position", "number"), [("3.1", 2), ("3", 1)])
 def test_trace_takes_a_position(directory, position, number):
     assert json.loads(run("trace", directory, position, "--json").stdout)["request"] == number

@@ -8,7 +8,7 @@ from samples.wrong_values import SOURCE, write_wrong_values
 pytestmark = pytest.mark.campaign
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_build_that_fixes_them_can_be_checked(tmp_path):
     directory = write_wrong_values(tmp_path)
     fixed = write_sources(tmp_path / "fixed", SOURCE.replace("3 / 2", "3 // 2"))
@@ -20,7 +20,7 @@ def test_the_build_that_fixes_them_can_be_checked(tmp_path):
     assert "was event Read(value=1.5); OK, would be event Read(value=1)" in result.stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_sql_lists_the_event(tmp_path):
     directory = write_wrong_values(tmp_path)
     result = leftfold("sql", "--dir", directory, "select fields from events", cwd=tmp_path / "code")

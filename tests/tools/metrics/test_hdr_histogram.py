@@ -24,7 +24,7 @@ def recorded(tmp_path: Path, values: list[int]) -> HistogramSnapshot:
         return counters.histograms["ns"].snapshot()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "draw",
     [

@@ -545,7 +545,7 @@ def test_it_leaves_no_setting_and_no_lock_in_a_pooler(site, client):
     assert pooler.call("SELECT count(*) FROM pg_locks WHERE locktype = 'advisory'") == [(0,)]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_mirrors_take_turns_behind_a_pooler(site, client):
     site.url = site.enter_context(PgBouncer(site.server)).url
     site.sql("SET leftfold.mirror = on; UPDATE _mirror SET problem = 'So nobody waits.'")

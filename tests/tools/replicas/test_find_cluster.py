@@ -98,7 +98,7 @@ def choice(line, method):
             return chosen.args[0]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("running", "stopped", "expected"),
     [

@@ -99,7 +99,7 @@ def facts(pid):
     return json.loads(Path(f"{pid}.facts").read_text())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_app_sees_the_same_in_the_early_template_as_in_a_separate_one():
     with replica(TZ="EST5", SHOP_COLOUR="red") as ready:
         first = ready()
@@ -118,7 +118,7 @@ def test_an_app_sees_the_same_in_the_early_template_as_in_a_separate_one():
     assert supervisor["zone"] == ["EST", "EST"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_wrong_guess_leaves_the_replica_its_seed_and_no_spare_process():
     """The environment's directory is guessed, but `--alone` ignores it."""
     identity = open_identity(DEFAULT_DIRECTORY, "shop:app")
@@ -205,7 +205,7 @@ def test_a_mistake_in_the_settings_is_left_to_the_command(text, monkeypatch):
     shared_interpreter.share_interpreter()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_restart_imports_little_and_nothing_costly_twice(tmp_path):
     Path("site").mkdir()
     Path("site/sitecustomize.py").write_text(NOTE_IMPORTS)

@@ -28,7 +28,7 @@ def test_only_json_objects_with_a_name_are_events(line, event):
     assert parse_event(line) == event
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_child_that_fails_to_start_gives_its_error():
     with (
         Sidecar(["web", "no_such_module:app"]) as child,

@@ -50,7 +50,7 @@ def test_a_web_server_starts_and_stops_with_its_replica(tmp_path: Path) -> None:
     assert not any(is_leftfold(pid) for pid in children)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_web_server_gets_the_caller_function(tmp_path: Path) -> None:
     command = (sys.executable, "-P", "-m", "leftfold.tools", "run", "whispers:app", "--json")
     options = ("--dir", str(tmp_path / "data"), "--port", "0", "--caller", "whispers:who")

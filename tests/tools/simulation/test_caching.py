@@ -62,7 +62,7 @@ def trial_with_a_task(*invariants):
     return trial
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_results_follow_commands_timers_deletions_and_restarts():
     assert not simulate(app, histories=6, determinism=False).never_succeeded
 

@@ -31,7 +31,7 @@ class Catching(Actor[str]):
             raise Rejected("it failed") from error
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_handler_cannot_catch_the_limit():
     with pytest.raises(SimulationFailed, match=r"Catching\.run has run 10,000 lines"):
         simulated(Catching)
@@ -59,7 +59,7 @@ class Delegating(Actor[str]):
         helpers.count_down(count)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_lines_of_other_modules_count():
     with pytest.raises(SimulationFailed, match=r"Delegating\.run has run 10,000 lines"):
         simulated(Delegating)
@@ -106,7 +106,7 @@ class Square(Actor[str]):
         return small(side) ** 2
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("cls", [Span, Board, Total, Backoff])
 def test_no_huge_integer_goes_where_nothing_could_stop_it(cls):
     assert simulated(cls).commands

@@ -57,7 +57,7 @@ def test_ctrl_c_gives_the_shortest_history_so_far(monkeypatch, capsys):
     check_printed_test(str(interrupt.value))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_shrinking_has_a_deadline(monkeypatch, tmp_path):
     shrink = Finding.shrink
 

@@ -137,7 +137,7 @@ def test_a_search_leaves_the_fixture_midway_and_shrinks_its_steps(app):
     assert fold.machine.state_digest() == digest
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("year", [2020, 2031])
 def test_the_replay_in_another_process_starts_at_the_fixtures_time(year, tmp_path):
     now = datetime(year, 5, 1, tzinfo=UTC)
@@ -156,7 +156,7 @@ def test_an_invariant_that_the_fixture_itself_breaks_is_reported(app):
     assert len(failure.history) == 3
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_invariants_of_a_scenario_are_checked(app):
     scenario = Scenario(app, invariants=[none_is_lost])
     send_a_parcel(scenario)
@@ -216,7 +216,7 @@ def test_a_fixture_of_the_previous_version_is_upgraded(is_upgraded):
     assert setup.fixture == (steps.Ask("a", euros.Save(0)), Upgrade())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_fixture_of_the_previous_version_is_searched():
     fold = Folded(euros.app)
     fold.ask("a", euros.Save(0))

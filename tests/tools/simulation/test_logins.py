@@ -58,7 +58,7 @@ class Page(Actor[str], allow="users"):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("actors", [[Staff, Product], [Staff, Budget], [User, Page]])
 def test_it_takes_the_role_that_a_command_needs(actors):
     simulation = simulate(App(actors=actors), histories=12, determinism=False)

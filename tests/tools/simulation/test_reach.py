@@ -125,7 +125,7 @@ def failure_of(app, **options):
     return raised.value
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("app", "steps"), [(hotel, 3), (shop, 2)], ids=["key", "argument"])
 def test_generated_ids_are_used_and_follow_the_shrinking(app, steps):
     failure = failure_of(app)
@@ -137,7 +137,7 @@ def test_generated_ids_are_used_and_follow_the_shrinking(app, steps):
         names["test_simulated_history"]()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_histories_continue_from_those_that_reached_new_code():
     """By chance alone, the six digits would take more than a million commands."""
     failure = failure_of(safe, histories=3_000, steps_max=12)
@@ -145,14 +145,14 @@ def test_histories_continue_from_those_that_reached_new_code():
     assert [step.message.digit for step in failure.history] == [3, 1, 2, 3, 2, 1]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.filterwarnings("ignore:simulate has not tested")
 def test_the_search_gets_through_a_long_set_up():
     """A return takes a seller, a product, a customer, an order, a payment and two results."""
     assert simulate(market.app, histories=70, determinism=False).succeeded["Order.send_back"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_command_that_never_succeeds_is_reported():
     """`rent` does succeed, with the constants in its code."""
     with pytest.warns(UserWarning, match=r"Door\.enter: refused \d+ times; .*: wrong password"):
@@ -175,7 +175,7 @@ def histories(app):
     return [generator.history(number, 15)[0] for number in range(15)]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_neither_a_warm_cache_nor_a_debugger_changes_the_histories():
     is_lucky.cache_clear()
     first, called, before = histories(safe), set(), sys.gettrace()
@@ -190,7 +190,7 @@ def test_neither_a_warm_cache_nor_a_debugger_changes_the_histories():
     assert "dial" in called
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_hash_seed_does_not_change_the_histories():
     outputs = {
         subprocess.run(

@@ -69,7 +69,7 @@ def unnamed(app: App) -> App:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("name", PLANTED)
 def test_a_planted_bug_is_found_shrunk_and_written_as_a_test(name: str, tmp_path: Path):
     app, (error, text) = importlib.import_module(f"planted.{name}").app, PLANTED[name]
@@ -96,7 +96,7 @@ def test_a_planted_bug_is_found_shrunk_and_written_as_a_test(name: str, tmp_path
         assert f"after {last}.0, invariant {text} is broken" in replayed.stderr
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "name", ["ledger", "tickets", "exchange", "game", "cache", "cards", "fx", "box_office"]
 )
@@ -115,7 +115,7 @@ def test_every_command_of_a_bundled_app_is_reached(name: str):
     assert simulate(app, determinism=False).never_succeeded == {}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_same_seed_gives_the_same_histories():
     def histories(seed: int) -> list:
         generator = Generator(Setup(refunds.app, None, (), None), seed, {}, {}, ("", "a"))
@@ -178,7 +178,7 @@ class Careful(Actor[str]):
         return len(set(range(count)))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("cls", "text"),
     [
@@ -197,7 +197,7 @@ def test_a_bug_that_only_an_extreme_value_shows_is_found(cls, text, monkeypatch)
     assert len(raised.value.history) == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_extreme_values_stay_within_declared_limits_and_strategies():
     assert simulate(App(actors=[Careful]), histories=30, determinism=False).never_succeeded == {}
     cents = {Decimal: st.just(Decimal("0.10"))}
@@ -259,7 +259,7 @@ with code_of_a_log():
     numbered = App(actors=[Numbered])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_nested_values_are_generated_and_posts_come_back():
     with pytest.raises(SimulationFailed, match="nothing_is_lost") as raised:
         simulate(App(actors=[Depot]), determinism=False)
@@ -267,7 +267,7 @@ def test_nested_values_are_generated_and_posts_come_back():
     assert "fragile=True" in raised.value.test and "return_post" in raised.value.test
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_state_in_a_global_variable_is_nondeterminism(tmp_path: Path):
     with pytest.raises(SimulationFailed, match="the final state differs") as raised:
         simulate(numbered, histories=3, steps_max=5, directory=tmp_path)

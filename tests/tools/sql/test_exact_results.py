@@ -169,7 +169,7 @@ def test_commands_that_are_not_retained_are_left_out_only_on_request(log, capsys
     assert "not retained" in capsys.readouterr().err
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_table_that_is_cut_short_is_no_success_unless_that_was_asked_for(log):
     command = ["sql", "from range(1001)", "--dir", str(log.directory)]
 

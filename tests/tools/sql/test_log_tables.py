@@ -17,7 +17,7 @@ def rows(tmp_path_factory):
     return lambda statement, **options: answer_of(directory, statement, **options).rows
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_step_is_listed_and_ours_only_on_request(rows):
     assert rows("select via, message, status from all_commands") == STEPS
     assert rows("select via, message, status from commands") == [
@@ -64,7 +64,7 @@ def test_replies_results_and_callers(rows):
     }
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_position_between_two_timers_of_an_entry(rows):
     ((index,),) = rows("select min(log_index) from commands where via = 'timer'")
     statement = f"select n, (select count(*) from commands where log_index = {index}) from Counter"
@@ -74,7 +74,7 @@ def test_a_position_between_two_timers_of_an_entry(rows):
     assert rows(statement, at=str(index)) == [(111_111, 7)]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_events_keep_their_audience(rows):
     statement = "select audience from events"
 

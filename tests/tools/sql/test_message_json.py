@@ -36,7 +36,7 @@ def test_an_argument_has_the_offset_with_which_it_was_sent():
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("sample", SAMPLES, ids=lambda sample: sample.name)
 def test_every_type_in_every_other(sample, monkeypatch):
     for hint, value in nestings(sample):

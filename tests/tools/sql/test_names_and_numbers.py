@@ -29,7 +29,7 @@ def ask(tmp_path_factory):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("statement", "remedy"),
     [
@@ -62,7 +62,7 @@ def test_every_field_has_a_name_that_reaches_it(ask):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("statement", "note"),
     [
@@ -111,7 +111,7 @@ def test_a_keyword_as_a_name_is_explained(ask):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("column", ["balance", "odd", "units", "mixed"])
 @pytest.mark.parametrize(
     "statement",
@@ -132,7 +132,7 @@ def test_numbers_of_any_size_compare_as_numbers(ask, statement, column):
     assert ["rounded" in note for note in notes] == [True] * (column in ("balance", "odd"))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_only_decimals_that_share_no_type_are_rounded_and_only_to_compute(ask):
     statement = "select max(balance), sum(balance), min(odd), sum(units), sum(mixed) from Fund"
     total = Decimal("250000009.003333333333333333")

@@ -208,7 +208,7 @@ def test_parquet_keeps_the_types(query: Query) -> None:
     assert row == {"big": 2**70 + 1, "day": day, "sizes": [1, 2], "a": 1, "a_": 2}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_large_result_keeps_its_order(query: Query) -> None:
     statement = "select range from range(200000) order by hash(range) % 2, range desc"
 
@@ -270,7 +270,7 @@ def test_datetimes_keep_their_instant_and_sets_are_sorted() -> None:
 # With a real worker
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_table_is_truncated_and_escapes_control_characters(directory: Path, capfd) -> None:
     statement = """select total, chr(27) || '[2J[b]' as x from Shelf, "Order" order by total"""
 
@@ -281,7 +281,7 @@ def test_a_table_is_truncated_and_escapes_control_characters(directory: Path, ca
     assert "The first 1 row, as of entry 7" in output.err
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_time_is_local_and_a_failure_leaves_the_file(directory: Path, tmp_path: Path) -> None:
     report = tmp_path / "report.csv"
 
@@ -300,19 +300,19 @@ def test_a_time_is_local_and_a_failure_leaves_the_file(directory: Path, tmp_path
     assert os.listdir(tmp_path) == ["report.csv"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_error_is_indented_with_spaces_which_the_terminal_shows(directory: Path) -> None:
     with pytest.raises(OperatorError, match="\n    Candidate functions"):
         run_sql(directory, "select sum(true, true)")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_statement_is_stopped_at_its_time_limit(directory: Path) -> None:
     with pytest.raises(OperatorError, match=r"took longer than 0\.1 s"):
         run_sql(directory, "select sum(range) from range(1e15::bigint)", limits=SqlLimits(0.1))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "statement",
     [
@@ -332,7 +332,7 @@ def test_without_the_extra_it_says_what_to_install(directory: Path, monkeypatch,
     assert "pip install duckdb pyarrow" in capsys.readouterr().err
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_running_replica_of_plain_actors(tmp_path: Path) -> None:
     statement = """
         select message, fields.cents, status, caller, cents, (select count(*) from events)
@@ -362,7 +362,7 @@ def test_a_nested_value_in_csv_is_valid_json(query: Query) -> None:
     assert row == ['["NaN","-Infinity",1.5]', '["NaN","x\\" NaN"]']
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_command_shows_progress_beside_its_result(
     directory: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

@@ -39,7 +39,7 @@ def directory(tmp_path_factory):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("format", ["json", "csv"])
 def test_a_repair_puts_back_the_same_places(directory, format):
     answer = answer_of(directory, "select key, balance from Fund order by key", format=format)
@@ -52,7 +52,7 @@ def test_a_repair_puts_back_the_same_places(directory, format):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("statement", "keys"),
     [
@@ -78,7 +78,7 @@ def test_they_stay_numbers_in_json(directory):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("statement", "warns"),
     [

@@ -28,7 +28,7 @@ def terminate():
     signal.raise_signal(signal.SIGTERM)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_web_server_stops_without_a_traceback_if_a_task_is_running():
     command = [sys.executable, "-P", "-c", SIGNAL_IN_A_TASK]
     process = subprocess.run(

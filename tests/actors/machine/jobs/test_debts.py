@@ -74,7 +74,7 @@ def test_a_cancelled_job_is_a_debt_until_it_is_resumed(strict):
     fold.check_replay()
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(6))
 def test_each_actor_is_visited_once_however_an_operator_interferes(seed, monkeypatch):
     monkeypatch.setattr(starting, "RUN_KEYS", 7)

@@ -176,7 +176,7 @@ def test_a_quarantined_actor_and_a_skipped_visit_count_as_failed(fold):
     assert fold.machine.actor_behind(state.index, 6)[1] == bets.encode_key(6)
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(5))
 def test_c_and_python_agree_through_snapshots_at_any_step(seed, monkeypatch):
     monkeypatch.setattr(stored, "RUN_KEYS", 7)
@@ -601,7 +601,7 @@ class Stake(Actor[int]):
         self.context.for_each(Stake.pay(), is_paid=False)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_simulation_finds_that_a_job_is_not_atomic(tmp_path):
     with pytest.raises(AssertionError, match=r"(?s)pay_all.*pay_all.*scenario\.(run_jobs|advance)"):
         simulate(App(actors=[Stake]), determinism=False, directory=tmp_path)
@@ -667,7 +667,7 @@ class Bookmaker(Actor[str]):
         self.ended.append((job.total, job.done, job.rejected))
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("strict", [True, False], ids=["python", "c"])
 def test_a_base_that_is_not_listed_stands_for_its_subclasses_in_one_job(strict):
     fold = Folded(App(actors=[Single, Double, Bookmaker]), strict=strict)

@@ -113,7 +113,7 @@ def test_a_job_that_a_backfill_has_started_is_a_debt_if_it_misses_an_actor(by):
     assert fold.actor(City, 1).url == "/b"
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_job_that_starts_jobs_waits_for_them_and_leaves_room_for_clients(monkeypatch):
     monkeypatch.setattr(starting, "JOBS_MAX", 20)
     monkeypatch.setattr(waits, "JOBS_SHARE", 5)

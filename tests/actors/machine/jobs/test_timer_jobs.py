@@ -339,7 +339,7 @@ def test_an_older_cluster_version_takes_over_the_jobs_and_the_postponed_runs():
     fold.machine.state.jobs.check()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_none_of_20_000_missed_runs_is_dropped():
     fold = opened("plain", strict=False)
     miss(fold, 20_000)

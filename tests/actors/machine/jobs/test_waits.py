@@ -174,7 +174,7 @@ def users(request):
     fold.check_replay()
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 def test_only_a_job_that_adds_timers_waits_and_it_leaves_room_for_clients(users):
     reminding = users.at(User, 0).remind_all()
     users.at(User, 0).touch_all()
@@ -188,7 +188,7 @@ def test_only_a_job_that_adds_timers_waits_and_it_leaves_room_for_clients(users)
     assert [users.actor(User, key).reminders for key in range(-1, 50)] == [1] * 51
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 def test_a_visit_that_finds_the_table_full_is_repeated(users):
     id = users.at(User, 0).remind_all()
     for _ in range(20):

@@ -287,7 +287,7 @@ def test_older_cluster_versions_refuse_newer_requests():
         fold.ask_system(requests.Denied("no"))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_damaged_requests_are_answered():
     (fold, key), rng, statuses = started(), random.Random(1), set()
     good = [
@@ -339,7 +339,7 @@ def test_a_retry_leaves_the_last_attempt_of_the_retry_period_alone():
     assert finish(fold, key, "paid")
 
 
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(3))
 def test_random_histories_give_each_effect_one_result_across_snapshots(seed):
     rng = random.Random(seed)

@@ -156,7 +156,7 @@ def emit(fold, count):
         fold.ask("a", ledger.PayIn(1))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_all_events_after_the_slowest_hold_are_retained_and_readable():
     fold, rng, cursors = Folded(ledger.app, limits=FEW, strict=False), random.Random(1), {}
     for name in "ab":

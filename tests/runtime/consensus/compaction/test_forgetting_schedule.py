@@ -77,7 +77,7 @@ class Model:
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("share", "slot_bytes_max"), [(1.0, 1 << 16), (1.5, 1 << 16), (1.5, 1_500)]
 )

@@ -35,7 +35,7 @@ from leftfold.runtime.replica.config import TransportLimits
 LIMITS = {"ample": TransportLimits(), "tiny": TransportLimits.smallest()}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("limits", LIMITS)
 @pytest.mark.parametrize(
     ("hostile", "clogged"),

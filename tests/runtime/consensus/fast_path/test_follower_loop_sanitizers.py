@@ -14,7 +14,7 @@ pytestmark = pytest.mark.campaign
 SOURCES = [*c_sources("follower_loop", "raft_messages"), *SHM_SOURCES]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_sanitizers_find_nothing_in_the_followers_fast_path(
     tmp_path: Path,
 ) -> None:

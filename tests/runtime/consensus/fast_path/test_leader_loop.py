@@ -346,7 +346,7 @@ def run_script(processes, seed, steps, *, smallest, digests, size=1, calm=0, kin
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("digests", [False, True])
 @pytest.mark.parametrize("smallest", [False, True])
 def test_a_single_leader_has_the_same_output_and_state_in_c_and_python(
@@ -358,7 +358,7 @@ def test_a_single_leader_has_the_same_output_and_state_in_c_and_python(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("size", [2, 3, 5])
 @pytest.mark.parametrize("smallest", [False, True])
 def test_a_leader_with_peers_has_the_same_output_and_state_in_c_and_python(
@@ -370,7 +370,7 @@ def test_a_leader_with_peers_has_the_same_output_and_state_in_c_and_python(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("size", [1, 3])
 def test_output_and_state_are_the_same_when_the_fast_path_runs_out_of_memory(
     processes, size, monkeypatch
@@ -385,7 +385,7 @@ def test_output_and_state_are_the_same_when_the_fast_path_runs_out_of_memory(
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("smallest", [False, True])
 def test_output_and_state_are_the_same_when_peers_fall_behind_and_catch_up(processes, smallest):
     seed = random.randrange(1 << 32)
@@ -641,7 +641,7 @@ def test_group_commit_waits_for_clients_that_mix_commands_and_queries(processes,
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(("size", "smallest"), [(1, True), (3, False)])
 def test_batches_of_jobs_are_the_same_in_c_and_python(processes, size, smallest):
     original = LeaderLoop._return_jobs

@@ -19,7 +19,7 @@ SOURCES = [
 ]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_sanitizers_find_nothing_in_the_leaders_fast_path(tmp_path: Path) -> None:
     program = compile_harness(tmp_path, "leader_loop_harness", SOURCES)
     first = random.randrange(2**32)

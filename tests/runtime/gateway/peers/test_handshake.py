@@ -60,7 +60,7 @@ def hellos(draw: st.DrawFn) -> Hello:
     )
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @given(hellos(), st.binary(max_size=20))
 def test_a_greeting_round_trips_whatever_follows_it(greeting: Hello, trailing: bytes) -> None:
     frame = greeting.encode()
@@ -101,7 +101,7 @@ def test_a_lone_hello_from_another_cluster_learns_the_id_of_this_one() -> None:
     assert "this one is 00010203" in object_to(OWN, lone, None, any_build=False)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_any_bytes_are_decoded_or_refused() -> None:
     seed = random.randrange(2**32)
     print(f"seed {seed}")

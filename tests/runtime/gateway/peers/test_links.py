@@ -353,7 +353,7 @@ def test_bulk_data_waits_for_room_in_its_ring_without_delaying_messages() -> Non
         assert running.linked()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_peer_that_does_not_read_uses_bounded_memory_and_delays_no_other_peer() -> None:
     limits = PeerLimits(queued_bytes_max=1 << 17)
     with cluster((1, 2, 3), limits=limits) as running:

@@ -206,7 +206,7 @@ def test_inline_requests_are_parsed_as_in_redis() -> None:
     assert clients.ask(client, b"MGET k l\n") == [b"*2\r\n$6\r\na bA\n\"\r\n$4\r\nit's\r\n"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @settings(max_examples=150, deadline=None)
 @given(st.data())
 def test_replies_do_not_depend_on_where_the_stream_is_split(data: st.DataObject) -> None:
@@ -398,7 +398,7 @@ def test_no_command_is_lost_when_the_ring_is_full() -> None:
     assert numbers == list(range(1, 1601))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("app", [cache, orders], ids=["cache", "orders"])
 def test_random_bytes_neither_crash_the_gateway_nor_leak_connections(app: App) -> None:
     seed = random.randrange(1 << 32)

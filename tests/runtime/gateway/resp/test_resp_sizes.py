@@ -57,7 +57,7 @@ def test_a_transaction_of_ten_thousand_commands_is_one_command() -> None:
     assert replies[-2:] == [b"*10000\r\n" + b"+OK\r\n" * 10_000, b":10000\r\n"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("words", [[b"HGETALL", b"h"], [b"KEYS", b"*"], [b"HKEYS", b"h"]])
 def test_a_reply_of_many_items_is_sent_as_the_client_reads_it(words: list[bytes]) -> None:
     clients = SocketlessRespClients(cache, output_bytes_max=1 << 18)

@@ -122,7 +122,7 @@ def test_under_uvloop_a_request_on_a_just_closed_connection_is_dropped() -> None
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("count", [1, 3])
 def test_pages_hear_of_a_failover_once_and_wait_for_the_new_leader(count: int) -> None:
     async def refusals(more: int) -> None:
@@ -169,7 +169,7 @@ def test_pages_hear_of_a_failover_once_and_wait_for_the_new_leader(count: int) -
         asyncio.run(run())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_one_connection_cannot_fill_the_cluster_with_sessions() -> None:
     async def run() -> list[dict]:
         server = WebServer(WebConfig(app="", connect=cluster.text, port=0), exchange.app)

@@ -88,7 +88,7 @@ def contexts(tmp_path_factory):
     params=[
         (uvloop.run, False),
         (uvloop.run, True),
-        pytest.param((asyncio.run, True), marks=pytest.mark.sampled),
+        pytest.param((asyncio.run, True), marks=pytest.mark.long),
     ],
     ids=["uvloop", "uvloop-tls", "asyncio-tls"],
 )

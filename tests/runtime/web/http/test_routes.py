@@ -35,7 +35,7 @@ def get(static, path):
     return status, body
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("has_pages", [False, True])
 def test_a_missing_favicon_is_204_and_other_missing_files_are_404(tmp_path, has_pages):
     static = tmp_path if has_pages else None
@@ -45,7 +45,7 @@ def test_a_missing_favicon_is_204_and_other_missing_files_are_404(tmp_path, has_
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     ("path", "is_served"),
     [
@@ -93,7 +93,7 @@ def test_a_browsers_command_needs_an_idempotency_key():
     assert status == 400 and b"IdempotencyKeyMissing" in body
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_proxy_that_replaces_the_host_header_is_named_as_the_cause():
     [(status, _, body)] = responses(request(QUERY).replace(b"localhost", b"upstream"))
 
@@ -101,7 +101,7 @@ def test_a_proxy_that_replaces_the_host_header_is_named_as_the_cause():
     assert b"the host 'upstream'. Behind a proxy, pass on the client's Host header" in body
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("proxies", "lines"), [((), 1), (("10.0.0.1",), 1), (("127.0.0.1",), 0)])
 def test_an_operator_who_has_not_named_the_proxy_is_told_once(capsys, proxies, lines):
     responses(*[request("GET /", "X-Forwarded-For: 192.0.2.1")] * 3, trusted_proxies=proxies)
@@ -109,7 +109,7 @@ def test_an_operator_who_has_not_named_the_proxy_is_told_once(capsys, proxies, l
     assert capsys.readouterr().err.count("from 127.0.0.1 was ignored") == lines
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_refused_origins_are_printed_at_a_limited_rate(capsys):
     origin, key = "Origin: https://other.example", f"Sec-WebSocket-Key: {'A' * 22}=="
     line = "Refused a request from 127.0.0.1: --origin does not list 'https://other.example'."
@@ -121,7 +121,7 @@ def test_refused_origins_are_printed_at_a_limited_rate(capsys):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize(
     "headers", [UPGRADE, UPGRADE[1:], [*UPGRADE, "Sec-WebSocket-Key: " + "A" * 10_000]]
 )
@@ -132,7 +132,7 @@ def test_an_invalid_handshake_gets_400(headers):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("is_on", [False, True])
 @pytest.mark.parametrize("origins", [(), ("https://shop.example",)])
 def test_security_headers_are_on_every_response_or_on_none(is_on, origins):
@@ -142,7 +142,7 @@ def test_security_headers_are_on_every_response_or_on_none(is_on, origins):
         assert ("frame-ancestors 'self'" in headers.values()) == is_on
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_unknown_expectation_gets_417():
     [(status, _, _)] = responses(request(QUERY, "Expect: a-miracle"))
 

@@ -194,7 +194,7 @@ SMALL_LIMITS = [
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("seed", range(len(SMALL_LIMITS)))
 def test_every_delivery_is_the_state_at_its_index(pages, monkeypatch, seed):
     rng, fold = Random(seed), pages.fold

@@ -92,7 +92,7 @@ def test_callers_take_turns():
     asyncio.run(main())
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_other_clients_are_served_while_a_dense_body_is_read(tmp_path, monkeypatch):
     (tmp_path / "store.py").write_text(APP)
     (tmp_path / "hold").touch()

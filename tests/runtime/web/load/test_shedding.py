@@ -78,7 +78,7 @@ def test_only_calls_are_refused_and_the_connection_goes_on(run):
     run(overloaded(talk))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_early_refusal_is_the_same_as_a_late_one(run, monkeypatch):
     async def talk(connection):
         headers = f"Origin: {ORIGIN}", "Authorization: Bearer secret"
@@ -92,7 +92,7 @@ def test_an_early_refusal_is_the_same_as_a_late_one(run, monkeypatch):
     run(overloaded(talk))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("line", "status"), [(SAY, 503), ("POST /healthz", 405)])
 def test_a_body_that_arrives_later_is_not_taken_for_a_request(run, line, status):
     async def talk(connection):
@@ -104,7 +104,7 @@ def test_a_body_that_arrives_later_is_not_taken_for_a_request(run, line, status)
     run(overloaded(talk))
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_pipelined_requests_are_each_answered(run):
     async def talk(connection):
         connection.writer.write(request(body="{}") + request("GET /leftfold.js") + request())
@@ -136,7 +136,7 @@ def test_a_connection_with_tls_is_refused_and_then_becomes_a_websocket(run, tmp_
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("caller_of", [None, lambda token: None])
 @pytest.mark.parametrize("header", ["Authorization: Bearer Expired", "Cookie: user=Zoë"])
 def test_failed_logins_take_no_room(run, caller_of, header):
@@ -147,7 +147,7 @@ def test_failed_logins_take_no_room(run, caller_of, header):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("header", ["Authorization: Bearer ", "Cookie: user="])
 def test_one_users_flood_does_not_shut_out_the_others_behind_its_proxy(header):
     server = WebServer(WebConfig(app="whispers:app", caller_of=lambda token: token), app)
@@ -163,7 +163,7 @@ def test_one_users_flood_does_not_shut_out_the_others_behind_its_proxy(header):
     assert not is_refused("ann")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_refusal_does_not_overtake_a_slow_response(run):
     is_sent = asyncio.Event()
 
@@ -181,7 +181,7 @@ def test_a_refusal_does_not_overtake_a_slow_response(run):
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("sent", [request(version="1.0"), request(SAY, "Connection: Close")])
 def test_a_connection_for_one_request_ends_after_its_refusal(run, sent):
     async def talk(connection):
@@ -260,7 +260,7 @@ def test_only_a_backlog_that_does_not_shrink_swamps_the_server(lengths, is_swamp
 
 
 @pytest.mark.campaign
-@pytest.mark.sampled(but_first=True)
+@pytest.mark.later_cases_long
 @pytest.mark.parametrize("lag_s", [0.06, overload.LAG_S_MAX])
 def test_a_swamped_server_keeps_enough_in_flight_for_the_rate_that_it_had(lag_s):
     rate_per_s = 3_000

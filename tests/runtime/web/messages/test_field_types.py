@@ -304,7 +304,7 @@ def in_node(tmp_path: Path, script: str, given: Any) -> Any:
     return json.loads(output)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_javascript_client_reads_and_writes_every_value(tmp_path):
     cases = [case(at) for at in range(len(SAMPLES))]
     given = [(web_schema.web_schema(app), encode(sent, output_form).hex()) for app, sent in cases]

@@ -47,7 +47,7 @@ def test_a_large_message_is_written_at_once_after_those_before_it() -> None:
     assert writes == expected
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_connections_that_arrive_together_are_checked_a_few_at_a_time() -> None:
     watch, steps = SilenceWatch(WebLimits(silence_s_max=0)), []
     connections = [Mock() for _ in range(3 * SILENCE_GROUPS)]

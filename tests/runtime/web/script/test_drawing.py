@@ -68,7 +68,7 @@ def test_after_a_reconnect_a_page_waits_for_all_answers_and_never_goes_back():
         assert.deepEqual(shown, [7, 3])""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_only_a_change_that_needs_no_answer_is_drawn_before_the_first():
     run("""const app = connect({ url: "ws://scripted" }), room = app.Room("new"), shown = [];
         const ask = change => room.ask("open", {}, { optimistic: update => update(room, "count", change) }).catch(() => {});
@@ -87,7 +87,7 @@ def test_only_a_change_that_needs_no_answer_is_drawn_before_the_first():
         assert.deepEqual(shown, [7, 8, null, "Forbidden"])""")
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_guard_without_a_verdict_clears_nothing_and_says_nothing_about_access():
     run("""const app = connect({ url: "ws://scripted" }), shown = [], UNAVAILABLE = 503;
         const options = { error: error => shown.push(error.name), access: isAllowed => shown.push(isAllowed) };

@@ -214,7 +214,7 @@ def test_a_react_app_is_checked_built_and_run(
         assert page.errors == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_types_check_cursors_presence_and_pending_calls(project: Path) -> None:
     (root := project / "chat").mkdir()
     save_files(root)
@@ -279,7 +279,7 @@ def test_a_paginated_list_has_types_loads_more_and_shows_optimistic_updates(
         assert page.errors == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "seed",
     [

@@ -19,7 +19,7 @@ def node(*arguments):
     return json.loads(done.stdout)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("count", [25, pytest.param(rounds(1_000), marks=pytest.mark.campaign)])
 def test_each_call_runs_once_as_its_user_or_is_reported(count):
     outcomes = node(MODEL, FOLDER, "0", str(count))

@@ -116,7 +116,7 @@ def shop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
 Capture = pytest.CaptureFixture[str]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_different_reply_is_listed_with_old_and_new(shop: Shop, capsys: Capture) -> None:
     shop.write(3)
     doubled = shop.sources("new", SHOP.replace("RATE = 1", "RATE = 2"))
@@ -172,7 +172,7 @@ def test_events_of_timers_count_as_answers(shop: Shop, capsys: Capture) -> None:
     assert prefix + "nothing" in shop.report(silent, shop.old, capsys, json=False)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_without_the_old_sources_only_failures_are_listed_with_a_note(
     shop: Shop, capsys: Capture
 ) -> None:
@@ -216,7 +216,7 @@ def test_entries_of_a_third_build_are_counted_and_not_compared(shop: Shop, capsy
     assert "2 later entries, also from other builds, are not compared." in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_log_that_has_the_sources_of_its_builds_needs_no_list(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
@@ -241,7 +241,7 @@ def test_nothing_is_reported_for_this_builds_entries_or_a_missing_directory(
     assert not (tmp_path / "nowhere").exists()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_sources_that_did_not_write_the_tail_are_refused(shop: Shop, capsys: Capture) -> None:
     shop.write(2)
     doubled = shop.sources("new", SHOP.replace("RATE = 1", "RATE = 2"))
@@ -252,7 +252,7 @@ def test_sources_that_did_not_write_the_tail_are_refused(shop: Shop, capsys: Cap
         shop.report(doubled, doubled / "no", capsys, json=False)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_run_lists_the_differences_before_it_is_ready(shop: Shop, tmp_path: Path) -> None:
     shop.write(3)
     shop.log.close()

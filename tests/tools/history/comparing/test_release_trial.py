@@ -101,7 +101,7 @@ def outcomes(report):
     return {each["name"]: (each["outcome"], each["actors"]) for each in report["invariants"]}
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_actor_that_was_wrong_already_does_not_excuse_a_migration(check):
     tidy = "\n@migration\ndef tidy() -> None:\n    Wallet.at(7).lines = [100]\n"
     output = check(tidy, code=1)
@@ -109,7 +109,7 @@ def test_an_actor_that_was_wrong_already_does_not_excuse_a_migration(check):
     assert "breaks the invariant nothing_is_lost:\n  AssertionError: a line is gone" in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_correct_backfill_passes_and_shows_its_changes(check):
     report = check(backfill(), "--json", code=0)
     assert [(each["command"], each["done"]) for each in report["backfills"]] == [
@@ -125,7 +125,7 @@ def test_a_correct_backfill_passes_and_shows_its_changes(check):
     assert report["not_tried"] == []
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_backfill_that_fails_says_where(check):
     output = check(backfill(f"{COUNT} + 0 // (self.key - 590)"), "--last", "0", code=1)
     assert "error: The backfill Wallet.fill of fill_counts fails for 1 of 600 actors:" in output
@@ -134,7 +134,7 @@ def test_a_backfill_that_fails_says_where(check):
     assert "Wallet count: 599 actors" in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("visit", "code"), [(COUNT, 0), (f"{COUNT}; self.cents = 0", 1)])
 def test_a_sample_is_judged_only_by_the_actors_in_it(check, visit, code):
     report = check(backfill(visit), "--json", "--sample", "3", code=code)
@@ -146,7 +146,7 @@ def test_a_sample_is_judged_only_by_the_actors_in_it(check, visit, code):
     ]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_endless_chain_of_jobs_and_the_timers_are_named_as_not_tried(check):
     visit = f"{COUNT}; self.key or self.context.set_timer(Wallet.ring(), after=timedelta(days=1))"
     visit += "\n\n    @timer\n    def ring(self) -> None: ..."
@@ -155,7 +155,7 @@ def test_an_endless_chain_of_jobs_and_the_timers_are_named_as_not_tried(check):
     assert "Not tried: the timers and effects that the release starts (100)." in output
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "reason"),
     [
@@ -172,7 +172,7 @@ def test_it_warns_if_no_state_would_be_kept(tmp_path, options, reason):
     assert ("would keep no state" in done.stdout) == bool(reason) and reason in done.stdout
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_stored_values_that_violate_a_constraint_are_named(check):
     output = check('\n    count: NewType("Debt", Annotated[int, Lt(0)]) = 0\n', code=0)
     assert re.search(r"Wallet 0\.count must be less than 0; .* and 595 more", output)

@@ -91,7 +91,7 @@ def old(tmp_path: Path) -> Iterator[OldLog]:
         written.log.close()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_every_difference_is_found_and_the_entries_between_them_pass(old: OldLog) -> None:
     indexes = []
     for texts in (["1"], [*"234567", "x"], ["8"], ["y"]):
@@ -132,7 +132,7 @@ def test_an_accepted_difference_is_not_reported_again(old: OldLog) -> None:
     assert old.check().passes
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_digests_that_a_skip_makes_obsolete_are_ignored(old: OldLog) -> None:
     skipped = old.parse("1")
     old.record_digest()
@@ -145,7 +145,7 @@ def test_the_digests_that_a_skip_makes_obsolete_are_ignored(old: OldLog) -> None
     assert result.passes and result.compared == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_an_earlier_build_counts_until_a_snapshot_covers_it(old: OldLog) -> None:
     old.parse("x")
     old.record_digest()
@@ -158,7 +158,7 @@ def test_an_earlier_build_counts_until_a_snapshot_covers_it(old: OldLog) -> None
     assert old.check().passes
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_the_command_finds_differences_before_and_among_the_compared_commands(
     old: OldLog,

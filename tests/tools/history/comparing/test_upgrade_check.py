@@ -68,7 +68,7 @@ def check(log, sources, *options):
     return json.loads(leftfold(*arguments, cwd=sources, variables=NO_BYTECODE).stdout)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("charged", "differences"), [(5, 0), (6, 1)])
 def test_a_renamed_field_differs_only_if_its_value_does(release, tmp_path, charged, differences):
     old = release(SOURCE)
@@ -105,7 +105,7 @@ def imported(app, message, is_tracked):
     return scenario
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("is_tracked", [False, True], ids=["in Python", "in C"])
 def test_an_imported_command_that_would_be_rejected_is_a_difference(release, tmp_path, is_tracked):
     old = release(SOURCE)
@@ -119,7 +119,7 @@ def test_an_imported_command_that_would_be_rejected_is_a_difference(release, tmp
     assert difference["new"] == [{"status": "NOT_IMPORTED", "reason": "sold out"}]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_later_work_of_an_imported_command_is_compared(release, tmp_path):
     old = release(SOURCE)
     log = log_of(imported(old.app, old.Account.bill(), True), tmp_path)
@@ -131,7 +131,7 @@ def test_the_later_work_of_an_imported_command_is_compared(release, tmp_path):
     assert [effect["fields"] for effect in effects] == [{"amount": 5}, {"amount": 6}]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(("tier", "differing"), [("PRO", 0), ("BASIC", 1)])
 def test_one_actor_among_many_differs_if_all_are_compared(release, tmp_path, tier, differing):
     """Under older rules, a side does not know which actors it has changed."""
@@ -148,7 +148,7 @@ def test_one_actor_among_many_differs_if_all_are_compared(release, tmp_path, tie
     assert report["state"]["different_actors"] == differing
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_the_reply_to_a_command_with_an_idempotency_key_is_compared(release, tmp_path):
     old = release(SOURCE)
     scenario, (id, body) = Scenario(old.app), old.app.encode(old.Account.bill())
@@ -163,7 +163,7 @@ def test_the_reply_to_a_command_with_an_idempotency_key_is_compared(release, tmp
     assert {"status": "OK", "value": []} in difference["new"]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize("fix", [SOURCE, WITH_TEAM], ids=["without the member", "with it"])
 def test_after_a_rollback_a_fix_is_compared_with_the_active_build(release, tmp_path, fix):
     old = release(SOURCE)
@@ -184,7 +184,7 @@ def test_after_a_rollback_a_fix_is_compared_with_the_active_build(release, tmp_p
     assert report["passes"] and (report["commands"], report["commands_left_out"]) == (2, 0)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_value_that_was_corrected_no_longer_fails_the_check(release, tmp_path):
     old = release(SOURCE)
     log = WrittenLog(tmp_path / "data", old.app, NAME)
@@ -200,7 +200,7 @@ def test_a_value_that_was_corrected_no_longer_fails_the_check(release, tmp_path)
     assert report["passes"] and report["commands"] == report["commands_left_out"] == 1
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_quiet_cluster_is_no_fault_of_the_release(release, tmp_path):
     old = release(SOURCE)
     log = WrittenLog(tmp_path / "data", old.app, NAME)
@@ -233,7 +233,7 @@ def check_in_ci(log, sources):
     return done.returncode, done.stdout.splitlines()
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_new_field_differs_only_without_its_default_and_is_then_summed_up(release, tmp_path):
     log = billed(release, tmp_path)
     new = SOURCE.replace("    amount: int\n", "    amount: int\n    note: str = ''\n")
@@ -250,7 +250,7 @@ def test_a_new_field_differs_only_without_its_default_and_is_then_summed_up(rele
     ]
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_post_is_shown_as_a_call(release, tmp_path):
     source = SOURCE.replace(
         "self.tier = Tier.PRO", "self.context.post('east', 'z', Account.credit(5))"
@@ -270,7 +270,7 @@ def look() -> None:
 """
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     ("options", "code", "verdict"),
     [
@@ -286,7 +286,7 @@ def test_ci_fails_for_an_undeclared_loss(release, tmp_path, options, code, verdi
     assert exit_code == code and verdict in "\n".join(lines[:2])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 @pytest.mark.parametrize(
     "mistake", ["self.context.emit(Billed(Line(5, None)))", "Account.remind(None), after"]
 )
@@ -311,7 +311,7 @@ def test_the_commands_that_will_fail_for_a_wrong_value_are_shown(release, tmp_pa
     assert any("The cluster is at version 10," in line for line in lines)
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_class_without_actors_may_go(tmp_path):
     wave = "class Wave(Actor[int]):\n    @command\n    def pick(self) -> None: ...\n"
     old = write_sources(
@@ -323,7 +323,7 @@ def test_a_class_without_actors_may_go(tmp_path):
     assert (report["verdict"], report["passes"], report["drops"]) == ("accepted", True, [])
 
 
-@pytest.mark.sampled
+@pytest.mark.long
 def test_a_changed_member_of_an_enum_is_shown_by_name(release, tmp_path):
     old = release(SOURCE)
     log = WrittenLog(tmp_path / "data", old.app, NAME)
