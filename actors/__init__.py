@@ -55,6 +55,7 @@ snapshot/           the state as bytes, and back
 
 What is built on all this:
 
+folded/             the parts of Folded: its requests, errors, events and replay
 simulation/         random histories that look for bugs
 fix/                FIX messages as classes, and the session as an actor
 cache/              Redis's commands, as the actor behind the gateway's Redis protocol

@@ -12,9 +12,10 @@ from attrs import define, field
 
 from ...actors.errors import Rejected
 from ...actors.fields.text_keys import Key
+from ...actors.folded.events import CLUSTER
+from ...actors.folded.events import Event as FoldedEvent
 from ...actors.schema.routes import key_and_message
-from ...actors.testing import CLUSTER, CommandFailed, Folded
-from ...actors.testing import Event as FoldedEvent
+from ...actors.testing import CommandFailed, Folded
 from ..protocol.client_frames import END_OF_INDEX, OLDEST_RETAINED, EventFrame, Position
 from .batch import Item
 from .callers import OWN_CALLER, other_caller

@@ -5,6 +5,7 @@ from kanban import Board, Inbox, Wall, app
 
 from leftfold import Actor, App, Folded, Forbidden, Rejected, audience, command, query
 from leftfold.actors.errors import DefinitionError
+from leftfold.actors.folded.requests import session_of
 from leftfold.actors.limits import SECOND_NS
 from leftfold.actors.machine.quarantines import QuarantineRecord
 from leftfold.actors.machine_state.state import Quarantine
@@ -16,7 +17,6 @@ from leftfold.actors.protocol.failure import Code
 from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import web_requests as requests
-from leftfold.actors.testing import _session
 from leftfold.runtime.protocol import client_frames as frames
 
 PAGE, OTHER_PAGE = b"page 1..", b"page 2.."
@@ -30,7 +30,7 @@ def set_will(fold, message, owner=PAGE, grace_s=5, is_presence=True, **more):
     fold._ensure_session("bob")
     number = fold._requests["bob"] = fold._requests["bob"] + 1
     body, version = encode_body(will), message_version(type(will))
-    sent = frames.command(0, _session("bob"), number, 1, b"", body, version)
+    sent = frames.command(0, session_of("bob"), number, 1, b"", body, version)
     fold.apply(EntryKind.COMMANDS, padded(sent))
 
 

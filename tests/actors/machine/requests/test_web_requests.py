@@ -5,6 +5,7 @@ import tips
 from whispers import Leave, Room, Say, app
 
 from leftfold import Folded, Rejected
+from leftfold.actors.folded.requests import session_of
 from leftfold.actors.limits import OUTSIDE_BYTES_MAX, SECOND_NS
 from leftfold.actors.machine.recording.change_log import OBSERVED_MAX
 from leftfold.actors.machine.recording.creation_log import DELETIONS_MAX, CreationLog
@@ -17,7 +18,7 @@ from leftfold.actors.protocol.slot_layout import EntryKind, Status, padded
 from leftfold.actors.protocol.time_bodies import Paced
 from leftfold.actors.schema.routes import encode_body
 from leftfold.actors.system_messages import web_requests as requests
-from leftfold.actors.testing import CommandFailed, _session
+from leftfold.actors.testing import CommandFailed
 from leftfold.runtime.protocol import client_frames as frames
 
 OWNER, GRACE_NS = b"ann.....", 10 * SECOND_NS
@@ -158,7 +159,7 @@ def test_wills_can_be_cancelled_and_are_limited() -> None:
 def set_will(fold: Folded, caller: str, owner: bytes, grace_s: int, **more: bytes) -> None:
     fold._ensure_session(caller)
     will = requests.SetWill(owner, grace_s * SECOND_NS, encoded(Leave()), **more)
-    session, number = _session(caller), fold._requests[caller] + 1
+    session, number = session_of(caller), fold._requests[caller] + 1
     sent = frames.command(
         0, session, number, 1, b"", encode_body(will), message_version(type(will))
     )

@@ -1,0 +1,7 @@
+"""The parts of `Folded`, which ../testing.py defines.
+
+errors.py    the exceptions that it raises
+events.py    the events that it collects
+replay.py    `check_replay`: the log again, with restarts
+requests.py  its sessions, and the slots of its commands and queries
+"""

@@ -1,0 +1,76 @@
+"""Encodes the requests of a `Folded` as a client would, and refuses what a client would not send."""
+
+from functools import lru_cache
+from hashlib import blake2b
+
+from ..app import App
+from ..checks.notices.limit_warnings import KEY_REMEDY, REQUEST_REMEDY
+from ..codec.parser_limits import too_deep
+from ..codec.subclasses import refuse_subclasses
+from ..fields.text_keys import Key
+from ..machine.machine import Machine
+from ..message import message_version
+from ..protocol.slot_layout import (
+    CALLER_FOLLOWS,
+    HEADER,
+    SMALL_FRAME_BYTES_MAX,
+    SlotType,
+    Status,
+    pack_command,
+    padded,
+)
+from ..transaction.sent_values import refuse_mistaken
+from .errors import CommandFailed, failure_for
+
+SESSION = b"the tests' own \x01"
+"""The session of the anonymous caller."""
+
+
+@lru_cache(1_024)
+def session_of(caller: str) -> bytes:
+    """Return the id of a caller's session."""
+    return blake2b(caller.encode(), digest_size=16).digest() if caller else SESSION
+
+
+def request_slot(
+    app: App, machine: Machine, key: Key, command: object, caller: str, request: int
+) -> bytes:
+    """Encode a command or a query as a padded slot. `request` numbers a command in its session."""
+    try:
+        id, body = app.encode(command)
+    except RecursionError:
+        raise RecursionError(f"{type(command).__qualname__} is {too_deep()}") from None
+    refuse_subclasses(command)
+    refuse_mistaken(command, body)
+    encoded = app.route_for(type(command)).actor.encode_key(key)
+    type_, unanswered = SlotType.COMMAND, 1
+    if app.is_query(type(command)):
+        # The machine itself refuses such a key in a command.
+        if len(encoded) > (allowed := machine.limits.key_bytes_max):
+            problem = f"the key has {len(encoded)} bytes, and {allowed} are allowed"
+            raise _bad_request(f"{problem}: {KEY_REMEDY}")
+        caller_bytes = caller.encode()
+        type_, request, unanswered = SlotType.QUERY, 1, CALLER_FOLLOWS + len(caller_bytes)
+        body += caller_bytes
+    version = message_version(type(command))
+    return padded(
+        pack_command(id, session_of(caller), request, unanswered, encoded, body, version, type_)
+    )
+
+
+def check_sendable(machine: Machine, slot: bytes, caller: str) -> None:
+    """Fail a request that a client would not send. A query's slot has its caller already."""
+    __tracebackhide__ = True
+    length, type_, _ = HEADER.unpack_from(slot)
+    length += 0 if type_ == SlotType.QUERY else len(caller.encode())
+    allowed = max(SMALL_FRAME_BYTES_MAX, machine.limits.message_bytes_max)
+    # With large frames, the machine refuses it in the same words as a client.
+    if length > allowed and not machine.active_rules.messages_enlarged:
+        problem = f"the request has {length} bytes, and {allowed} are allowed"
+        raise _bad_request(f"{problem}: {REQUEST_REMEDY}")
+
+
+def _bad_request(text: str) -> CommandFailed:
+    error = failure_for(Status.BAD_REQUEST, text)
+    vars(error).update(index=0, ordinal=0)
+    return error
