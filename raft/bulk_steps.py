@@ -62,7 +62,7 @@ class FastPathState:
     packed: Packed | None
     """The entries that were appended and that logic has applied, if there are any."""
     entries: Sequence[Entry]
-    """The entries appended after those."""
+    """The entries that were appended after the packed ones."""
     sequence: int
     """The sequence number of the last write submitted to the journal."""
     given_commit: int
@@ -82,12 +82,12 @@ class FastPathState:
     replies: Sequence[tuple[int, int]] = ()
     """(sequence, index) of a follower's acknowledgements that wait for a write."""
     election_elapsed: int = 0
-    """In ticks, as is `heartbeat_elapsed`."""
+    """The ticks on the election timer. `heartbeat_elapsed` is also in ticks."""
     heartbeat_elapsed: int = 0
     awaited: int = 0
     """The entry that a leader's own disk should have by the next tick."""
     awaited_ticks: int = 0
-    """For how many ticks its disk has been late."""
+    """The number of ticks for which the leader's own disk has been late."""
     peers: Mapping[int, PeerState] = Factory(dict[int, PeerState])
     """Leader only: the peers that had been sent the whole log when the run began."""
     hearing: Mapping[int, PeerActivity] = Factory(dict[int, PeerActivity])

@@ -25,8 +25,9 @@ class Config:
     voters: frozenset[int] = field(default=frozenset(), converter=_frozen_ids)
     learners: frozenset[int] = field(default=frozenset(), converter=_frozen_ids)
     joining: bool = False
-    # If false, an initial member with an empty log waits for a leader. It neither becomes the first
-    # one, nor consents to another member with an empty log.
+    # Whether this replica may help to bootstrap a cluster. If false, an initial member with an
+    # empty log waits for a leader. It neither becomes the first leader, nor votes for another
+    # member with an empty log.
     may_found: bool = True
     # The election timeout is drawn from `election_ticks` … `election_ticks + spread - 1`. The
     # spread defaults to `election_ticks`; a spread of 1 makes the timeout exact.
@@ -45,7 +46,7 @@ class Config:
     # too.
     chunk_bytes_max: int = 128 << 10
     chunks_in_flight_bytes_max: int = 1 << 20
-    # The leader rejects proposals while its unapplied backlog exceeds these.
+    # The leader rejects proposals while its unapplied backlog exceeds either limit.
     unapplied_entries_max: int = 4096
     unapplied_bytes_max: int = 16 << 20
     reads_max: int = 4096

@@ -93,13 +93,15 @@ from .snapshot_transfer import Incoming, Stored, checksum
 OWN_DISK_TIMEOUTS = 4
 """How many election timeouts a committed entry may wait for the leader's own disk."""
 BULK_GRACE_ROUND_TRIPS = 3
-"""How long the bulk flow may go unacknowledged: its round trip, its queue, and as much to spare."""
+"""How many round trips the bulk flow may go unacknowledged: one for the trip itself, one for its
+queue, and one to spare."""
 SUCCESSOR_TICKS = 2
 """How far apart followers campaign once they suspect their leader. Their ticks are not in phase."""
 QUICK_ROUNDS = 3
 QUICK_ROUND_TICKS = (3, 8)
-"""How many of their pre-votes are repeated early, and the range of the wait. A pre-vote raises no
-term and waits for no disk, so repeating it disturbs nobody."""
+"""How many pre-votes a follower repeats early once it suspects its leader, and the range of the
+wait between them. A pre-vote raises no term and waits for no disk, so repeating it disturbs
+nobody."""
 
 
 @frozen
@@ -148,9 +150,10 @@ class Raft:
     """One replica. Not thread-safe, not re-entrant.
 
     `hard_state` and `log` are what the journal recovered *and has synced*. `applied` is the index
-    of the snapshot that logic starts from. `configurations` lists those of the snapshot and of the
-    log after it, in order, each with its index; before the first, `config` applies. `damage` is the
-    journal's record of lost entries, and `doubt` that of a dropped batch (ready.py).
+    of the snapshot that logic starts from. `configurations` lists the configurations of the
+    snapshot and of the log after it, in order, each with its index; before the first, `config`
+    applies. `damage` is the journal's record of lost entries, and `doubt` is its record of a
+    dropped batch (ready.py).
     """
 
     def __init__(
@@ -182,8 +185,8 @@ class Raft:
         # Where each voter's log ended when it last asked for a vote. This is only for operators.
         self.log_ends: dict[int, LogEnd] = {}
         self._doubt = None if doubt is None else Doubt(doubt)
-        # While the log has no entry of this term: how far an AppendEntries of this term has shown,
-        # since this start, that it agrees with the leader's.
+        # How far this log is known to agree with the leader's, from the AppendEntries of this term
+        # since this start. It matters only while the log has no entry of this term.
         self._matched = 0
         self._observer: Observer | None = None  # Recovery emits no events.
         self._random = random.Random(config.seed * 1_000_003 + config.id)
@@ -212,7 +215,8 @@ class Raft:
         self._election_elapsed = 0
         self._heartbeat_elapsed = 0
         self._election_timeout = self._draw_election_timeout()
-        self._quick_rounds = 0  # How many are left, while this replica suspects its leader.
+        # How many early pre-votes are left, while this replica suspects its leader.
+        self._quick_rounds = 0
 
         # Leadership.
         self._peers: dict[int, Progress] = {}
@@ -233,7 +237,7 @@ class Raft:
         self._truncate_from: int | None = None
         self._restart: Restart | None = None
         self._new_damage: Damage | None = None
-        self._damage_sequence = 0  # The write that records it.
+        self._damage_sequence = 0  # The write that records the damage.
         self._chunks: list[SnapshotChunk] = []
         self._undurable_chunk_bytes = 0
         self._sequence = 0
@@ -373,7 +377,7 @@ class Raft:
     # Inputs.
 
     def tick(self) -> None:
-        """A fixed amount of time has passed."""
+        """Advance the timers by one tick, which is a fixed amount of time."""
         self._has_work = True
         if self.role is LEADER:
             self._tick_leader()
@@ -393,9 +397,10 @@ class Raft:
             self._pre_campaign()
 
     def suspect_leader(self) -> None:
-        """There is a sign that the leader has failed: campaign soon, in the order of the ids.
+        """Campaign soon, in the order of the ids, because the leader seems to have failed.
 
-        Only timing changes. If the leader is alive, those who still hear from it refuse to vote.
+        Only timing changes. If the leader is alive, the voters that still hear from it refuse to
+        vote.
         """
         if self.role is FOLLOWER and self.leader_id:
             rank = sum(id < self.id for id in self.membership.electors - {self.leader_id})
@@ -413,17 +418,18 @@ class Raft:
         if not self._quick_rounds:
             self._election_timeout = self._election_timeout * config.election_ticks // ticks_before
         elif self.leader_id:
-            # It suspects its leader: keep that so, and keep its turn to campaign.
+            # This replica suspects its leader. Preserve that, and its turn to campaign.
             self._election_elapsed += config.election_ticks - ticks_before
             self._election_timeout += config.election_ticks - ticks_before
 
     def caught_up(self) -> None:
-        """This replica's disk has everything that its leader had at some time since this start."""
+        """Record that this replica's disk has all that its leader had at some time since this
+        start."""
         if self._doubt is not None:
             self._end_doubt()
 
     def step(self, message: Message) -> None:
-        """A peer's message has arrived. Any may be lost, delayed, duplicated or reordered."""
+        """Handle a peer's message. Messages may be lost, delayed, duplicated or reordered."""
         if message.target != self.id:
             raise ProtocolViolation(
                 f"A message for replica {message.target} reached replica {self.id}."
@@ -492,7 +498,7 @@ class Raft:
         return self._append_own(kind, body, time_ns, note)
 
     def refusal(self, size: int = 0) -> Refused | None:
-        """Why `propose` refuses a body of `size` bytes now, or None if it does not."""
+        """Return why `propose` would refuse a body of `size` bytes now, or None if it would not."""
         config = self.config
         if self.role is not LEADER:
             leader = f"replica {self.leader_id} leads" if self.leader_id else "no leader is known"
@@ -542,8 +548,8 @@ class Raft:
         """Request a linearizable read for batch `context` (thesis §6.4). Returns False if this
         replica is not the leader, or too many reads are pending.
 
-        It will see everything that was in the leader's log at this call, so a client sees its own
-        commands. The answer comes as `Ready.reads`; if the role changes first, it never comes.
+        The read will see everything that was in the leader's log at this call, so a client sees its
+        own commands. The answer comes as `Ready.reads`; if the role changes first, it never comes.
         Without `needs_last`, it may miss the last entry, unless that is already committed.
         """
         if not self._term_start_index or len(self._reads) >= self.config.reads_max:
@@ -588,7 +594,7 @@ class Raft:
         return -max(eligible)[2] if eligible else 0
 
     def persisted(self, sequence: int) -> None:
-        """The journal has synced every Persist up to `sequence`. May cover several."""
+        """Record that the journal has synced every Persist up to `sequence`."""
         assert sequence <= self._sequence, (sequence, self._sequence)
         self._has_work = True
         while self._writes and self._writes[0].sequence <= sequence:
@@ -609,14 +615,14 @@ class Raft:
             self._advance_commit()
 
     def applied(self, index: int) -> None:
-        """Logic has applied everything up to `index`."""
+        """Record that logic has applied everything up to `index`."""
         assert self._applied <= index <= self._applying, (self._applied, index, self._applying)
         self._applied = index
         while self._unapplied and self._unapplied[0][0] <= index:
             self._unapplied_bytes -= self._unapplied.popleft()[1]
 
     def fetched(self, peer: int, entries: tuple[Entry, ...]) -> None:
-        """The journal has read what a Fetch asked for.
+        """Send the entries that the journal has read for a Fetch.
 
         The log may have changed since: only entries that are still in it are sent.
         """
@@ -633,7 +639,7 @@ class Raft:
             self._send_entries(peer, progress, entries)
 
     def fetched_chunk(self, peer: int, index: int, offset: int, chunk: bytes) -> None:
-        """The journal has served a FetchChunk. An empty chunk means that the file is gone."""
+        """Send the chunk that the journal has read. An empty chunk means that the file is gone."""
         progress = self._peers.get(peer)
         outgoing = None if progress is None else progress.outgoing
         if progress is None or outgoing is None:
@@ -653,7 +659,7 @@ class Raft:
             self._send_chunk(peer, outgoing.snapshot, offset, chunk)
 
     def snapshot_taken(self, stored: Stored) -> None:
-        """A complete, verified snapshot of applied state is durable on this replica's disk."""
+        """Record that a complete, verified snapshot of applied state is on this replica's disk."""
         # The news that its last entry was applied may come later, behind a slow command.
         assert stored.index <= self.commit and stored.size > 0, (stored, self.commit)
         if self._stored is None or stored.index > self._stored.index:
@@ -661,7 +667,7 @@ class Raft:
             self._has_work = True
 
     def compacted(self, first: int) -> None:
-        """The journal has discarded all entries before `first`; the newest snapshot covers them."""
+        """Forget the entries before `first`, which the journal has discarded after a snapshot."""
         assert self._stored is not None and first <= self._stored.index + 1, (first, self._stored)
         if first > self.log.first:
             self.log.compact(first)
@@ -669,7 +675,8 @@ class Raft:
             self._has_work = True
 
     def snapshot_received(self, received: Received) -> bool:
-        """The received snapshot is complete, verified, and durable under its final name.
+        """Install the leader's snapshot, which is now complete, verified and durable under its
+        final name.
 
         Returns True if it is installed, in which case `Ready.restore` and `Persist.restart` follow,
         or False if it arrived too late to be useful.
@@ -694,7 +701,8 @@ class Raft:
         return True
 
     def snapshot_refused(self, index: int) -> None:
-        """The received snapshot is corrupt; the leader will resend it from the start."""
+        """Discard the received snapshot, which is corrupt. The leader will resend it from the
+        start."""
         if self._incoming is not None and self._incoming.snapshot.index == index:
             self._incoming = None
 
@@ -756,11 +764,11 @@ class Raft:
 
     @property
     def election_timeout(self) -> int:
-        """After how many ticks without its leader this replica campaigns."""
+        """The number of ticks without its leader after which this replica campaigns."""
         return self._election_timeout
 
     def _acknowledges(self, message: Message) -> bool:
-        """Is it a plain acknowledgement to this term's leader?"""
+        """Return whether `message` is a plain acknowledgement to this term's leader."""
         return (
             isinstance(message, AppendEntriesReply)
             and (message.target, message.term) == (self.leader_id, self.term)
@@ -925,7 +933,7 @@ class Raft:
         return ready
 
     def _take_released(self) -> tuple[Message, ...]:
-        """The messages whose write is now durable, except those that have become stale."""
+        """Take the messages whose write is now durable, and drop any that have become stale."""
         released: list[Message] = []
         while self._send_waiting and self._send_waiting[0][0] <= self._persisted:
             _, message = self._send_waiting.popleft()
@@ -1029,7 +1037,8 @@ class Raft:
     # Terms and roles.
 
     def _accept_higher_term(self, message: Message) -> bool:
-        """§5.1: a higher term makes any replica a follower of it. False: ignore the message."""
+        """Become a follower in the message's higher term (§5.1). Return False if the message is to
+        be ignored instead."""
         match message:
             case RequestVote(transfer=False) if self._has_live_leader():
                 # Thesis §4.2.3: a replica that hears from a leader ignores requests for votes.
@@ -1044,7 +1053,7 @@ class Raft:
         return True
 
     def _answer_lower_term(self, message: Message) -> None:
-        """§5.1: a request with a stale term is refused; the refusal carries the newer term.
+        """Refuse a request that has a stale term, and tell its sender the newer term (§5.1).
 
         Without the rejection, a stale leader would remain leader, and its followers would ignore
         this replica's vote requests forever, because they still hear from a leader.
@@ -1082,7 +1091,8 @@ class Raft:
             self._observe(EventKind.ROLE)
 
     def _pre_campaign(self) -> None:
-        """Thesis §9.6: a pre-vote, so that a replica that cannot win does not raise the term.
+        """Ask for pre-votes, so that a replica that cannot win does not raise the term (thesis
+        §9.6).
 
         While bootstrapping, each attempt asks about a new term, so that late replies are ignored.
         """
@@ -1108,7 +1118,7 @@ class Raft:
         )
 
     def _campaign(self, *, transfer: bool = False) -> None:
-        """§5.2: increment the term, vote for oneself, ask all others."""
+        """Increment the term, vote for this replica, and ask all others for their votes (§5.2)."""
         self.role = CANDIDATE
         self.leader_id = 0
         self.term = max(self.term + 1, self._asked_term)
@@ -1162,7 +1172,7 @@ class Raft:
         self._election_timeout = self._draw_election_timeout()
 
     def _draw_election_timeout(self) -> int:
-        """§5.2: randomized, so that split votes are rare."""
+        """Draw a random election timeout, so that split votes are rare (§5.2)."""
         shortest, spread = self.config.election_ticks, self.config.election_spread_ticks
         return shortest + self._random.randrange(shortest if spread is None else spread)
 
@@ -1178,7 +1188,7 @@ class Raft:
             may_vote = message.term > self.term
         else:
             may_vote = self.voted_for in (0, message.source) and self.leader_id == 0
-        # A replica that lost entries cannot tell whether the candidate has those that it had
+        # A replica that lost entries cannot tell whether the candidate has the entries that it had
         # acknowledged.
         may_vote = may_vote and (self._repair is None or self._may_bootstrap_with(message))
         may_vote = may_vote and (self._doubt is None or self._doubt.allows(message))
@@ -1205,17 +1215,26 @@ class Raft:
         return not self.config.may_found and not self.log.last
 
     def _should_ask_again(self, request: RequestVote) -> bool:
-        """A voter ignores pre-votes until it misses the leader too, which its own request shows. If
-        its log is too short to win, both would otherwise wait for another election timeout."""
+        """Return whether to repeat this replica's pre-vote request to the sender of `request`.
+
+        A voter ignores pre-votes until it misses the leader too, and its own request shows that it
+        now does. If its log is too short to win, both replicas would otherwise wait for another
+        election timeout.
+        """
         if self.role is not PRE_CANDIDATE or not request.pre_vote:
             return False
         if not request.last_index:
-            return False  # It may be the answer of _compare_logs, which would come again.
+            # The request may be a reply from _compare_logs, and asking again would repeat it.
+            return False
         is_awaited = request.source in self.membership.electors - self._votes.keys()
         return is_awaited and not self.log.is_up_to_date(request.last_index, request.last_term)
 
     def _gives_way_to(self, candidate: int) -> bool:
-        """Pre-votes cross after a leader's link has closed, on long links and on busy machines."""
+        """Return whether this replica abandons its own pre-vote in favor of `candidate`.
+
+        Two pre-votes can cross after a leader's link has closed, on long links and on busy
+        machines.
+        """
         if self._quick_rounds:
             return self.role is FOLLOWER or candidate < self.id
         if not self.log.last and not self.config.round_trip_ticks:
@@ -1248,7 +1267,10 @@ class Raft:
             self._check_doubt()
 
     def _leave_doubted_term(self) -> None:
-        """A new term deposes nobody, once all other voters have been looking for a leader."""
+        """Move past the term of the dropped batch, once all other voters are looking for a leader.
+
+        By then, a new term deposes nobody.
+        """
         doubt = self._doubt
         if doubt is None or self.term > doubt.end.term:
             return
@@ -1307,7 +1329,7 @@ class Raft:
             self._check_repaired(self._repair)
 
     def _check_committed(self, message: AppendEntries) -> None:
-        """Leader completeness (§5.4.3): no leader contradicts what is committed here.
+        """Check that the leader contradicts nothing that is committed here (§5.4.3).
 
         A leader that does was elected by a replica that forgot its promises, for example because
         its directory was replaced with an old copy. Following it would change results that clients
@@ -1333,7 +1355,7 @@ class Raft:
         return self.log.recent_bytes > self.config.recent_bytes_max
 
     def _accept_entries(self, message: AppendEntries) -> None:
-        """§5.3: skip entries already present, remove conflicting ones, and append the rest.
+        """Skip the entries already present, remove conflicting ones, and append the rest (§5.3).
 
         Entries that do not conflict must stay, even those after the end of this message: it may be
         a delayed one, and they may already have been acknowledged.
@@ -1399,8 +1421,11 @@ class Raft:
         self._send(reply, promises=success or self._is_recording_damage())
 
     def _is_recording_damage(self) -> bool:
-        """If so, refusals wait: they make the leader forget what this replica had acknowledged, and
-        after a restart nothing else would show the loss."""
+        """Whether the record of lost entries is still on its way to the disk.
+
+        Refusals wait until it is durable. They make the leader forget what this replica had
+        acknowledged, and after a restart nothing else would show the loss.
+        """
         return self._persisted < self._damage_sequence
 
     def _on_heartbeat(self, message: Heartbeat) -> None:
@@ -1427,7 +1452,7 @@ class Raft:
             self._send(reply, promises=self._is_recording_damage())
         confirmed = message.round
         if self._repair is not None and self._repair.may_be_emptied:
-            confirmed = 0  # It may have voted for a newer leader, and not know it.
+            confirmed = 0  # This replica may have voted for a newer leader, and not know it.
         self._send(HeartbeatReply(self.id, message.source, self.term, confirmed))
 
     def _commit_to(self, index: int) -> None:
@@ -1608,7 +1633,7 @@ class Raft:
         return self._append_own(CONFIGURATION, membership.encode(), self.log.last_time_ns)
 
     def _settle_membership(self) -> None:
-        """Once a configuration is committed, the leader takes the next step of the change (§6)."""
+        """Take the next step of a membership change, once its configuration is committed (§6)."""
         membership = self.membership
         started = self._term_start_index
         if not started or self.commit < max(started, self.membership_index):
@@ -1627,7 +1652,7 @@ class Raft:
                 self._append_configuration(membership.promoted(frozenset(caught_up)))
 
     def _step_down_after_removal(self) -> None:
-        """§6: a removed leader "steps down once it has committed the C_new entry".
+        """Step down as a removed leader, now that the C_new entry is committed (§6).
 
         Its heartbeat tells the others that C_new is committed, and a voter that has the whole log
         may campaign without waiting for a timeout (thesis §4.2.2).
@@ -1702,7 +1727,8 @@ class Raft:
             self._send(Heartbeat(self.id, peer, self.term, commit, self._round))
 
     def _continue_transfer(self) -> None:
-        """Thesis §3.10: once the target has the whole log, it may campaign without waiting."""
+        """Tell the transfer's target to campaign at once, if it has the whole log (thesis
+        §3.10)."""
         target = self._transfer_target
         if target and not self._transfer_sent and self._peers[target].match == self.log.last:
             self._transfer_sent = True
@@ -1713,7 +1739,7 @@ class Raft:
         self._transfer_sent = False
 
     def _start_round(self) -> None:
-        """One heartbeat round for all reads that came since the last one."""
+        """Start one heartbeat round for all reads that have arrived since the last round."""
         if self._reads and self._reads[-1].round > self._round:
             self._round += 1
             self._broadcast_heartbeat()
@@ -1738,7 +1764,8 @@ class Raft:
                     self._send_snapshot(peer, self._stored)
                 return
             if progress.bulk_probe_pending:
-                # Its entries may still be on their way, and more copies would clog a narrow link.
+                # The probe's entries may still be on their way, and more copies would clog a narrow
+                # link.
                 self._send_entries(peer, progress, ())
                 return
             entries = self.log.entries_upto(progress.next, config.append_bytes_max)
@@ -1807,7 +1834,8 @@ class Raft:
             return
         progress.spoke()
         if not message.success and not message.index:
-            return  # It answers a message of an earlier term, and says nothing about the log.
+            # The reply answers a message of an earlier term, and says nothing about the log.
+            return
         was_counted = not progress.repairing
         progress.repairing = message.repairing
         if message.success:
@@ -1904,7 +1932,7 @@ class Raft:
         )
 
     def _advance_commit(self) -> None:
-        """§5.3, §5.4.2: an entry of this term is committed once it is durable on a majority."""
+        """Commit the entries of this term that are durable on a majority (§5.3, §5.4.2)."""
         index = self._durable_last
         if not self._is_alone:
             matches = {

@@ -1,5 +1,6 @@
-"""How a replica votes after its journal has dropped an unreadable last batch. A damaged block can
-take several with it, which count as one batch of unknown extent.
+"""How a replica votes after its journal has dropped an unreadable last batch.
+
+A damaged block can destroy several batches, which then count as one batch of unknown extent.
 
 Either a crash interrupted that write, and nobody was told of it, or it was acknowledged and damaged
 later. The replica cannot tell which, so its peers decide (Alagappan et al., "Protocol-Aware Recovery
@@ -15,8 +16,8 @@ after a power cut that tore the batch everywhere, the voters compare their logs:
 3. A voter that has left the batch's term takes no more entries from that term's leader. So when all
    have asked again, whatever none of them has is not committed, and the replica stops insisting on it.
 
-A voter that may not campaign could not restore the batch, so it shows an empty log. One that is down
-may have the only intact copy, and is waited for.
+A voter that may not campaign could not restore the batch, so it shows an empty log. A voter that is
+down may have the only intact copy, and is waited for.
 
 Term and vote are never in doubt: the shell stores them in two files before it reports them durable.
 """
@@ -44,11 +45,11 @@ class Doubt:
     """What a replica may have acknowledged, and what it has learned from its peers since it started."""
 
     end: LogEnd
-    """Where the log ended with the batch, less whatever no voter turned out to have."""
+    """Where the log ended with the batch, excluding entries that no voter turned out to have."""
     heard: set[int] = Factory(set[int])
     """The replicas that have asked for a vote."""
     _final_ends: dict[int, LogEnd] = Factory(dict[int, LogEnd])
-    """Where their logs ended after they had left the batch's term."""
+    """Where each peer's log ended after the peer had left the batch's term."""
 
     def compare(self, request: RequestVote, other_voters: frozenset[int]) -> None:
         """Note where a peer's log ends, and give up the entries that no voter has."""

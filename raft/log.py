@@ -57,7 +57,7 @@ class Log:
         self.last_time_ns: int = last_time_ns
         self.recent_bytes: int = 0
         self._recent: dict[int, Entry] = {}
-        self._packed: deque[Packed] = deque()  # in order; what they hold is not in `_recent`
+        self._packed: deque[Packed] = deque()  # In order. Their entries are not in `_recent`.
         self._recent_first = last + 1
         self._starts = [start for start, _ in boundaries]
         self._terms = [term for _, term in boundaries]
@@ -113,7 +113,7 @@ class Log:
         return (last_term, last_index) >= (self.last_term, self.last)
 
     def entries(self, first: int, last: int) -> tuple[Entry, ...] | None:
-        """Entries `first` … `last`, or None: they must be read from the journal."""
+        """Return entries `first` … `last`, or None if they must be read from the journal."""
         assert self.first <= first and last <= self.last, (first, last)
         if first < self._recent_first:
             return None
@@ -122,9 +122,10 @@ class Log:
         return tuple([self._entry(index) for index in range(first, last + 1)])
 
     def entries_upto(self, first: int, bytes_max: int) -> tuple[Entry, ...] | None:
-        """Entries from `first` on with at most `bytes_max` of bodies, but at least one entry.
+        """Return entries from `first` on: at least one, and otherwise at most `bytes_max` of
+        bodies.
 
-        None: they must be read from the journal. Empty: there are none.
+        The result is None if they must be read from the journal, and empty if there are none.
         """
         assert self.first <= first
         if first > self.last:
@@ -198,7 +199,7 @@ class Log:
             self.drop_bodies_below(min(last + 1, keep_from))
 
     def compact(self, first: int) -> None:
-        """The journal has discarded all entries before `first`, which a snapshot covers."""
+        """Forget the entries before `first`, which the journal has discarded after a snapshot."""
         assert self.first <= first <= self.last + 1, (first, self.first, self.last)
         self.drop_bodies_below(first)
         self.first = first

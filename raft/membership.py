@@ -45,7 +45,8 @@ _VOTER, _OUTGOING, _LEARNER, _JOINING = 1, 2, 4, 8
 CHANGE_PENDING = "The previous change, or this term's first entry, is not committed yet."
 CHANGE_IN_PROGRESS = "A membership change is in progress; try again when it is done."
 TEMPORARY_REFUSALS = CHANGE_PENDING, CHANGE_IN_PROGRESS
-"""Tools retry after these, and recognize them by their texts, which must not be reworded."""
+"""The refusals after which tools retry. Tools recognize them by their texts, which must not be
+reworded."""
 
 
 def _ids(ids: Iterable[int]) -> frozenset[int]:
@@ -146,7 +147,7 @@ class Membership:
         )
 
     def left(self) -> Membership:
-        """C_new: the joint configuration without the old voters."""
+        """Return C_new, which is this joint configuration without the old voters."""
         assert self.outgoing
         return evolve(self, outgoing=frozenset[int]())._without_stale_addresses()
 
@@ -166,7 +167,7 @@ class Membership:
 
     @classmethod
     def decode(cls, body: bytes) -> Membership:
-        """The inverse of `encode`. Raises ConfigurationUnreadable."""
+        """Decode the body of a CONFIGURATION entry, or raise ConfigurationUnreadable."""
         if len(body) >= 2 and int.from_bytes(body[:2], "little") > VERSION:
             version = int.from_bytes(body[:2], "little")
             raise ConfigurationUnreadable(

@@ -81,7 +81,8 @@ class RequestVote:
 
 @frozen
 class RequestVoteReply:
-    """`term` is the term asked about if granted, the voter's own if refused."""
+    """A voter's reply. `term` is the term asked about if granted, and the voter's own if
+    refused."""
 
     source: int
     target: int
@@ -110,7 +111,9 @@ class AppendEntries:
 
 @frozen
 class AppendEntriesReply:
-    """Success: everything up to `index` matches the leader's log and is durable at `source` (I4).
+    """A follower's reply to AppendEntries.
+
+    On success, everything up to `index` matches the leader's log and is durable at `source` (I4).
 
     Otherwise `index` is the refused prev_index, and (`hint_index`, `hint_term`) the highest
     position of the follower's log that may still agree with the leader's.

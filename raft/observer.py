@@ -57,5 +57,5 @@ class Observer(Protocol):
     """Receives each step synchronously. It must not call back into the replica."""
 
     def observed(self, observation: Observation) -> None:
-        """One step has happened."""
+        """Receive one step that has just happened."""
         ...

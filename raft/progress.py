@@ -50,7 +50,7 @@ class Progress:
     state: ProgressState = ProgressState.PROBE
     # PROBE: a probe is in flight; the next waits for its reply or for a heartbeat reply.
     probe_sent: bool = False
-    # Whether entries went with a probe on the bulk flow, and it has not been answered.
+    # Whether a probe that carried entries on the bulk flow is still unanswered.
     bulk_probe_pending: bool = False
     # REPLICATE: (last index, bytes) of each AppendEntries that is unanswered.
     in_flight: deque[tuple[int, int]] = Factory(deque[tuple[int, int]])
@@ -63,10 +63,10 @@ class Progress:
     outgoing: Outgoing | None = None
     # The peer has replied since the leader's last quorum check.
     active: bool = False
-    # Whether it has replied in this term, and the ticks since its last reply.
+    # Whether the peer has replied in this term, and the ticks since its last reply.
     spoken: bool = False
     silent_ticks: int = 0
-    # It lost entries or its disk, and does not count toward a quorum yet (repair.py).
+    # The peer lost entries or its disk, and does not count toward a quorum yet (repair.py).
     repairing: bool = False
     # During repair: the end of the log as last reported to the peer.
     told_end: int = 0
@@ -79,7 +79,7 @@ class Progress:
     round: int = 0
     # The shell may set this, to widen the window of a snapshot or a catch-up beyond the configured one.
     bulk_window_bytes: int = 0
-    # The heartbeats that it has answered while a probe or a bulk message is unanswered.
+    # The heartbeats that the peer has answered while a probe or a bulk message is unanswered.
     quiet_heartbeats: int = 0
     # The ticks of a snapshot or a catch-up that have not been counted as a heartbeat yet.
     uncounted_ticks: int = 0
@@ -95,7 +95,7 @@ class Progress:
         return len(self.in_flight) < messages_max and self.in_flight_bytes < bytes_max
 
     def sent(self, last: int, size: int) -> None:
-        """An AppendEntries that ends at `last`, with `size` bytes of bodies, has been sent."""
+        """Record a sent AppendEntries that ends at `last` and has `size` bytes of bodies."""
         if self.state is ProgressState.PROBE:
             self.probe_sent = True
             self.bulk_probe_pending = self.bulk
@@ -105,7 +105,8 @@ class Progress:
             self.in_flight_bytes += size
 
     def accepted(self, index: int) -> bool:
-        """The peer has all entries up to `index`. Returns whether `match` advanced."""
+        """Record that the peer has all entries up to `index`, and return whether `match`
+        advanced."""
         while self.in_flight and self.in_flight[0][0] <= index:
             self._pop_in_flight()
         advanced = index > self.match
@@ -117,14 +118,14 @@ class Progress:
         return advanced
 
     def refused(self, index: int, retry: int) -> bool:
-        """The peer refused prev_index `index`; `retry` is where the logs may still agree.
+        """Record that the peer refused prev_index `index`. The logs may still agree at `retry`.
 
         Returns False if the refusal is stale: an answer to a message that a later one overtook.
         """
         if index <= self.match or self.state is ProgressState.SNAPSHOT:
             return False
         if index >= self.next:
-            return False  # It was sent before `next` last went back.
+            return False  # The refused message was sent before `next` last went back.
         if self.state is ProgressState.PROBE and index != self.next - 1:
             return False
         self._enter(ProgressState.PROBE)
@@ -132,7 +133,8 @@ class Progress:
         return True
 
     def keeps_up(self, last: int) -> bool:
-        """Has it been sent all entries up to `last`, on the regular flow, without a gap?"""
+        """Return whether the peer was sent all entries up to `last` on the regular flow, with no
+        gap."""
         return (
             self.state is ProgressState.REPLICATE
             and self.next == last + 1
@@ -163,12 +165,15 @@ class Progress:
         )
 
     def probes_match(self, index: int) -> bool:
-        """Is `index` both what the peer has acknowledged and what it is being asked about? If it
-        refuses that, it has lost entries without noticing."""
+        """Return whether `index` is both what the peer has acknowledged and what it is being asked
+        about.
+
+        A peer that refuses this index has lost entries without noticing.
+        """
         return self.state is ProgressState.PROBE and index == self.match == self.next - 1
 
     def lost_down_to(self, index: int) -> None:
-        """The peer has lost entries, and retains its accepted entries only up to `index` at most."""
+        """Record that the peer has lost entries, and has at most those up to `index`."""
         self.match = min(self.match, index)
 
     def count_heartbeat(self, heartbeat_ticks: int) -> bool:
@@ -183,12 +188,12 @@ class Progress:
         return intervals > 0
 
     def heard(self, grace_heartbeats: int = 0) -> None:
-        """The peer has answered a heartbeat. What was sent before may be lost, so allow one more
-        message.
+        """Record the peer's answer to a heartbeat, and allow one more message, since earlier ones
+        may be lost.
 
-        Otherwise a lost probe would stop replication to this peer forever. But a probe, or what is on
-        the bulk flow, may only be slow, and repeating it would clog the link. So these first get
-        `grace_heartbeats`.
+        Otherwise a lost probe would stop replication to this peer forever. But a probe, or what is
+        on the bulk flow, may only be slow, and repeating it would clog the link. So these messages
+        first get `grace_heartbeats`.
         """
         may_be_slow = self.probe_sent or (self.bulk and bool(self.in_flight))
         if may_be_slow and self.quiet_heartbeats < grace_heartbeats:
@@ -209,15 +214,16 @@ class Progress:
         self.silent_ticks = 0
 
     def is_heard(self, ticks_max: int) -> bool:
-        """Has it answered within the last `ticks_max` ticks?"""
+        """Return whether the peer has answered within the last `ticks_max` ticks."""
         return self.spoken and self.silent_ticks < ticks_max
 
     def is_silent(self, ticks_max: int) -> bool:
-        """Has it been silent for `ticks_max` ticks? A new peer gets the same grace period."""
+        """Return whether the peer has been silent for `ticks_max` ticks. A new peer gets the same
+        grace period."""
         return self.silent_ticks >= ticks_max
 
     def tick(self) -> None:
-        """A tick has passed."""
+        """Count one tick."""
         self.silent_ticks += 1
 
     def tick_round(self, last: int, ticks_max: int) -> None:
@@ -233,7 +239,8 @@ class Progress:
             self.caught_up = False
 
     def needs_snapshot(self, stored: Stored | None) -> None:
-        """The log has been compacted beyond the entry that the peer needs next."""
+        """Switch to sending a snapshot, because the next entry that the peer needs was compacted
+        away."""
         self._enter(ProgressState.SNAPSHOT)
         self.outgoing = None if stored is None else Outgoing(stored)
 

@@ -36,6 +36,6 @@ def won(quorum: Quorum, granted: Collection[int]) -> bool:
 
 
 def lost(quorum: Quorum, refused: Collection[int]) -> bool:
-    """Is `won` now impossible, however those outside `refused` vote?"""
+    """Return whether the election is lost, however the voters outside `refused` vote."""
     everyone = frozenset[int]().union(*quorum)
     return not won(quorum, everyone.difference(refused))

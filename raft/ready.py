@@ -151,7 +151,9 @@ class FetchChunk:
 
 @define
 class Ready:
-    """See the module docstring. NOTHING, the only empty Ready that `ready()` returns, is falsy.
+    """All the work that the shell must do next, as the module docstring describes.
+
+    NOTHING, the only empty Ready that `ready()` returns, is falsy.
 
     Treat it as immutable. It is not frozen because that costs 1.5 µs, twice per batch.
     """

@@ -88,8 +88,8 @@ class Repair:
         return not self.damage.last_term
 
     def forget_leader(self) -> None:
-        """The term has advanced: the next leader's log may have ended elsewhere when the disk was
-        lost."""
+        """Forget the leader's log end when the term advances, since the next leader's may
+        differ."""
         self.compared, self.leader_end = False, None
 
     def compare(self, message: AppendEntries) -> None:

@@ -11,7 +11,7 @@ from enum import Enum
 
 
 class Role(Enum):
-    """See the diagram above. Learners and removed replicas always stay followers."""
+    """A replica's role in its term. Learners and removed replicas always stay followers."""
 
     FOLLOWER = "follower"
     PRE_CANDIDATE = "pre-candidate"

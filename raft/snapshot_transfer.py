@@ -53,7 +53,7 @@ class Outgoing:
     # The offset of the chunk that is being read (Ready.fetch_chunks); one at a time.
     fetching: int | None = None
     quiet_heartbeats: int = 0
-    # Whether it probes only because no acknowledgement has come in time.
+    # Whether the leader probes only because no acknowledgement has come in time.
     overdue: bool = False
 
     def may_fetch(self, in_flight_bytes_max: int) -> bool:
@@ -63,7 +63,7 @@ class Outgoing:
         return free and self.next < self.snapshot.size and in_flight < in_flight_bytes_max
 
     def answered(self, offset: int) -> None:
-        """Everything up to `offset` is durable at the peer."""
+        """Record that everything up to `offset` is durable at the peer."""
         offset = min(offset, self.snapshot.size)
         if self.probing and not (self.overdue and offset > self.acknowledged):
             self.acknowledged = self.next = offset
@@ -76,13 +76,15 @@ class Outgoing:
         self.quiet_heartbeats = 0
 
     def refused(self) -> None:
-        """The peer rejected a chunk: probe again, and ignore replies to the chunks in flight."""
+        """Probe again after the peer has rejected a chunk, and ignore replies to chunks in
+        flight."""
         self.overdue = False
         if not self.probing:
             self.probing, self.probe_sent = True, False
 
     def heard(self, grace_heartbeats: int = 0) -> None:
-        """The peer answered a heartbeat. If it acknowledges no chunks, a message was lost."""
+        """Record the peer's answer to a heartbeat. If it acknowledges no chunks, a message was
+        lost."""
         self.quiet_heartbeats += 1
         is_late = self.quiet_heartbeats >= QUIET_HEARTBEATS_MAX + grace_heartbeats
         if self.probing:
