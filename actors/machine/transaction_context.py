@@ -16,7 +16,7 @@ from types import CodeType
 from typing import Any, TypeVar
 from uuid import UUID, SafeUUID
 
-from attrs import Factory, define, field, setters
+from attrs import define, field, setters
 
 from .. import _native
 from ..app import App
@@ -29,7 +29,7 @@ from ..checks.notices.limit_warnings import (
     OUTPUTS_REMEDY,
     near_limit,
 )
-from ..checks.warnings import strict_mode
+from ..checks.warnings.strict_schedule import Serialized, StrictSchedule
 from ..codec.message_codec import codec_for
 from ..codec.unions import UNTOUCHED
 from ..context import Context, EmitTo, JobSteps, Lifetime, NoFinalMethod, Output, SetTimer, hash_of
@@ -110,10 +110,10 @@ class TransactionContext(Context):
     )
     """The position of the last command that had large outputs, and their bytes."""
     _depths: Depths = field(factory=Depths, init=False)
-    _before: dict[tuple[ActorType, bytes], bytes] = field(
-        default=Factory(dict[tuple[ActorType, bytes], bytes]), init=False
-    )
-    """In strict mode: the bytes of the actors that the transaction has reached, at its start."""
+    _before: Serialized = field(factory=Serialized, init=False)
+    """In strict mode: the bytes of the actors that the transaction has reached, at its start. A
+    large actor that is not checked this time has None."""
+    _strict_schedule: StrictSchedule = field(factory=StrictSchedule, init=False)
 
     _is_watched: bool = field(default=False, kw_only=True, alias="strict")
 
@@ -653,9 +653,8 @@ class TransactionContext(Context):
             instance = self._state.actors[actor.id].get(key)
             if instance is not None:  # A test may have set its fields.
                 self._app.shapes.classes[actor.cls].adopt(instance)
-            self._before[actor, key] = _native.unlogged(
-                partial(strict_mode.encoded, actor, key), instance
-            )
+            encode = partial(self._strict_schedule.encode_if_due, actor, key, self.position[0])
+            self._before[actor, key] = _native.unlogged(encode, instance)
 
 
 _native.add_context_methods(TransactionContext)

@@ -8,4 +8,5 @@ shared_counts.py         timers, actors and sessions beyond half of their limit
 unanswered_effects.py    for tests: effects that are given up because time has passed
 issuing.py               for tests: turns these into Python warnings
 strict_mode.py           for tests: state that no snapshot would keep
+strict_schedule.py       when a large actor gets those checks
 """

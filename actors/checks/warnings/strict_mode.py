@@ -6,7 +6,7 @@ subclass, and one mutable object in two places. Replies and events are decoded a
 
 The checks are for writes that bypass the undo log, so they have to cover the whole actor. One walk in C
 clears most actors (snapshot/in_place.h), and Python looks only at the others. That walk still grows
-with the actor, so production runs without it.
+with the actor, so production runs without it, and strict_schedule.py spaces it out for a large one.
 """
 
 from collections import deque
@@ -53,15 +53,11 @@ def check_command(
         check_decodes(app, id, body, reply)
 
 
-def check_committed(
-    app: App, state: State, touched: Iterable[Touched], reply_id: int, reply: bytes
-) -> None:
-    """Check the touched actors after a transaction, for the writes that bypass its log."""
-    for actor, key in touched:
-        if key in state.actors[actor.id]:
-            check_instance(actor, key, state.actors[actor.id][key])
-    if reply_id:
-        check_decodes(app, reply_id, reply)
+def check_all(app: App, state: State) -> None:
+    """Check every actor of a state."""
+    for id, actor in app.actor_types.items():
+        for key, instance in state.actors.get(id, {}).items():
+            check_instance(actor, key, instance)
 
 
 def check_instance(actor: ActorType, key: bytes, instance: Any) -> None:
