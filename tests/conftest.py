@@ -63,8 +63,6 @@ MAY_SKIP_ON_CI = {
     "test_a_react_app_is_checked_built_and_run": "needs the npm registry",
     "test_the_react_project_passes_its_tests_and_its_type_check": "the same",
     "test_the_react_page_survives_every_failure": "the same",
-    "test_rolling_restarts_to_this_python_and_this_code_fail_no_request": "needs Python 3.11",
-    "test_the_check_on_this_python_finds_an_error_that_it_words_differently": "the same",
     "test_alerts_fire_when_they_should": "needs promtool, whose package would start a server",
     "test_the_manuals_config_is_valid": "the same",
     "test_a_follower_with_a_full_disk_delays_no_commands_and_catches_up_later": "needs permission to mount",

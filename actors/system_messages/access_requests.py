@@ -4,9 +4,9 @@ They change nothing, so they need no cluster version, but replicas before 0.8.0 
 machine/requests/access_verdicts.py answers them.
 """
 
-from typing import Annotated, Self
+from typing import Annotated
 
-from attrs import evolve, field
+from attrs import field
 from msgspec import Meta
 
 from ..access import Admits
@@ -17,11 +17,7 @@ from .system_requests import system_message
 
 @system_message()
 class AccessRules:
-    """The rules of one build, as far as they do not depend on the state.
-
-    A leader of 0.11.0 sends narrower `events` and `exposed` than the build declares, and the rest in
-    the last two fields. `as_declared` undoes this.
-    """
+    """The rules of one build, as far as they do not depend on the state."""
 
     calls: dict[int, Admits]
     """By the message id of each command and query."""
@@ -40,20 +36,6 @@ class AccessRules:
     """The checksum of that build."""
     event_guards: dict[int, dict[int, Admits]] = field(factory=dict[int, dict[int, Admits]])
     """By actor type and message id, the rules of the events that have their own guard."""
-    exposed_with_guards: tuple[int, ...] = ()
-    """Those of them that pages may use. They are not in `exposed`."""
-    class_guards: dict[int, Admits] = field(factory=dict[int, Admits])
-    """The rules of those actor types. For them, `events` has the narrowest rule of any event."""
-
-    def as_declared(self) -> Self:
-        """The rules as a leader of this release sends them."""
-        return evolve(
-            self,
-            events=self.events | self.class_guards,
-            exposed=[*self.exposed, *self.exposed_with_guards],
-            exposed_with_guards=(),
-            class_guards={},
-        )
 
     def readers(self, actor_type: int, message_id: int) -> Admits:
         """The rule for one event of a class."""

@@ -118,9 +118,8 @@ class ReadyEffects(Command[Keys]):
     passed: Annotated[tuple[tuple[int, str], ...], Meta(max_length=OFFERED_MAX)] = ()
     """The class and the name of each group or receiver that the worker was just offered in vain. They
     make way for the others (machine_state/effect_turns.py). Older releases ignore this."""
-    copy_id: str | None = None
-    """The copy whose keys the worker uses, or empty for production's (machine_state/restores.py).
-    Workers of older releases send None."""
+    copy_id: str = ""
+    """The copy whose keys the worker uses, or empty for production's (machine_state/restores.py)."""
 
 
 @system_message()

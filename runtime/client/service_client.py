@@ -50,10 +50,6 @@ gone."""
 POLL_FIRST_S, POLL_MAX_S = 0.002, 0.05
 
 
-class NotUnderstood(OperatorError):
-    """The cluster's version or release does not have this request."""
-
-
 def _ignore_report(level: str, message: str) -> None:
     pass
 
@@ -213,7 +209,7 @@ class ServiceClient:
                 else:
                     reply = await (client.query if is_query else client.ask)(NO_KEY, request)
             except (UnknownMessage, NoSuchActor, BadRequest) as error:
-                raise NotUnderstood(
+                raise OperatorError(
                     f"The cluster does not understand this leftfold ({error}): restart all its "
                     "replicas with this release first."
                 ) from None

@@ -11,7 +11,7 @@ from attrs import define, field
 
 from ...actors.system_messages.effect_requests import ReadRestore
 from ...actors.webhook import Webhook
-from ..client.service_client import NotUnderstood, ServiceClient
+from ..client.service_client import ServiceClient
 from ..protocol.restore_point import AWAITS_PURPOSE, IS_COPY
 
 WEBHOOKS_WAIT = "Its webhooks stay pending. To send them to their URLs, add --send-webhooks."
@@ -32,10 +32,7 @@ class Standing:
         """Ask the cluster, unless it is production: that never changes. Report what is new."""
         if self._is_final:
             return
-        try:
-            restore = (await self.cluster.query(ReadRestore())).restore
-        except NotUnderstood:  # An older release, which marks no restore.
-            restore = None
+        restore = (await self.cluster.query(ReadRestore())).restore
         was_waiting, former_id = self.is_waiting, self.copy_id
         self.is_waiting = restore is not None and restore.purpose is None
         self.copy_id = "" if restore is None or self.is_waiting else restore.copy_id

@@ -1,7 +1,6 @@
 """`@event(allow=...)` is the class's mechanism with another rule."""
 
 import pytest
-from attrs import evolve
 from samples.releases import release  # noqa: F401 (a fixture)
 
 from leftfold import DefinitionError, Folded, Rejected
@@ -161,20 +160,6 @@ def test_a_rule_that_cannot_work_is_refused(exams):
         exams('"owner"', key="tuple[str, int]")
     with pytest.raises(DefinitionError, match="Noted: `allow` is"):
         exams('"teachers"')
-
-
-def test_the_narrowed_rules_of_the_previous_release_are_read_as_declared(exams):
-    declared = access_rules(exams('"owner"', 'allow="users"').app)
-    (actor,) = declared.event_guards
-    narrowed = evolve(
-        declared,
-        events=declared.events | {actor: Admits.OWNER},
-        exposed=[],
-        exposed_with_guards=tuple(declared.exposed),
-        class_guards={actor: Admits.USERS},
-    )
-
-    assert narrowed != declared and narrowed.as_declared() == declared.as_declared() == declared
 
 
 def test_a_web_server_that_names_no_event_is_told_to_upgrade(exams):

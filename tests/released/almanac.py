@@ -1,34 +1,21 @@
-"""An app with the types that 0.12.0 has added to messages, for test_older_readers.py. Its module also
-loads in 0.11.0, where a client has a dataclass in place of the model, and no `Any`."""
+"""An app with models, `Any` and local times in its messages, for test_older_readers.py."""
 
-from dataclasses import dataclass
 from datetime import datetime
 from decimal import Decimal
 from typing import Any
 from zoneinfo import ZoneInfo
 
+from pydantic import BaseModel
+
 from leftfold import Actor, App, command, event, query
-from leftfold.actors.protocol.rules import NEWEST
 
-IS_OLD = NEWEST < 17
 
-if IS_OLD:
+class Guest(BaseModel):
+    name: str
+    seats: int = 1
 
-    @dataclass
-    class Guest:
-        name: str
-        seats: int = 1
 
-    Details = dict[str, int | str | list[int]]
-else:
-    from pydantic import BaseModel
-
-    class Guest(BaseModel):
-        name: str
-        seats: int = 1
-
-    Details = dict[str, Any]
-
+Details = dict[str, Any]
 EVENING = datetime(2030, 1, 31, 20, tzinfo=ZoneInfo("America/New_York"))
 
 

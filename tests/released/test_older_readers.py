@@ -1,4 +1,4 @@
-"""The page script and the Python client of the latest release meet the newer types of messages."""
+"""The page script and the Python client of the latest release read models, `Any` and local times."""
 
 import json
 import subprocess
@@ -19,27 +19,22 @@ const table = connect({ url }).Table("page");
 const heard = new Promise(resolve => table.on("Booked", resolve, { last: 1 }));
 const at = new Date("2030-02-01T01:00:00Z");
 const booked = await table.ask("book", { guest: { name: "ann" }, at });
-const bill = await table.query("bill", { extras: {} });
-const unsent = await table.query("bill", { extras: { tip: 1 } }).catch(String);
+const bill = await table.query("bill", { extras: { tip: 1 } });
 const plain = (_, value) => value instanceof Map ? Object.fromEntries(value) : value;
-console.log(JSON.stringify([booked, await heard, await table.query("closing"), bill, unsent], plain));
+console.log(JSON.stringify([booked, await heard, await table.query("closing"), bill], plain));
 process.exit();
 """
 CLIENT = """
 import sys
-from almanac import EVENING, IS_OLD, Guest, Table
-from leftfold import BlockingClient, Unreadable
+from almanac import EVENING, Guest, Table
+from leftfold import BlockingClient
 
-assert IS_OLD
 with BlockingClient("127.0.0.1", int(sys.argv[1])) as client:
     events = client.events(actor=Table, key="client")
-    booked = client.at(Table, "client").book(Guest("bob"), EVENING)
+    booked = client.at(Table, "client").book(Guest(name="bob"), EVENING)
     assert next(events).message == booked
     print(booked.guest, booked.at.isoformat(), booked.details, sep="\\n")
-    try:
-        client.at(Table, "client").closing()
-    except Unreadable:
-        print("a naive datetime is unreadable")
+    print(client.at(Table, "client").closing().isoformat())
 """
 
 
@@ -69,22 +64,21 @@ def test_its_page_script_reads_them(old, port, tmp_path):
     with web_server(tmp_path, f"127.0.0.1:{port}", app=APP, cwd=HERE) as server:
         url = server.url.replace("http", "ws") + "/leftfold"
         output = printed("node", "--input-type=module", "-e", PAGE, script, url)
-    booked, heard, closing, bill, unsent = json.loads(output)
+    booked, heard, closing, bill = json.loads(output)
     assert booked == heard
     assert booked["guest"] == {"name": "ann", "seats": 1}
     assert booked["at"] == "2030-01-31T20:00:00-05:00"
     assert booked["details"] == {"courses": [1, 2], "sent": "2030-02-01T01:00:00+00:00"}
-    assert bill == {"price": "1.10", "by": {"ann": [3]}}
-    assert unsent.startswith("TypeError")  # It cannot write a value under Any, and says so.
+    assert bill == {"tip": 1, "price": "1.10", "by": {"ann": [3]}}
     assert closing == "2030-01-31T20:00:00"
 
 
 @pytest.mark.campaign
-def test_its_python_client_reads_all_but_naive_datetimes(old, port):
+def test_its_python_client_reads_them(old, port):
     output = printed(sys.executable, "-c", CLIENT, str(port), cwd=HERE, env=environment(old))
     assert output.splitlines() == [
-        "Guest(name='bob', seats=1)",
+        "name='bob' seats=1",
         "2030-01-31T20:00:00-05:00",
-        "{'courses': [1, 2], 'sent': '2030-02-01T01:00:00+00:00'}",
-        "a naive datetime is unreadable",
+        "{'courses': [1, 2], 'sent': '2030-01-31T20:00:00-05:00'}",
+        "2030-01-31T20:00:00",
     ]

@@ -17,7 +17,6 @@ from attrs import define, evolve
 
 from ...app import App
 from ...effect import options_of
-from ...errors import Rejected
 from ...machine_state.effect_turns import Group, Receiver, round_robin
 from ...machine_state.restores import Restore
 from ...machine_state.state import State
@@ -101,17 +100,8 @@ class Offers:
         return evolve(offer, has_advanced=True) if any(moved) else offer
 
     def _admits_worker(self, restore: Restore, request: ReadyEffects) -> bool:
-        """An older worker cannot learn why it gets nothing, so it is refused."""
-        if request.copy_id is not None:
-            return restore.purpose is not None and request.copy_id == restore.copy_id
-        if restore.purpose is None:
-            raise Rejected(
-                "this cluster was restored, and runs no effect until you run "
-                "`leftfold restored replacement` or `leftfold restored copy`"
-            )
-        if restore.copy_id:
-            raise Rejected("this cluster is a copy, whose workers need leftfold 0.12.0 or later")
-        return True
+        """Return whether the worker uses the keys that suit the restored cluster's purpose."""
+        return restore.purpose is not None and request.copy_id == restore.copy_id
 
     def _offer(self, request: ReadyEffects) -> Keys:
         turns, most = self._turns(request), min(request.most, KEYS_MAX)

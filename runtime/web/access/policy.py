@@ -82,7 +82,7 @@ class Policy:
         """`active` has the cluster's rules, if they are known. They also narrow what is exposed,
         except for what the web server lists in an App of its own."""
         own = access_rules(exposure.app)
-        active = active.as_declared() if active else own
+        active = active or own
         # This web server's code may have messages and classes that the active build lacks.
         active = evolve(active, calls=own.calls | active.calls, events=own.events | active.events)
         stamps = dict.fromkeys(own.calls, active.stamp)

@@ -66,7 +66,7 @@ class ActiveBuild:
     def has_own_list(self, app: App, rules: AccessRules | None) -> bool:
         """Whether the App that `load` has returned differs from that of the replicas."""
         if self._has_listed_more is None and rules is not None:
-            self._has_listed_more = not app.listed_web_ids.issubset(rules.as_declared().exposed)
+            self._has_listed_more = not app.listed_web_ids.issubset(rules.exposed)
         return bool(self.other_app if self._knows_app else self._has_listed_more)
 
     async def _import(self) -> App:

@@ -30,7 +30,7 @@ from ....actors.checks.notices.refusals import Mistake
 from ....actors.checks.warnings.declaration_warnings import declaration_warnings
 from ....actors.codec.json_values import to_plain
 from ....actors.message import message_version
-from ....actors.protocol.rules import NEWEST
+from ....actors.protocol.rules import NEWEST, OLDEST_LIVE
 from ....actors.protocol.slot_layout import COMMAND, EntryKind, SlotType
 from ....actors.releases.predicting.advice import advice_for
 from ....actors.releases.predicting.conversion_check import reordered_conversions
@@ -51,6 +51,7 @@ from ....runtime.builds.source_warnings import (
     unused_functions,
 )
 from ....runtime.errors import OperatorError
+from ....runtime.protocol.release import OLDEST_LIVE_RELEASE
 from ....runtime.protocol.slots import slots_of
 from ....runtime.replica.settings_file import SettingsFile
 from ...replicas.kept_record import obstacle_to_keeping
@@ -67,7 +68,6 @@ from .field_alignment import FieldAlignment, records_of
 from .release_trial import ReleaseTrial, run_trial
 from .replay_check import ReplayCheck
 from .state_difference import actor_differences
-from .version_changes import version_changes
 from .worker import start_own_forks
 
 SHOWN_MAX = 1_000
@@ -85,6 +85,13 @@ ROUTINE = frozenset(
 )
 """The numbers of leftfold's own requests that run none of the app's commands. They are replayed, but
 do not count, or a few idle minutes would leave nothing else to compare."""
+SKIPPED_RELEASE = (
+    f"The cluster is at version {{version}}, and this leftfold serves only from version {OLDEST_LIVE} "
+    f"on. First upgrade it to leftfold {OLDEST_LIVE_RELEASE} by the steps in the changelog, until "
+    f"`leftfold upgrade` shows version {OLDEST_LIVE}."
+)
+"""The error for a cluster below the version floor. Such a cluster may be unable to reach the floor,
+and would then serve nothing. Only the previous release can check the step that it has skipped."""
 
 
 @define
@@ -271,7 +278,8 @@ def check_upgrade(
     result.warnings += warnings
     if builds is None:  # `leftfold dev` takes each save in turn, and its replica prints warnings.
         result.warnings += declaration_warnings(app)
-        result.warnings += version_changes(app, result.rules)
+        if result.rules < OLDEST_LIVE:
+            result.errors.append(SKIPPED_RELEASE.format(version=result.rules))
         for finding in _out_of_order(app, saved, result.conversion):
             (result.errors if finding.breaks else result.warnings).append(finding.sentence)
         if result.active_schema is not None:

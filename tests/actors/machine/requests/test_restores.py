@@ -31,13 +31,11 @@ def test_nothing_is_offered_until_the_answer(rules):
     fold = restored(rules=rules)
     assert offered(fold, PRODUCTION) == 0
     assert first_offer(fold.machine.state, fold.app.id_of(Mail)) is None
-    with pytest.raises(Rejected, match="leftfold restored replacement"):
-        offered(fold, None)
 
     for _ in range(2):
         fold.ask_system(SetPurpose("replacement"))
 
-    assert offered(fold, PRODUCTION) == offered(fold, None) == 1
+    assert offered(fold, PRODUCTION) == 1
     with pytest.raises(Rejected, match="has replaced its original"):
         fold.ask_system(SetPurpose("copy"))
     fold.check_replay()
@@ -46,8 +44,6 @@ def test_nothing_is_offered_until_the_answer(rules):
 def test_a_copy_serves_only_workers_that_use_its_keys():
     fold = restored("copy")
     assert (offered(fold, FIRST_ID.hex()), offered(fold, PRODUCTION)) == (1, 0)
-    with pytest.raises(Rejected, match="is a copy"):
-        offered(fold, None)
 
 
 def test_a_copy_becomes_production_only_by_a_promotion():
@@ -79,7 +75,7 @@ def test_a_log_without_the_mark_answers_as_earlier_releases_do():
     fold = Folded(app)
     fold.at(User, "ann").mail()
     assert fold.ask_system(ReadRestore()).restore is None
-    assert offered(fold, PRODUCTION) == offered(fold, None) == 1
+    assert offered(fold, PRODUCTION) == 1
     with pytest.raises(Exception, match="there is no system request 201"):
         fold.ask_system(SetPurpose("copy"))
 

@@ -33,7 +33,7 @@ FOUNDER = attrs.evolve(
     OTHER,
     founders="1=127.0.0.2:7800 2=bank-2:7800",
     build="a name\n0123456789abcdef leftfold-0.1.0 python-3.11",
-    release="leftfold 0.11.0 on Python 3.15.0",
+    release="leftfold 0.12.0 on Python 3.15.0",
 )
 IDS = st.integers(1, 2**64 - 1)
 STRINGS = st.text(max_size=60).filter(str.isprintable)
@@ -89,7 +89,7 @@ def test_an_older_replica_is_told_how_to_upgrade(rules: int, frames_count: int) 
 
     reason = object_to(OWN, older, None, any_build=True)
 
-    assert "Upgrade every replica to 0.11.0 first" in reason and "stop them all" in reason
+    assert "Upgrade every replica to 0.12.0 first" in reason and "stop them all" in reason
     assert objection(rules=OLDEST_LIVE) is None
 
 

@@ -11,17 +11,14 @@ from samples.releases import IMPORTS, release  # noqa: F401 (a fixture)
 from samples.upgraded_shop import NAME, record_of, write_sources
 from samples.written_log import WrittenLog
 
-from leftfold.actors.checks.notices.app_warnings import Place
-from leftfold.actors.checks.notices.refusals import Mistake
 from leftfold.actors.protocol.build_record import BuildRecord
-from leftfold.actors.protocol.rules import NEWEST, OLDEST_LIVE
+from leftfold.actors.protocol.rules import OLDEST_LIVE
 from leftfold.actors.protocol.slot_layout import EntryKind
 from leftfold.tools.history.comparing.agreement import Agreement
-from leftfold.tools.history.comparing.version_changes import SKIPPED_RELEASE, version_changes
+from leftfold.tools.history.comparing.upgrade_check import SKIPPED_RELEASE
 
 # ruff: noqa: F811 (tests take that fixture)
 
-FINDERS = f"{version_changes.__module__}.FINDERS"
 SOURCE = """
 @effect
 class Refund(Effect[bool]): ...
@@ -36,17 +33,6 @@ class Account(Actor[str]):
         {expire}
 """
 REFUND, DELETE = "self.context.start(Refund())", "self.context.delete()"
-
-
-def test_findings_are_listed_once_until_the_cluster_has_the_version(release, monkeypatch):
-    app = release(SOURCE.format(start="pass", expire="pass")).app
-    finding = Mistake("It changes", "Correct it", Place("bank.py", 3))
-    monkeypatch.setattr(FINDERS, (lambda app, code: [finding, finding],))
-    sentence = "It changes. Correct it (bank.py:3)."
-
-    assert version_changes(app, NEWEST) == []
-    assert version_changes(app, OLDEST_LIVE) == [sentence]
-    assert version_changes(app, OLDEST_LIVE - 1) == [SKIPPED_RELEASE, sentence]
 
 
 def test_a_side_goes_on_alone_once_the_other_has_ended():
@@ -75,7 +61,7 @@ def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_
     module = release(old)
     record = BuildRecord.read(record_of(write_sources(tmp_path / "old", IMPORTS + old + app)))
     log = WrittenLog(tmp_path / "data", module.app, NAME)
-    log.append(EntryKind.TERM_START, [evolve(record, rules=15).encode()])
+    log.append(EntryKind.TERM_START, [evolve(record, rules=OLDEST_LIVE).encode()])
     log.commands(log.open_session())
     log.commands(log.command("a", module.Account.start(1)))
     # More lines than a pipe holds, after an entry on which the sides agree.
@@ -93,7 +79,6 @@ def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_
     assert (done.returncode, report["verdict"]) == (1, "refused")
     lines = [linecache.getline(each["file"], each["line"]) for each in report["mistakes"]]
     assert [line.split()[0] for line in lines] == ["self.high", "self.low"]
-    assert SKIPPED_RELEASE in report["warnings"]
     failing = {each["source"]: each["count"] for each in report["answer_groups"] if each["source"]}
     ends = {
         linecache.getline(file, int(line)).split("; ")[-1].strip(): count
@@ -106,15 +91,20 @@ def test_mistakes_and_failing_commands_are_listed_together_by_line(release, tmp_
     assert all(f"({source})" in text for source in failing)
 
 
-def test_a_query_that_waits_for_the_clock_is_found(release):
-    source = """
-import time
+@pytest.mark.campaign
+@pytest.mark.parametrize("version", [OLDEST_LIVE - 1, OLDEST_LIVE])
+def test_the_check_fails_for_a_cluster_below_the_version_floor(release, tmp_path, version):
+    source = SOURCE.format(start="pass", expire="pass")
+    module = release(source)
+    sources = write_sources(tmp_path / "app", IMPORTS + source + "\napp = App(actors=[Account])\n")
+    record = evolve(BuildRecord.read(record_of(sources)), rules=version)
+    log = WrittenLog(tmp_path / "data", module.app, NAME)
+    log.append(EntryKind.TERM_START, [record.encode()])
+    log.close()
 
-class Solver(Actor[str]):
-    @query
-    def search(self) -> None:
-        end_s = time.monotonic() + 0.1
-        while time.monotonic() < end_s: ...
-"""
-    (warning,) = version_changes(release(source, "Solver").app, OLDEST_LIVE)
-    assert "Solver.search loops until the clock has advanced" in warning
+    arguments = "upgrade", "--check", NAME, "--dir", log.directory, "--allow-differences"
+    done = leftfold(*arguments, cwd=sources, variables=NO_BYTECODE)
+
+    is_too_old = version < OLDEST_LIVE
+    assert done.returncode == (1 if is_too_old else 0), done.stdout
+    assert (SKIPPED_RELEASE.format(version=version) in done.stdout) == is_too_old
