@@ -153,6 +153,10 @@ class Heaps:
         """The objects with an identity that an actor leads to."""
         return _native.Census(instance, self._forms).entries()
 
+    def census_without(self, instance: object, barrier: object) -> _native.Census:
+        """Find what an actor leads to without passing through one of its objects."""
+        return _native.Census(instance, self._forms, barrier)
+
     def check_round_trip(self, body: bytes) -> None:
         """Raise unless reading a heap and writing it again gives the same bytes."""
         if self.write(self.read_untracked(body)[0]) != body:

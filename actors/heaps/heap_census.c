@@ -34,7 +34,7 @@ static int count_place(void *context, size_t number)
     return 1;
 }
 
-static int count_places(struct census *self, PyObject *root, PyObject *forms)
+static int count_places(struct census *self, PyObject *root, PyObject *forms, PyObject *barrier)
 {
     struct writer *writer = &self->writer;
     writer->on_reference = count_place;
@@ -42,7 +42,8 @@ static int count_places(struct census *self, PyObject *root, PyObject *forms)
     writer->values = &self->values;
     int done = start_writer(writer, forms, root) && count_place(self, 0);
     for (Py_ssize_t at = 0; done && at < Py_SIZE(writer->entries); at++) {
-        done = write_entry(writer, PyList_GET_ITEM(writer->entries, at));
+        PyObject *entry = PyList_GET_ITEM(writer->entries, at);
+        done = entry == barrier || write_entry(writer, entry);
         writer->at = writer->start;
     }
     return done;
@@ -82,11 +83,11 @@ static PyObject *is_sharing_kept_in(PyObject *object, PyObject *arguments)
 
 static PyObject *new_census(PyTypeObject *class, PyObject *arguments, PyObject *Py_UNUSED(names))
 {
-    PyObject *root, *forms;
-    if (!PyArg_ParseTuple(arguments, "OO!", &root, &PyDict_Type, &forms))
+    PyObject *root, *forms, *barrier = NULL;
+    if (!PyArg_ParseTuple(arguments, "OO!|O", &root, &PyDict_Type, &forms, &barrier))
         return NULL;
     PyObject *new_object = PyType_GenericAlloc(class, 0);
-    if (new_object && !count_places((struct census *)new_object, root, forms))
+    if (new_object && !count_places((struct census *)new_object, root, forms, barrier))
         Py_CLEAR(new_object);
     return new_object;
 }
@@ -109,7 +110,7 @@ int add_heap_census(PyObject *module)
         {NULL, NULL, 0, NULL},
     };
     static PyType_Slot slots[] = {
-        {Py_tp_doc, "(root, forms by class): of all that it leads to. It raises what `write_heap` would."},
+        {Py_tp_doc, "(root, forms by class, barrier=None): of all that the root leads to, without entering the barrier. It raises what `write_heap` would."},
         {Py_tp_new, new_census},
         {Py_tp_dealloc, end_census},
         {Py_tp_methods, methods},
