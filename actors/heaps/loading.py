@@ -79,6 +79,10 @@ class Loading:
     """Those that it has met, the actor's included."""
     was_early: bool = False
     """Whether the actor comes from an early copy (early_copy.py)."""
+    _named_objects: dict[str, object] = Factory(dict[str, object])
+    """The functions, classes and constants that were found. Any number of objects may hold each."""
+    _lost_names: dict[str, type] = Factory(dict[str, type])
+    """The stand-in class for each such name that was not found."""
 
     @property
     def keeps_contents(self) -> bool:
@@ -127,13 +131,8 @@ class Loading:
 
     def _named(self, parts: Any) -> object:
         if type(parts) is str:
-            found = self.shapes.names.heir_of(parts, self.former_names)
-            is_constant = type(found) in SENTINELS or id(found) in self.shapes.names.constants
-            return (
-                found
-                if found is not MISSING and (is_constant or isinstance(found, CODE))
-                else self._stand_in(parts)()
-            )
+            found = self._named_objects.get(parts)
+            return self._look_up(parts) if found is None else found
         if len(parts) == len(EmptyCollection._fields):
             return EmptyCollection(*parts).maker()
         owner, name = parts
@@ -141,6 +140,17 @@ class Loading:
         if method is None or (isinstance(owner, Gone) and type(method) is not MethodType):
             return self._stand_in(f"{type(owner).__qualname__}.{name}")()
         return method
+
+    def _look_up(self, name: str) -> object:
+        """Find a function, a class or a constant, or else make a stand-in for it."""
+        if name not in self._lost_names:
+            found = self.shapes.names.heir_of(name, self.former_names)
+            is_constant = type(found) in SENTINELS or id(found) in self.shapes.names.constants
+            if found is not MISSING and (is_constant or isinstance(found, CODE)):
+                self._named_objects[name] = found
+                return found
+            self._lost_names[name] = self._stand_in(name)
+        return self._lost_names[name]()
 
     def _new_function(self, name: str) -> object:
         found = self._named(name)

@@ -10,6 +10,7 @@ from samples.object_worlds import Thing, restart
 from samples.restart_moments import STEPS, agreed_replies, store
 
 from leftfold import Actor, App, Folded, command, query
+from leftfold.actors.graphs.names import Names
 
 
 def new_lambda():
@@ -190,3 +191,13 @@ def test_a_stored_one_that_gets_a_new_label_stays_itself(label):
     second = store("second", lambda till: defaultdict(till.first))
     compare = lambda till: till.first is till.second.default_factory
     assert results(first, relabel, second, compare) == ["None", "None", "None", "True"]
+
+
+def test_a_restart_searches_no_classes_for_a_function_that_has_kept_its_name(monkeypatch):
+    def refuse(*_):
+        raise AssertionError("all classes were searched")
+
+    monkeypatch.setattr(Names, "_called", refuse)
+    monkeypatch.setattr(Names, "_with_alias", refuse)
+    steps = store("first", lambda _: [Rule(new_lambda), Rule(new_lambda)])
+    assert results(steps, lambda till: till.first[1].function is new_lambda) == ["None", "True"]
