@@ -1,7 +1,8 @@
 """Frees the cycles that graphs have dropped after the garbage collector had stopped watching them.
 
 A search for them visits all graphs, in slices (transaction/unreached.c). So it waits until they have
-doubled. Objects without cycles are freed at once, and never count.
+doubled, or until a replica's memory calls for it (runtime/logic/cycle_pacing.py). Objects without
+cycles are freed at once, and never count.
 """
 
 import sys
@@ -18,6 +19,8 @@ SLICE_STEPS = 50_000
 """They take a millisecond or two."""
 STEPS_PER_NEW_OBJECT = 64
 """A slice grows with the commands before it, so that the search frees faster than they drop."""
+OBJECT_BYTES = 128
+"""For that purpose, this much new memory counts as a new object."""
 SLICE_STEPS_MAX = 20 * SLICE_STEPS
 
 
@@ -48,9 +51,9 @@ class DroppedCycles:
         self.is_searching = self._is_requested = True
         self._owned_after_slice = _native.count_owned()
 
-    def work(self) -> None:
-        """Do a slice, while `is_searching`."""
-        growth = max(0, _native.count_owned() - self._owned_after_slice)
+    def work(self, grown_bytes: int = 0) -> None:
+        """Do a slice, while `is_searching`. The process has grown by `grown_bytes` since the last."""
+        growth = max(grown_bytes // OBJECT_BYTES, _native.count_owned() - self._owned_after_slice)
         self._steps = min(SLICE_STEPS + STEPS_PER_NEW_OBJECT * growth, SLICE_STEPS_MAX)
         self._slices = self._slices or self._searches()
         next(self._slices, None)

@@ -34,6 +34,7 @@ quarantine_reports.py tells operators which actors are quarantined
 invariant_check.py    checks the app's invariants after a regular snapshot
 active_build.py       describes the active build to consensus
 reusable_memory.py    how much memory this process has freed, but not returned
+cycle_pacing.py       starts the searches for dropped cycles that memory calls for
 forked_child.py       a fork that works on the state as it was, and yields the cores to logic
 snapshots.py          starts and collects the children for snapshots, and measures what they cost
 snapshot_child.py     the fork that writes a snapshot

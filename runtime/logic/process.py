@@ -80,6 +80,7 @@ from ..replica.running_command import (
 )
 from . import culprits
 from .build_changes import BUILD_ENTRIES, BuildChanges, FormerBuild
+from .cycle_pacing import CyclePacer
 from .digest_child import DigestChild
 from .entry_io import EntryIO
 from .jobs import JobDriver
@@ -163,6 +164,7 @@ class Logic:
     uncollected_objects: int = field(default=0, init=False)
     collected_ns: int = field(default=0, init=False)
     cycles: DroppedCycles = field(init=False)
+    cycle_pacer: CyclePacer = field(init=False)
     replaying: bool = field(default=True, init=False)
     reports: OperatorReports = field(init=False)
     jobs: JobDriver = field(init=False)
@@ -197,6 +199,7 @@ class Logic:
             self.counters, self.report, self.clock_ns, self.running_command.memory_percent
         )
         self.cycles = DroppedCycles(lambda: self.machine)
+        self.cycle_pacer = CyclePacer(self.cycles, self.running_command.words, self._report_memory)
         self.builds.preparer.on_dropped_cycles = self.cycles.search
         self.long_polls = LongPolls(self.clock_ns)
         part_bytes = min(PART_BYTES, self.egress.slot_bytes_max)
@@ -223,8 +226,10 @@ class Logic:
             self.machine.stopwatch.enter(Activity.RELEASE)
         elif self.cycles.is_searching:
             with self._timed(Activity.GARBAGE):
-                self.cycles.work()
+                self.cycle_pacer.work(self.machine.state.index)
             done += 1
+        else:
+            self.cycle_pacer.search_if_nearly_full(self.machine.state.index)
         done += self.builds.preparer.work(self.machine)
         if self.machine.state.timers.regroup_effects():
             self._collect(REGROUPING_BYTES)
@@ -578,10 +583,13 @@ class Logic:
     def _write_to_journal(self, slot: bytes) -> None:
         self._write(self.snapshot, slot)
 
-    def _report_memory(self) -> None:
+    def _report_memory(self) -> int:
+        """Measure the memory that is free for reuse, tell consensus, and return it in bytes."""
         asked_ns = monotonic_ns()
         self.running_command.words[OWED_COUNT] = self.machine.state.timers.owed_count
-        self._write(self.applied, pack_memory(reusable_bytes(), monotonic_ns() - asked_ns))
+        free_bytes = reusable_bytes()
+        self._write(self.applied, pack_memory(free_bytes, monotonic_ns() - asked_ns))
+        return free_bytes
 
     def _collect_children(self) -> None:
         for task, child in (
@@ -670,7 +678,7 @@ class Logic:
         self.builds.end_replay(self.machine, self._announce)
         self.machine.collect_garbage()
         gc.freeze()
-        self.cycles.note_start()
+        self.cycle_pacer.note_start()
 
     def _collect(self, request_bytes: int) -> None:
         """Collect garbage if that is due, after entries or queries of this size."""
@@ -687,12 +695,14 @@ class Logic:
             return
         with self._timed(Activity.GARBAGE):
             self.machine.collect_garbage(0)
+            self.cycle_pacer.search_if_grown(holds_copy=self.builds.preparer.holds_copy)
         self.collected_ns = monotonic_ns()
 
     def _collect_young(self) -> None:
         """The oldest generation is left to `cycles`, since collecting it scans the whole state."""
         with self._timed(Activity.GARBAGE):
             self.machine.collect_garbage(1)
+            self.cycle_pacer.search_if_grown(holds_copy=self.builds.preparer.holds_copy)
         self.cycles.search_if_due(holds_copy=self.builds.preparer.holds_copy)
         self.uncollected_bytes = self.uncollected_objects = 0
         self.collected_ns = monotonic_ns()

@@ -2,6 +2,8 @@
 
 apply      a header alone: the question
 applied    u64 reusable bytes | u64 how long the measurement took, in ns
+
+Logic also sends the answer unasked, whenever it has measured for its own purposes.
 """
 
 from struct import Struct
@@ -9,6 +11,8 @@ from struct import Struct
 from .slots import HEADER, HEADER_BYTES, MEMORY
 
 ASK_MEMORY = HEADER.pack(HEADER_BYTES, MEMORY, 0)
+MEASURING_TIME_SHARE = 50
+"""Logic spends at most 1/N of its time measuring."""
 _ANSWER = Struct("<IHHQQ")
 
 

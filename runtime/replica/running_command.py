@@ -5,9 +5,9 @@ Logic writes the position before it runs each command, which costs one store. Th
 the file regularly, to find a command or query that does not end (runtime/supervisor/stalls.py). If
 logic dies, the file still names what it was running.
 
-The supervisor writes the word OVERDUE, the gateway GATEWAY_TURNS, consensus MEMORY_PERCENT, and logic
-all others. A reader may see the words of two commands mixed for a moment, so it must read twice before
-it acts.
+The supervisor writes the word OVERDUE, the gateway GATEWAY_TURNS, consensus MEMORY_PERCENT and
+LOGIC_BYTES_MAX, and logic all others. A reader may see the words of two commands mixed for a moment, so
+it must read twice before it acts.
 
 The file ends with logic's table of what requests cost (request_costs.h).
 """
@@ -22,7 +22,7 @@ from attrs import define
 
 from ...actors.protocol.slot_layout import COMMAND, FRAME_BYTES_MAX, SlotType, Status, reply_slot
 
-WORDS = 12
+WORDS = 13
 (
     INDEX,
     ORDINAL,
@@ -36,11 +36,13 @@ WORDS = 12
     GATEWAY_TURNS,
     MEMORY_PERCENT,
     OWED_COUNT,
+    LOGIC_BYTES_MAX,
 ) = range(WORDS)
 """EVENT_BYTES, MAY_ARCHIVE and OWED_COUNT are for consensus/memory_room.py: the size of the retained
 events, whether the app both emits events and has commands that free memory, and `Timers.owed_count`.
 BUILD_ENTRY is the index of the last entry that may change the build. GATEWAY_TURNS is the gateway's
-heartbeat, which is not among the metrics because those stand still on a full disk."""
+heartbeat, which is not among the metrics because those stand still on a full disk. LOGIC_BYTES_MAX is
+the memory that logic may use before commands are refused: 1 while they are, and 0 until it is known."""
 QUERY_BYTES_MAX = FRAME_BYTES_MAX
 COSTS_AT = WORDS * 8 + QUERY_BYTES_MAX
 COSTS_BYTES_MAX = 64 * 1024

@@ -3,11 +3,13 @@
 import gc
 import itertools
 import weakref
+from typing import Any
 
 import pytest
 from harnesses.logic_rings import LogicRings
 
 from leftfold import App, Command, Context, actor, handler, message, query
+from leftfold.actors import _native
 from leftfold.actors.message import message_version
 from leftfold.actors.protocol.build_record import BuildRecord
 from leftfold.actors.protocol.rules import NEWEST
@@ -18,6 +20,8 @@ from leftfold.actors.system_messages.web_requests import TrackQuery
 from leftfold.runtime.logic import process
 from leftfold.runtime.protocol import client_frames as frames
 from leftfold.runtime.protocol import slots
+from leftfold.runtime.replica.config import MIB
+from leftfold.runtime.replica.running_command import LOGIC_BYTES_MAX
 
 SESSION = b"s" * 16
 CYCLES = []
@@ -45,8 +49,24 @@ class Search(Command[None]):
     pass
 
 
+@message(id=3)
+class Replace(Command[None]):
+    pass
+
+
+class Document:
+    def __init__(self):
+        self.parts = [self]
+
+
 @actor(id=1, key=str, allow="anyone")
 class Tree:
+    document: Any = None
+
+    @handler
+    def replace(self, command: Replace, context: Context) -> None:
+        self.document = Document()
+
     @handler
     def touch(self, command: Touch, context: Context) -> None:
         leave_cycle()
@@ -151,6 +171,24 @@ def test_a_search_for_dropped_cycles_goes_on_while_no_request_arrives(rings):
         pass
 
     assert not rings.logic.more and not alive()
+
+
+def test_a_few_heavy_cycles_are_freed_before_memory_is_full(rings):
+    def resident_bytes():
+        return (100 + 4 * (_native.count_owned() - owned)) * MIB
+
+    gc.collect()
+    owned = _native.count_owned()
+    rings.logic.cycle_pacer.resident_bytes = resident_bytes
+    rings.logic.cycle_pacer.measure_reusable_bytes = lambda: 0
+    rings.logic.running_command.words[LOGIC_BYTES_MAX] = 160 * MIB
+    for number in range(2, 22):
+        command = frames.command(3, SESSION, number, 1, b"oak", app.encode(Replace())[1])
+        rings.logic.collected_ns = 0
+        run(rings, entry(2 + number, EntryKind.COMMANDS, padded(bytes(command))))
+        gc.freeze()
+
+        assert 100 * MIB < resident_bytes() < 160 * MIB
 
 
 @pytest.mark.later_cases_long

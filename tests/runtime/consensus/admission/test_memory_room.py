@@ -20,7 +20,13 @@ from leftfold.runtime.protocol.build_slots import ActiveBuild
 from leftfold.runtime.replica.cgroups import memory_limits
 from leftfold.runtime.replica.config import MIB
 from leftfold.runtime.replica.memory_use import MemoryGauge, Usage
-from leftfold.runtime.replica.running_command import EVENT_BYTES, MAY_ARCHIVE, OWED_COUNT, PID
+from leftfold.runtime.replica.running_command import (
+    EVENT_BYTES,
+    LOGIC_BYTES_MAX,
+    MAY_ARCHIVE,
+    OWED_COUNT,
+    PID,
+)
 
 
 class Replica:
@@ -225,3 +231,9 @@ def test_only_what_frees_memory_or_keeps_leftfold_running_is_taken():
     runs = sort_out(b"".join(a + b for a, b in zip(taken, refused, strict=True)), build)
 
     assert [(run.body, run.count) for run in runs] == [(b"".join(taken), 7), (b"".join(refused), 7)]
+
+
+def test_logic_learns_how_much_it_may_use():
+    replica = Replica()
+    assert not replica.refuses(400) and replica.words[LOGIC_BYTES_MAX] == 900 * MIB
+    assert replica.refuses(910) and replica.words[LOGIC_BYTES_MAX] == 1
