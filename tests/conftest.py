@@ -4,6 +4,7 @@ skip."""
 import gc
 import logging
 import os
+import random
 import signal
 import sys
 from collections.abc import Generator
@@ -12,6 +13,7 @@ from importlib.util import find_spec
 from types import ModuleType
 
 import pytest
+from campaign_length import run_seed
 from hypothesis import HealthCheck, settings
 from imported_modules import restore_modules
 from paths import DATA, SUPPORT
@@ -85,7 +87,10 @@ def pytest_configure() -> None:
     # A thread makes these records, perhaps during a later test that checks what was logged.
     logging.getLogger("leftfold.failures").propagate = False
     settings.register_profile(
-        "patient", deadline=None, suppress_health_check=[HealthCheck.too_slow]
+        "patient",
+        deadline=None,
+        suppress_health_check=[HealthCheck.too_slow],
+        derandomize=not run_seed(),
     )
     settings.load_profile("patient")
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -194,6 +199,12 @@ def wrapped_outlets() -> None:
 def shared_turns(tmp_path_factory: pytest.TempPathFactory) -> None:
     if "PYTEST_XDIST_WORKER" in os.environ:
         os.environ[LOCK_VARIABLE] = str(tmp_path_factory.getbasetemp().parent / "cluster.lock")
+
+
+@pytest.fixture(autouse=True)
+def seeded_random(request: pytest.FixtureRequest) -> None:
+    """What `random` returns in a test depends only on the test's name and on the run's seed."""
+    random.seed(f"{run_seed()} {request.node.name}")
 
 
 @pytest.fixture(autouse=True)

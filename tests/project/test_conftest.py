@@ -5,6 +5,7 @@ import re
 import signal
 import subprocess
 import sys
+from collections import Counter, namedtuple
 
 import long_run
 import pytest
@@ -19,11 +20,10 @@ def test_every_listed_test_exists() -> None:
         for path in TESTS.rglob("test_*.py")
         for name in re.findall(r"^ *def (test_\w+)\(", path.read_text(), re.MULTILINE)
     }
-    listed = (*MAY_SKIP_ON_CI, *long_run.FIRST, *long_run.ONLY_IN_FULL)
+    listed = (*MAY_SKIP_ON_CI, *long_run.FIRST)
 
     assert {name.partition("[")[0] for name in listed} - names == set()
     assert set(long_run.SLOWEST_FILES) <= {path.name for path in TESTS.rglob("test_*.py")}
-    assert all((ROOT / path).exists() for path in long_run.SAMPLED_TOGETHER)
 
 
 @pytest.mark.later_cases_long
@@ -34,6 +34,21 @@ def test_only_the_first_case_of_a_marked_test_is_quick(case, request):
     for item in cases:
         is_long = item.get_closest_marker("long") is not None
         assert is_long == (item.callspec.params["case"] > 0)
+
+
+def test_a_short_campaign_runs_every_function(monkeypatch):
+    monkeypatch.setattr("campaign_length.SHORT", True)
+    item = namedtuple("Item", "nodeid name originalname")
+    case_counts = {"test_one": 1, "test_few": 3, "test_many": 50}
+    items = [
+        item(f"a.py::TestAll::{function}[{case}]", f"{function}[{case}]", function)
+        for function, count in case_counts.items()
+        for case in range(count)
+    ]
+
+    chosen = Counter(each.originalname for each in long_run.sample(items))
+
+    assert chosen == {"test_one": 1, "test_few": 1, "test_many": 5}
 
 
 def test_child_processes_do_not_ignore_ctrl_c() -> None:

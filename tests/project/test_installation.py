@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 from built_wheels import WHEELS_TIMEOUT_S, built_wheels, shares_wheels
+from campaign_length import in_full
 from documentation.manual import PAGE, steps_of
 from documentation.new_project import assert_project_works
 from paths import ROOT
@@ -23,7 +24,9 @@ def pip_command(page: str) -> str:
     return next(step.text for step in steps_of(PAGE[page]) if step.text.startswith("pip install"))
 
 
-@pytest.mark.parametrize("source", ["clone", "git", pytest.param("wheels", marks=shares_wheels)])
+@pytest.mark.parametrize(
+    "source", [*in_full("clone"), "git", pytest.param("wheels", marks=shares_wheels)]
+)
 def test_an_installation_runs_the_demo_and_a_new_project(
     source: str, tmp_path: Path, tmp_path_factory: pytest.TempPathFactory
 ) -> None:

@@ -6,7 +6,7 @@ import subprocess
 import sys
 
 import pytest
-from campaign_length import as_option, fresh_seeds, in_long, rounds
+from campaign_length import SHORT, as_option, fresh_seeds, in_long, rounds
 from paths import ROOT
 from simulated_cluster.campaign import run_seed
 from simulated_cluster.planted import PLANTED
@@ -113,11 +113,13 @@ def test_fresh_seeds_find_nothing_with_much_of_one_fault(fault):
 
 @pytest.mark.long
 @pytest.mark.timeout(3600)
-def test_five_hundred_seeds_take_every_rare_path():
-    done = campaign("--seeds", "20000-20499", "--jobs", "2")
+def test_many_seeds_find_nothing_and_take_every_rare_path():
+    """A short campaign has too few seeds to take the rarest paths."""
+    done = campaign("--seeds", as_option(range(20_000, 20_000 + rounds(500))), "--jobs", "2")
     assert done.returncode == 0, done.stdout
     counts = re.search("each rare path: (.*)", done.stdout)[1].split(", ")
-    assert [count for count in counts if count.endswith(" 0")] == []
+    missed = [count for count in counts if count.endswith(" 0")]
+    assert len(missed) <= (len(counts) // 2 if SHORT else 0), missed
 
 
 @pytest.mark.long

@@ -13,6 +13,12 @@ SHORT = os.environ.get("LEFTFOLD_CAMPAIGN") == "short"
 SHORT_SHARE = 0.1
 
 
+def run_seed() -> str:
+    """Return the seed that `make long` has drawn. In other runs it is empty, so that they try the
+    same cases each time."""
+    return os.environ.get("LEFTFOLD_SEED", "")
+
+
 def rounds(whole: int) -> int:
     """The number of random cases to try, given the number that a full campaign tries."""
     return max(1, round(whole * SHORT_SHARE)) if SHORT else whole
@@ -46,6 +52,11 @@ def in_campaign(*cases: object) -> list:
 def in_long(*cases: object) -> list:
     """Cases of a parametrized test that only `make long` runs."""
     return _marked(pytest.mark.long, cases)
+
+
+def in_full(*cases: object) -> list:
+    """Cases of a long test that each take minutes, and that only a full campaign runs."""
+    return [] if SHORT else list(cases)
 
 
 def _marked(mark: pytest.MarkDecorator, cases: tuple[object, ...]) -> list:

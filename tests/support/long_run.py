@@ -1,10 +1,10 @@
 """The pytest plugin of `make long`: which of the long tests run, in what order, and from what seed.
 
-A full campaign runs them all. A short one runs FIRST, leaves out ONLY_IN_FULL, and draws a tenth of
-the cases of every other test, at least one. The tests of a class count as the cases of one test.
+A full campaign runs every case. A short one runs every test function too: those in FIRST with all
+their cases, and each of the others with a tenth of its cases, at least one.
 
-Each run draws a seed and prints it. It decides that sample, and what `random` returns in each test,
-so LEFTFOLD_SEED repeats a run or any test of it.
+Each run draws a seed and prints it. It decides those cases, and what `random` returns in each test
+(conftest.py), so LEFTFOLD_SEED repeats a run or any test of it.
 """
 
 import os
@@ -14,11 +14,8 @@ import zlib
 from collections import defaultdict
 
 import pytest
-from campaign_length import SHORT, rounds
+from campaign_length import SHORT, rounds, run_seed
 from processes.turns import CLUSTER_TURNS, starts_a_cluster
-
-SEED = os.environ.setdefault("LEFTFOLD_SEED", str(secrets.randbelow(10**9)))
-"""The workers inherit it, since they must all collect the same tests."""
 
 FIRST = (
     "test_an_installation_runs_the_demo_and_a_new_project",
@@ -31,24 +28,6 @@ FIRST = (
     "test_each_party_outlasts_each_period",
 )
 """The tests that a release depends on most. They run before the others, with all their cases."""
-
-ONLY_IN_FULL = (
-    "test_an_installation_runs_the_demo_and_a_new_project[clone]",
-    "test_its_image_runs_the_demo",
-    "test_most_seeds_find_most_planted_bugs",
-    "test_five_hundred_seeds_take_every_rare_path",
-    "test_misused_clients_lose_nothing_in_ten_minutes",
-    "test_a_flood_of_keys_leaves_others_served_and_memory_bounded[1000000]",
-)
-"""Each takes minutes, and has a smaller variation in the same file."""
-
-SAMPLED_TOGETHER = (
-    "tests/tools/benchmarks/",
-    "tests/actors/machine/test_steady_memory.py",
-    "tests/system/protocols/test_fix_engines.py",
-    "tests/system/test_full_memory.py",
-)
-"""The tests in each of these are slow and of one kind, so they count as the cases of one test."""
 
 SLOWEST_FILES = (
     "test_containers.py",
@@ -68,9 +47,15 @@ SLOWEST_FILES = (
 """These come next, so that the workers end together."""
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests() -> None:
+    """Draw the run's seed. The workers inherit it, since they must all collect the same tests."""
+    os.environ.setdefault("LEFTFOLD_SEED", str(secrets.randbelow(10**9)))
+
+
 def pytest_report_header() -> str:
     length = "short" if SHORT else "full"
-    return f"To repeat this run: make long LEFTFOLD_CAMPAIGN={length} LEFTFOLD_SEED={SEED}"
+    return f"To repeat this run: make long LEFTFOLD_CAMPAIGN={length} LEFTFOLD_SEED={run_seed()}"
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
@@ -96,14 +81,14 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Func
 
 
 def sample(items: list[pytest.Function]) -> set[pytest.Function]:
-    families = defaultdict(list)
+    """Draw the cases that a short campaign runs. No function is left without one."""
+    cases_by_function = defaultdict(list)
     for item in items:
-        if item.name not in ONLY_IN_FULL and item.originalname not in ONLY_IN_FULL:
-            paths = (path for path in SAMPLED_TOGETHER if item.nodeid.startswith(path))
-            families[next(paths, item.cls or item.function)].append(item)
+        cases_by_function[item.nodeid.partition("[")[0]].append(item)
     chosen = set()
-    for cases in families.values():
-        rng = random.Random(f"{SEED} {cases[0].name}")  # The other tests do not affect its sample.
+    for cases in cases_by_function.values():
+        # Each function has its own generator, so that the other tests do not affect its sample.
+        rng = random.Random(f"{run_seed()} {cases[0].name}")
         is_whole = cases[0].originalname in FIRST
         chosen.update(cases if is_whole else rng.sample(cases, rounds(len(cases))))
     return chosen
@@ -114,8 +99,3 @@ def rank(item: pytest.Function) -> tuple[int, str, int]:
     order = (*FIRST, *SLOWEST_FILES)
     places = [order.index(name) for name in (item.originalname, item.path.name) if name in order]
     return min(places, default=len(order)), str(item.path), item.location[1]
-
-
-@pytest.fixture(autouse=True)
-def seeded_random(request: pytest.FixtureRequest) -> None:
-    random.seed(f"{SEED} {request.node.name}")

@@ -18,6 +18,7 @@ import socket
 import subprocess
 import sys
 import threading
+import zlib
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -25,8 +26,8 @@ from typing import IO, Any
 
 from leftfold.runtime.replica.environment import clean_environment
 
-HASH_SEED = int.from_bytes(os.urandom(4), "little")
-"""The hash seed of the replicas and logs that this test process creates."""
+HASH_SEED = zlib.crc32(f"hashes {os.environ.get('LEFTFOLD_SEED')}".encode())
+"""The hash seed of the replicas and logs that tests create. Only `make long` varies it."""
 MAIN = Path(__file__).with_name("fork_server_main.py")
 
 

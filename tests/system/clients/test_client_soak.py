@@ -11,6 +11,7 @@ from collections import Counter
 from pathlib import Path
 
 import pytest
+from campaign_length import in_full
 from faults.cutting_proxy import CuttingProxy
 from once import Look
 from paths import APPS, ROOT
@@ -81,15 +82,9 @@ def soak(directory: Path, served: RunningReplica, seconds: float) -> None:
 
 
 @pytest.mark.long
-def test_misused_clients_lose_nothing(tmp_path: Path) -> None:
-    with replica(tmp_path / "data", "once:app") as served:
-        soak(tmp_path, served, 15)
-    assert shm_leftovers(tmp_path / "data") == []
-
-
-@pytest.mark.long
 @pytest.mark.timeout(1800)
-def test_misused_clients_lose_nothing_in_ten_minutes(tmp_path: Path) -> None:
+@pytest.mark.parametrize("duration_s", [15, *in_full(600)])
+def test_misused_clients_lose_nothing(duration_s: int, tmp_path: Path) -> None:
     with replica(tmp_path / "data", "once:app") as served:
-        soak(tmp_path, served, 600)
+        soak(tmp_path, served, duration_s)
     assert shm_leftovers(tmp_path / "data") == []

@@ -10,6 +10,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import pytest
+from campaign_length import in_full
 from processes.replica import replica
 from processes.web_server import web_server
 from whispers import CountOf
@@ -63,7 +64,7 @@ async def flood(port: int, keys: int) -> tuple[Counter[int], Counter[int], float
 
 @pytest.mark.long
 @pytest.mark.timeout(3_000)  # Keys expire after an hour.
-@pytest.mark.parametrize("keys", [50_000, 1_000_000])
+@pytest.mark.parametrize("keys", [50_000, *in_full(1_000_000)])
 def test_a_flood_of_keys_leaves_others_served_and_memory_bounded(keys: int, tmp_path: Path) -> None:
     # Lift the rate limit, so that every request reaches the limit on keys.
     options = ("--caller", "whispers:named", "--rate", "1000000")
