@@ -5,8 +5,9 @@ their own, behind a bounded queue, and whoever adds one never waits for it. The 
 each record, since it shares the GIL with the app. A forked child has no such thread, and must add
 nothing.
 
-A tracker also inspects the variables of each frame, and those of a handler lead to the live state. So it
-gets a stand-in for the exception, with the same class name, message, files, lines and functions.
+A tracker also inspects the variables of each frame, and a handler's variables lead to the live
+state. So the tracker gets a stand-in for the exception, with the same class name, message, files,
+lines and functions.
 """
 
 import logging
@@ -31,7 +32,8 @@ from .trackers.sentry_scopes import own_scopes
 LOGGER = "leftfold.failures"
 WAITING_MAX = 1_000
 ALIKE_MAX = 10
-"""Of the waiting reports, so that a frequent bug neither crowds out nor delays a rare one."""
+"""How many equal reports may wait, so that a frequent bug neither crowds out nor delays a rare
+one."""
 PAUSE_S_MIN, PAUSE_S_MAX = 0.05, 2.0
 PAUSE_FACTOR = 20
 """The pause after a record is this many times its CPU time."""
@@ -47,7 +49,7 @@ _NOT_PRINTED = logging.NullHandler()
 
 @frozen
 class ErrorReport:
-    """An exception as plain values. Those of one class from one place are equal."""
+    """An exception as plain values. Two reports of one class from one line of code are equal."""
 
     handler: str
     module: str
@@ -75,7 +77,7 @@ class ErrorLog:
     _alike: Counter[ErrorReport] = field(factory=Counter[ErrorReport], init=False)
     _is_draining: bool = field(default=False, init=False)
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
-    """For the three fields above. It is never held while a tracker runs."""
+    """Guards the three fields above. It is never held while a tracker runs."""
     _warning_due_s: float = field(default=0, init=False)
 
     def add(self, report: ErrorReport) -> None:
@@ -149,7 +151,10 @@ def _stand_in_class(module: str, name: str) -> type[Exception]:
 
 
 def _traceback_of(stack: Stack) -> TracebackType | None:
-    """Its frames are those of generators that never start, so they have no variables or callers."""
+    """Build a traceback that has the files, lines and functions of `stack`.
+
+    Its frames belong to generators that never start, so they have no variables or callers.
+    """
 
     def blank() -> Iterator[None]:
         yield
@@ -157,6 +162,6 @@ def _traceback_of(stack: Stack) -> TracebackType | None:
     inner = None
     for file, line, function in reversed(stack):
         code = blank.__code__.replace(co_filename=file, co_name=function, co_qualname=function)
-        names = {"__name__": PurePath(file).stem}  # Without one, Sentry shows no source.
+        names = {"__name__": PurePath(file).stem}  # Without a module name, Sentry shows no source.
         inner = TracebackType(inner, FunctionType(code, names)().gi_frame, -1, line or 0)
     return inner

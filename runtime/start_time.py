@@ -32,7 +32,8 @@ PACKAGES = (" leftfold.", " cyclopts.")
 """The packages whose methods are cached. Their number is bounded, unlike applications' classes."""
 APP_CLASSES_MAX = 512
 _compile_for_app: Callable[[str, str, str], CodeType] = lru_cache(APP_CLASSES_MAX)(compile)
-"""One process often imports several builds of an app, and most of their classes are the same."""
+"""A cached `compile` for an app's classes. One process often imports several builds of an app, and
+most of their classes are the same."""
 
 
 def shorten_start() -> None:
@@ -68,7 +69,10 @@ def _is_private(directory: str) -> bool:
 
 
 def compile_once(source: str, filename: str, mode: str, *flags: Any, **options: Any) -> CodeType:
-    """Like `compile`. attrs puts the class's module and name into `filename`."""
+    """Compile the methods that attrs has generated, or take their code from a cache.
+
+    attrs puts the class's module and name into `filename`.
+    """
     if flags or options:
         return cast(CodeType, compile(source, filename, mode, *flags, **options))
     if not any(package in filename for package in PACKAGES):

@@ -55,7 +55,7 @@ FOR_BENCH = {
     "measure": "missing_packages report ring_latency slow_disk steal_time",
     "rivals": "DisruptorOneToOne etcd iceoryx pysyncobj redis_server ring_native",
 }
-"""By folder, the files of the benchmarks that `leftfold bench` needs, without their suffixes."""
+"""The benchmark files that `leftfold bench` needs, by folder and without their suffixes."""
 HEADERS = b"#include <Python.h>\n#include <stdatomic.h>\n"
 
 
@@ -82,7 +82,7 @@ def refuse(needed: str) -> None:
 
 
 def is_shipped(file: Path) -> bool:
-    """Whether a wheel has this file of a package."""
+    """Return whether a wheel includes this file of a package."""
     if file.is_relative_to(BENCHMARKS):
         names = FOR_BENCH.get(file.parent.relative_to(BENCHMARKS).as_posix())
         return names is not None and file.stem in ("__init__", *names.split())
@@ -118,12 +118,13 @@ class build_py(setuptools_build_py.build_py):
         return [module for module in modules if is_shipped(Path(module[2]))]
 
     def find_data_files(self, package: str, src_dir: str) -> list[str]:
-        """Leave out the data files of those modules."""
+        """Find a package's data files, leaving out any that a wheel does not ship."""
         files = super().find_data_files(package, src_dir)
         return [file for file in files if is_shipped(Path(file))]
 
     def run(self) -> None:
-        """Also write stubs for the module names that have no file: see actors/examples/__init__.py."""
+        """Build the modules, and write stubs for the module names that have no file (see
+        actors/examples/__init__.py)."""
         super().run()
         if self.editable_mode:
             return
@@ -240,7 +241,7 @@ def find_sources(extensions: list[Extension]) -> None:
 
 
 def in_include_order(headers: list[Path]) -> list[Path]:
-    """Each header after those that it includes, since cffi does not follow an #include."""
+    """Sort the headers so that each follows those it includes, since cffi ignores #include."""
     by_name = {header.name: header for header in headers}
     needs = {name: INCLUDED.findall(header.read_text()) for name, header in by_name.items()}
     return [by_name[name] for name in TopologicalSorter(needs).static_order() if name in by_name]

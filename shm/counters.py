@@ -83,7 +83,7 @@ class HistogramSnapshot:
 
     def since(self, before: Self) -> Self:
         """Return what was recorded since `before` was read. The maximum is accurate to a bucket."""
-        if self.buckets == before.buckets:  # As on an idle replica.
+        if self.buckets == before.buckets:  # Nothing was recorded, as on an idle replica.
             return type(self)(0, max(0, self.sum - before.sum), 0, (0,) * len(self.buckets))
         buckets = tuple(map(sub, self.buckets, before.buckets))
         if min(buckets, default=0) < 0:  # The replica has restarted since.
@@ -226,7 +226,7 @@ class Counters:
 
     @classmethod
     def private(cls, schema: Schema) -> Self:
-        """One role's metrics in this process's own memory, for a writer that has no file."""
+        """Create one role's metrics in this process's own memory, for a writer that has no file."""
         layout, words = _lay_out({"private": schema})
         return cls._over(memoryview(bytearray(8 * words)), layout["roles"]["private"])
 
@@ -252,8 +252,8 @@ class Counters:
 
     @staticmethod
     def read_without_histograms(path: Path | str, role: str) -> Snapshot | None:
-        """One role's counters and words, at a small fraction of the cost of `read`. None if the file
-        lacks that role."""
+        """Read one role's counters and words, at a small fraction of the cost of `read`. Return
+        None if the file lacks that role."""
         with _reading(path) as (roles, words):
             return _read_role(words, roles[role] | {"histograms": {}}) if role in roles else None
 

@@ -219,9 +219,10 @@ class Consumer(_End):
     def record(
         self, metrics: Mapping[str, Histogram], trail: memoryview | None = None, number_of: int = 0
     ) -> None:
-        """Fill these histograms from now on; the keys are fields of `struct ring_metrics`.
+        """Start to record this consumer's metrics in the given histograms.
 
-        So are `trail`, an array of words, and `number_of`, the address of a C function.
+        The keys of `metrics` are fields of `struct ring_metrics`. That struct also holds `trail`,
+        an array of words, and `number_of`, the address of a C function.
         """
         assert metrics.keys() <= set(CONSUMER_FIGURES)
         self._record(metrics, trail, number_of)

@@ -74,8 +74,8 @@ class Segment:
     def create_unnamed(
         cls, name: str, size: int, generation: int = 0, *, lazy: bool = False
     ) -> Self:
-        """As create(), but keep the descriptor and no name. If `lazy`, each page is allocated when
-        it is first used."""
+        """Create a segment as create() does, but keep its descriptor and remove its name. If
+        `lazy`, each page is allocated when it is first used."""
         open_file = _open_lazy if lazy else _open_unnamed
         descriptor = open_file(name, HEADER_BYTES + size)
         mapping = mmap.mmap(descriptor, HEADER_BYTES + size)

@@ -193,7 +193,7 @@ class Client(ClusterClient):
         to act as that user."""
         request = self._submit(key, command, False, deadline_s, caller)
         del key, command  # Freeing them is cheaper now, while they are in the CPU cache.
-        try:  # As `_wait`, without the cost of a second coroutine.
+        try:  # This repeats `_wait`, to save the cost of a second coroutine.
             await request
         except BaseException as error:
             self._interrupted(request, error)
@@ -308,7 +308,7 @@ class Client(ClusterClient):
         caller: str | None = OWN_CALLER,
     ) -> Request:
         loop = asyncio.get_running_loop()
-        if loop is not self._loop or not self._flushing:  # It looks for a fork once per write.
+        if loop is not self._loop or not self._flushing:  # Check for a fork only once per write.
             self._running_loop()
         caller = None if caller is OWN_CALLER else other_caller(caller, self.caller)
         routes = self._codec.routes if caller is None else self._codec.routes_for_callers
@@ -523,14 +523,15 @@ class Client(ClusterClient):
         self._pass_on()
 
     def _pass_on(self) -> None:
-        """Let those who wait have what a read has brought."""
+        """Wake the tasks and subscribers that wait for what the last socket read has brought."""
         if self.session.woken and not self._flushing:
             # Resume the tasks now: their next requests leave one loop iteration earlier.
             try:
                 self._flushing = True
                 self._flush()
             except (KeyboardInterrupt, SystemExit) as error:
-                # It must stop the event loop, but uvloop would only log it and close the transport.
+                # The error must stop the event loop, but uvloop would only log it and close the
+                # transport.
                 asyncio.get_running_loop().call_soon(_raise, error)
             finally:
                 self._flush_again()

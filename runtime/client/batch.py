@@ -36,7 +36,10 @@ commands' deadlines run from when they are read, so it must not read far ahead o
 
 @define(eq=False)
 class Batch:
-    """The functions are those of a single call in cluster_client.py."""
+    """The commands of one `ask_many` call.
+
+    The functions in its fields are the ones that cluster_client.py uses for a single call.
+    """
 
     session: Session
     encode: Callable[[Any, Any, bool], Request]
@@ -46,7 +49,7 @@ class Batch:
     """Messages of these classes need nothing but the encoder in C (codec.py)."""
     is_traced: bool = False
     caller: str | None = None
-    """For whom the commands are sent, unless that is the caller of the session."""
+    """The caller for whom the commands are sent, or None for the session's own caller."""
     notice_idleness: Callable[[], None] = lambda: None
     deadline_s: float = field(default=inf, init=False)
     """When the whole call is due, unless each command has a deadline of its own."""

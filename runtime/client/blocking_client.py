@@ -352,7 +352,8 @@ class BlockingClient(ClusterClient):
         return request
 
     def _make_room(self, request: Request) -> None:
-        # Out of turn, a withdrawn query keeps its place until it is answered.
+        # A withdrawn query keeps its slot in the window until it is answered, unless this thread
+        # gets its turn at once.
         self._turns.run(partial(super()._make_room, request), 0.0, _nothing)
 
     def resolve(
@@ -437,7 +438,7 @@ class BlockingClient(ClusterClient):
             while subscription.number in self.session.subscriptions.starting:
                 if not self._pump(deadline):
                     self._since_draw = None
-                    break  # It begins as soon as there is a connection.
+                    break  # The subscription begins as soon as there is a connection.
             return events
 
         # A short silence is no reason to fail while another thread has its turn.

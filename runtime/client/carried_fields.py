@@ -1,9 +1,10 @@
 """Carries back the fields that a client's classes lack, as Protocol Buffers do.
 
-A release adds a field to a record. An older client reads that record, changes another field, and sends
-it back. It would erase the new field, so each decoded record keeps what it has no field for, in a note
-(record_notes.py), and a request writes that again. Only that record and its copies have the note.
-Such a field gets a mark, so a build that lacks it there ignores it, as after a rollback.
+A release adds a field to a record. An older client reads that record, changes another field, and
+sends it back. It would erase the new field, so each decoded record keeps what it has no field for,
+in a side table, as the record's *note* (record_notes.py), and a request writes that again. Only
+that record and its copies have the note. A carried field is marked as optional, so a build whose
+class lacks it, as after a rollback, ignores it.
 
 The records are paired with their *plain* values, which are what msgpack holds without any class.
 """
@@ -28,7 +29,8 @@ Pair = tuple[Any, Plain]
 """A record, and its plain value."""
 
 on_new_carrier: list[Callable[[], None]] = []
-"""Called when a class first has such fields, since C would encode it without them."""
+"""The functions to call when a class first carries unknown fields, which the encoder in C would
+omit."""
 _STAND_IN = secrets.token_hex(16)
 """msgspec cannot write a mark, so it writes this prefix in its place."""
 _decoder = lru_cache(maxsize=4096)(decoder)
@@ -83,14 +85,14 @@ def encode_with_carried_fields(message: object) -> bytes:
 
 @lru_cache(maxsize=4096)
 def _names_of(cls: type) -> dict[str, str]:
-    """The field that each name in a message stands for; empty for those that leftfold adds."""
+    """Map each name that a message may use to its field, or to "" if leftfold adds the name."""
     former = former_names_of(cls)
     names = {name: field for field in field_names(cls) for name in (field, *former.get(field, ()))}
     return names | {TAG: "", GIVEN: ""}
 
 
 def _records_in(message: object, plain: Plain, *, is_decoded: bool = True) -> Iterator[Pair]:
-    """The message and all records inside it, each before those that it holds."""
+    """Yield the message and every record inside it with its plain value, outermost first."""
     waiting: list[Pair] = [(message, plain)]
     while waiting:
         record, plain = waiting.pop()
@@ -104,7 +106,10 @@ def _records_in(message: object, plain: Plain, *, is_decoded: bool = True) -> It
 
 
 def _by_position(value: Any, plain: Any) -> Iterator[Pair]:
-    """The outermost records in a value. Those in the keys of a dict are left out."""
+    """Pair the outermost records in `value` with their plain values, by position.
+
+    Records in the keys of a dict are left out.
+    """
     if isinstance(plain, dict):
         fields = cast(Plain, plain)
         if is_record(value.__class__):
@@ -118,13 +123,17 @@ def _by_position(value: Any, plain: Any) -> Iterator[Pair]:
 
 
 def _by_content(pairs: list[Pair]) -> Iterator[Pair]:
-    """Pair them again, since a set or a hook may have changed their order. A record that a hook has
-    changed gets no partner, which is better than another record's fields."""
+    """Pair records with plain values by content, since a set or a hook may have reordered them.
+
+    A record that a hook has changed gets no partner, which is better than getting another record's
+    fields.
+    """
     plains = defaultdict[tuple[type, bytes], deque[Plain]](deque)
     for cls in {record.__class__ for record, _ in pairs}:
         for _, plain in pairs:
             if plain.get(TAG, cls.__name__) == cls.__name__:
-                with suppress(Exception):  # It is of another class, whose hook may raise anything.
+                # The value may belong to another class, and a hook may raise anything.
+                with suppress(Exception):
                     plains[cls, encode(_decoder(cls)(encode(plain)))].append(plain)
     for record, _ in pairs:
         if partners := plains[record.__class__, encode(record)]:

@@ -117,7 +117,8 @@ class ClusterClient:
     is called once the client has reconnected."""
     _recorder: Recorder | None = field(default=None, init=False)
     _has_begun_recording: bool = field(default=False, init=False, repr=False)
-    """Each process begins at its first call, since it may set a tracer provider until then."""
+    """Whether this process has begun to record. It begins at its first call, since it may set a
+    tracer provider until then."""
     _is_traced: bool = field(default=False, init=False, repr=False)
     _is_observed: bool = field(default=False, init=False, repr=False)
     """Whether calls are recorded or traced, so that C cannot make them alone."""
@@ -134,7 +135,7 @@ class ClusterClient:
     memory image may be taken next."""
     _ownership: Ownership = field(factory=Ownership, init=False, repr=False)
     _has_moved: bool = field(default=False, init=False, repr=False)
-    """Whether `on_restore` is due."""
+    """Whether the client has moved to a restored cluster, and has yet to call `on_restore`."""
     _liveness: Liveness = field(init=False)
     _lookout: Lookout = field(init=False, repr=False)
     _outage: OutageLog = field(factory=OutageLog, init=False, repr=False)
@@ -230,8 +231,11 @@ class ClusterClient:
         return self._lookout.addresses
 
     def _avoid_shared_session(self) -> None:
-        """Call it on each new connection. This process may be one of many that were started from one
-        memory image, and each needs an id of its own (session_renewal.py)."""
+        """Make sure that no other process has this session's id. Call this on each new connection.
+
+        This process may be one of many that were started from one memory image, and each needs an
+        id of its own (session_renewal.py).
+        """
         session = self.session
         if self._is_resumable:
             return
@@ -330,7 +334,8 @@ class ClusterClient:
         return None
 
     def _meet_other_cluster(self, welcome: frames.Welcome, now_s: float) -> Departure:
-        """Move to it if it is a restored one. Otherwise wait, since a restore may yet follow."""
+        """Move to the cluster that has greeted this client if it was restored from a backup.
+        Otherwise try another address, since a restore may yet follow."""
         own = restore_point(self.cluster_id)
         is_origin = own is not None and welcome.cluster_id.startswith(own.origin)
         if is_origin or restore_point(welcome.cluster_id) is None:
@@ -399,13 +404,14 @@ class ClusterClient:
     # A call and its outcome
 
     def _notice_idleness(self) -> None:
-        """Before a command is submitted: have it wait for a probe, if the session may be gone."""
+        """Make the next command wait for a probe, if the session may have expired meanwhile."""
         now_s, session = time.time(), self.session
         if abs(now_s - self._idleness.checked_s) > RESOLUTION_S:
             monotonic_s, progress = time.monotonic(), (session.answered, session.confirmations)
             if self._idleness.needs_probe(now_s, monotonic_s, progress):
                 session.doubt()
-            # Last, so that neither an interrupt nor another thread can miss a suspension.
+            # This comes last, so that neither an interrupt nor another thread can miss a
+            # suspension.
             self._idleness.note_check(now_s, monotonic_s)
 
     def _request(
@@ -483,7 +489,7 @@ class ClusterClient:
         self._make_room(request)
 
     def _make_room(self, request: Request) -> None:
-        """Give the place of a withdrawn request to the next one."""
+        """Give a withdrawn request's slot in the window to the next request."""
         self.session.forget_query(request.number)
         self.session.admit()
 

@@ -92,11 +92,13 @@ class Reader(NamedTuple):
     decode: _native.MessageCodec | Callable[[bytes], Any]
     is_boxed: bool = False
     outline: object = None
-    """As in field_names.py. A MessageCodec needs none, since it declines an unknown field."""
+    """The names that the message may contain (field_names.py). A MessageCodec needs no outline,
+    since it declines an unknown field."""
 
 
 Readers: TypeAlias = dict[int | None, Reader | None]
-"""By message id. An entry of None decodes as None, and the key None stands for all other ids."""
+"""The reader for each message id. A reader of None decodes as None, and the key None stands for all
+other ids."""
 LEFT_TO_PYTHON = Reader(-1, bytes)
 
 
@@ -135,7 +137,7 @@ class Call:
     """The key's type, if only the replica can check it (key_checks.py). For a message whose id only
     the replica knows, it is NAMED followed by the name."""
     rejection: ClassVar = Rejected
-    """request.c calls it with the reason of a rejection that has no details."""
+    """The class that request.c calls with the reason of a rejection that has no details."""
 
     def request(self, is_query: bool) -> Request:
         """A request with exactly these bytes."""
@@ -209,7 +211,7 @@ class Route(NamedTuple):
     encode_key: Callable[[Any], bytes] | None = None
     """Encodes a key that is not a str, an int or bytes."""
     name: str = ""
-    """In a call for a caller: the name of a message without a fixed id."""
+    """The name of a message without a fixed id, if the call is made for another caller."""
     defaults: tuple[bytes, ...] = ()
     """The entries of a body that get a mark if they were omitted (default_marks.py)."""
 
@@ -249,11 +251,11 @@ class Codec:
     """Turns the messages of one client into requests."""
 
     routes: dict[type, Route] = field(factory=dict[type, Route])
-    """By message class, for those that were sent before. It is a cache, and may be cleared."""
+    """The route of each message class that was sent before. This is a cache, and may be cleared."""
     ids: dict[str, int] = field(factory=dict[str, int])
     """The ids of names, as far as the session has learned them (key_checks.py)."""
     routes_for_callers: dict[type, Route] = field(factory=dict[type, Route])
-    """Like `routes`, for the calls that name a caller (callers.py)."""
+    """The routes for calls that name a caller (callers.py), cached as `routes` is."""
 
     def __attrs_post_init__(self) -> None:
         _codecs.add(self)
@@ -264,7 +266,8 @@ class Codec:
         return request or self._encode(key, message, is_query)
 
     def drop_routes_without_ids(self) -> None:
-        """`ids` has grown. The requests of such a route would each ask for their id again."""
+        """Forget the routes that lack an id, after `ids` has grown. Otherwise each of their
+        requests would ask for the id again."""
         for cls, route in self.routes.copy().items():  # Another thread may add one.
             if route.key_type.startswith(NAMED):
                 self.routes.pop(cls, None)
@@ -335,7 +338,7 @@ def _id_and_version(cls: type) -> tuple[int, int]:
             f"{cls.__qualname__} is not a message; give the key and then the message, as in "
             '("ann", Account.deposit(100)). A message class needs @message(id=...)'
         )
-    _reply_decoders(cls)  # It fails if a reply's class is not defined.
+    _reply_decoders(cls)  # This raises if a reply's class is not defined.
     return message_id(cls) or 0, message_version(_prepared(cls))
 
 
@@ -362,7 +365,10 @@ def _check_key(cls: type, key: Any) -> None:
 
 @lru_cache(maxsize=4096)
 def _reply_decoders(message: type) -> dict[int | None, Any]:
-    """By id. A reply without a fixed id is under None, and matches whichever id the log assigned."""
+    """Return the decoders of a message's replies, by id.
+
+    A reply without a fixed id is under None, and matches whichever id the log assigned.
+    """
     return {message_id(cls): _decoder(cls) for cls in reply_types(message) if is_message(cls)}
 
 
@@ -384,7 +390,7 @@ def _reader(cls: type) -> Reader:
 
 
 def _keeps_fields(cls: type) -> bool:
-    """Whether it has a record that its receiver may send back (carried_fields.py)."""
+    """Return whether `cls` holds a record that its receiver may send back (carried_fields.py)."""
     return message_id(cls) != SYSTEM and (not is_boxed(cls) or "__record_types__" in vars(cls))
 
 
@@ -404,7 +410,7 @@ def _outline(cls: type) -> object:
 
 
 def _keeping_decoder(cls: type) -> Callable[[bytes], Any]:
-    """Its records keep the fields that their classes lack."""
+    """Return a decoder whose records keep the fields that their classes lack."""
     decode: Any = decoder(_prepared(cls))
     if not _keeps_fields(cls):
         return decode
@@ -467,7 +473,10 @@ def _event_key(kind: type | TextKey, encoded: bytes) -> Key:
 
 @lru_cache(maxsize=256)
 def _declaration_of(cls: type) -> Declaration:
-    """It inspects the class's code, which takes longer than all else in a subscription."""
+    """Return the complete declaration of an actor class.
+
+    This inspects the class's code, which takes longer than anything else in a subscription.
+    """
     return complete_declaration(cls)
 
 
@@ -478,15 +487,15 @@ def _events_of(actor: type) -> tuple[type, ...]:
 
 @frozen(eq=False)
 class EventFilter:
-    """Which events a subscription wants: those of one actor class or all, of one key or all, of some
-    message classes or all."""
+    """The events that a subscription wants, selected by actor class, key and message class. Each of
+    the three may be left open."""
 
     actor_type: int
     key: bytes
     key_kind: type
     decoders: dict[int, Any]
     decoded_only: bool = False
-    """Whether it wants only the messages that it can decode."""
+    """Whether the subscription wants only the messages that it can decode."""
     readers: Readers = field(factory=dict[int | None, Any], kw_only=True, repr=False)
     classes: tuple[type, ...] = field(default=(), kw_only=True, repr=False)
     names: list[str] = field(factory=list[str], kw_only=True, repr=False)
@@ -553,7 +562,7 @@ class EventFilter:
         return ids.get(self.actor_name, self.actor_type)
 
     def wants(self, frame: frames.EventFrame) -> bool:
-        """Whether the event's message is one of those that the caller named. Posts never are."""
+        """Return whether the caller asked for this event's class. Posts are never wanted."""
         return frame.message_id in self.decoders if self.decoded_only else frame.message_id != POST
 
     def events(

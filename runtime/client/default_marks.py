@@ -45,10 +45,13 @@ def with_omissions_marked(
 
 @lru_cache(maxsize=4096)
 def default_entries(cls: type) -> tuple[bytes, ...]:
-    """For each argument, its name and its default as they appear in a message, or no bytes if it
-    never gets a mark. Empty if none does."""
+    """Return each argument's name and default, encoded as they appear in a message.
+
+    An argument that is never marked has empty bytes. If no argument is ever marked, the tuple is
+    empty.
+    """
     if message_id(cls) == SYSTEM:
-        return ()  # It ignores any unknown field.
+        return ()  # A system request ignores any unknown field.
     entries = tuple(_default_entry(cls, field) for field in in_constructor_order(cls))
     return entries if any(entries) else ()
 

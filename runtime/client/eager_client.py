@@ -20,7 +20,7 @@ from .codec import Event, EventFilter
 
 @define(eq=False)
 class EagerClient(Client):
-    """It has at most one listener at a time."""
+    """A client that sends and delivers inside socket callbacks. It has at most one listener."""
 
     _deliver: Callable[[], None] | None = field(default=None, init=False)
     """Passes the queued events to the listener."""

@@ -25,8 +25,8 @@ ClientError
     └── WrongCluster      the replica belongs to another cluster
 
 All of them say what is known: `applied` says whether the command changed anything, and `may_retry`
-whether it may be sent again. Ask these rather than the class, since a subclass may differ from its
-base.
+whether it may be sent again. Check these attributes rather than the class, since a subclass may
+differ from its base.
 
 `Rejected` is the actors' own class, so that handler tests and clients catch the same exception. A
 subclass of it arrives as that class (actors/replies/rejections.py). Handlers raise `Forbidden` too, so it and
@@ -227,7 +227,7 @@ class ReplyTooLarge(RequestFailed):
     def __init__(self, reason: str, index: int = 0, ordinal: int = 0) -> None:
         super().__init__(reason, index, ordinal)
         if ordinal == END_OF_INDEX:
-            self.applied = False  # It was a query.
+            self.applied = False  # The request was a query.
 
     def __str__(self) -> str:
         # A replica's reason gives the size, and may add the limit and a remedy.
@@ -282,7 +282,7 @@ NEVER_APPLIED = (
     Overloaded,
     TimedOut,
 )
-"""After these errors the command has changed nothing. After any other it may have."""
+"""The errors after which a command has changed nothing. After any other error, it may have."""
 
 
 ROLE_DENIAL = re.compile(r"the token \S+ has the role \w+, which may only ")

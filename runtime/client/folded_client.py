@@ -59,7 +59,7 @@ class FoldedClient:
         self._loses_reply = False
         self._last_request = 0
         self._unresolved: dict[int, Any] = {}
-        """By request number, each lost reply or error."""
+        """The replies and errors that were lost on purpose, by request number."""
 
     def lose_next_reply(self) -> None:
         """Drop the next command's reply: the command runs, but the call raises `Unknown`. Use
@@ -139,7 +139,7 @@ class FoldedClient:
         caller: str | None = OWN_CALLER,
     ) -> Replies[Any]:
         batch = _Batch()
-        other_caller(caller, self.caller)  # Its error is not that of one command.
+        other_caller(caller, self.caller)  # A bad caller fails the whole call, and not one command.
         return Replies(batch, lambda _: self._send_all(batch, pairs, caller))
 
     def subscribe(

@@ -61,12 +61,12 @@ class Recording:
     is_unknown: bool = False
 
     def answered(self, reply: Any) -> None:
-        """It ended with this reply."""
+        """Record that the operation ended with this reply."""
         self.recorder.write(self, "ok", self.recorder.outcome(self.message, reply))
         self._end()
 
     def ended(self, error: BaseException) -> None:
-        """It ended with this error, which may leave the outcome unknown."""
+        """Record that the operation ended with this error, which may leave its outcome unknown."""
         if getattr(error, "applied", None) is False:
             self.recorder.write(self, "fail", self.value)
             self._end()

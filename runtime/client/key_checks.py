@@ -20,7 +20,7 @@ from .errors import BadRequest, UnknownMessage
 from .request import Request
 
 NAMED = "#"
-"""In `Request.key_type`: what follows is the name of a message whose id is not known yet."""
+"""The prefix in `Request.key_type` before the name of a message whose id is not known yet."""
 
 _decode_ids = msgspec.msgpack.Decoder(Ids).decode
 
@@ -51,7 +51,8 @@ def unknown_name(name: str) -> UnknownMessage:
 
 @define(eq=False)
 class KeyChecks:
-    """The checks of one connection: the next one may reach another build."""
+    """The key checks of one connection. They are not reused, since the next connection may reach
+    another build."""
 
     waiting: dict[int, Request] = field(factory=dict[int, Request])
     """The waiting request, if any, by query number."""

@@ -19,7 +19,10 @@ NAMES_PER_QUERY = 100
 
 @define(eq=False)
 class LogIds:
-    """Until the first `refresh`, the App's own ids count as the log's."""
+    """An App, and the ids that one cluster's log has assigned to its names.
+
+    Until the first `refresh`, the App's own ids count as the log's.
+    """
 
     app: App
     cluster_id: bytes = field(default=ANY_CLUSTER, init=False)

@@ -15,13 +15,14 @@ from .transport.turns import Turns
 
 @define(eq=False)
 class Ownership:
-    """Any thread may use it."""
+    """The process that owns a client's session. Any thread may use this object."""
 
     is_id_known: bool = False
     """Whether the program has read `session_id`, so that another process may resume the session."""
     _process: int = field(factory=os.getpid)
     _locks: dict[int, Turns] = field(factory=dict[int, Turns])
-    """By process, since a thread of the parent may have held its lock during the fork."""
+    """A lock for each process id, since a thread of the parent may have held its lock during the
+    fork."""
 
     @property
     def lock(self) -> Turns:
@@ -34,7 +35,8 @@ class Ownership:
         return self._process != os.getpid()
 
     def reveal_id(self) -> None:
-        """Call it before reading the id for the program: another thread may be drawing a new one."""
+        """Record that the program is about to read the session's id. Call this first, since another
+        thread may be drawing a new id."""
         if not self.is_id_known:
             self.lock.run(lambda: setattr(self, "is_id_known", True))
 

@@ -39,7 +39,8 @@ def recipe_for(client: ClusterClient, authority: Path | None) -> Callable[[], Cl
 
 
 def shared_copy(original: bytes, create: Callable[[], ClusterClient]) -> ClusterClient:
-    """This process's copy of the client with that session, or a new one if it was closed."""
+    """Return this process's copy of the client whose session is `original`, and create the copy if
+    it is missing or closed."""
     client = _copies.get(original)
     if client is None or client.session.dead is not None:
         if len(_copies) >= COPIES_MAX:

@@ -13,8 +13,9 @@ cluster refused them (`refusal`), after `retry()` or on another connection.
 
 A request that was refused each time because of a full disk is in no log. It fails with DiskFull,
 and since numbers have no gaps, its number goes to the next command; or, if higher numbers are in
-use, to a command that no actor takes. Full memory is treated alike, but such a command then also
-stands in for a request that may be in a log: the cluster repeats that one's reply if it has any.
+use, to a command that no actor takes. Full memory is treated alike, except that the filler command
+may also replace a request that could be in a log. If that request has run, the cluster repeats its
+reply.
 
 A request waits in the backlog until the window has room. session.c numbers and frames requests, and
 takes the replies that arrive in order; this file handles everything else.
@@ -60,7 +61,7 @@ from .request import Request, Settle
 from .subscriptions import LOOKUPS, Named, Subscription, Subscriptions
 
 NO_MESSAGE = 0
-"""No message has this id, so no actor takes such a command. It only uses up its number."""
+"""The message id of a filler command. No actor accepts it, so it only uses up a request number."""
 
 
 class Pipeline(SessionCore):
@@ -524,7 +525,8 @@ class Pipeline(SessionCore):
             request.exposed = request.exposed or frame.reason == NOT_LEADER
             if frame.reason in (DISK_FULL, MEMORY_FULL):
                 request.full, self._is_memory_full = why(frame), frame.reason == MEMORY_FULL
-            if frame.reason == MEMORY_FULL:  # It is final, so there is nothing to pause for.
+            # This refusal is final, so there is nothing to pause for.
+            if frame.reason == MEMORY_FULL:
                 self.replies += 1
                 self._queue_for_resend(request, why(frame))
                 return

@@ -1,4 +1,5 @@
-"""Positions that know their cluster, so that a subscriber learns when a restore has lost its place."""
+"""Positions that know their cluster, so that a subscriber learns when a restore has invalidated its
+position."""
 
 import re
 from functools import lru_cache
@@ -52,11 +53,12 @@ def check_position(after: object) -> None:
 
 @lru_cache(64)
 def position_class(cluster_id: bytes) -> type[ClusterPosition]:
-    """Each cluster has its own subclass, so that a position needs no more memory than a tuple."""
+    """Return the subclass for one cluster's positions, which then need no more memory than
+    tuples."""
     body = {"__slots__": (), "__module__": __name__, "cluster_id": cluster_id}
     return type(ClusterPosition.__name__, (ClusterPosition,), body)
 
 
 def position_in(cluster_id: bytes, position: Position) -> ClusterPosition:
-    """This position in the log of that cluster."""
+    """Return `position` as a position in the log of the cluster `cluster_id`."""
     return position_class(cluster_id)(position)

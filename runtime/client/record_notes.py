@@ -1,9 +1,9 @@
 """Attaches a note to a record of the app, without changing the record or its class.
 
 Guarantees: no attribute, comparison, `repr` or encoding shows a note. A copy of the same class gets
-the note too, if `dataclasses.replace`, `attrs.evolve`, the module `copy` or the class's own `__copy__`
-has made it. Those construct a new object from the fields alone, so `sys.monitoring` reports when they
-return. Nothing is watched until the first note exists.
+the note too, if `dataclasses.replace`, `attrs.evolve`, the module `copy` or the class's own
+`__copy__` has made it. These functions construct a new object from the fields alone, so
+`sys.monitoring` reports when they return. Nothing is watched until the first note exists.
 """
 
 import copy
@@ -20,7 +20,7 @@ import attrs
 COPIERS = (dataclasses.replace, attrs.evolve, copy.replace, copy.copy, copy.deepcopy)
 COPYING_METHODS = ("__replace__", "__copy__", "__deepcopy__")
 TOOL_IDS = (4, 3, 5, 2, 1, 0)
-"""Of `sys.monitoring`. Python reserves the first two for no kind of tool."""
+"""The tool ids of `sys.monitoring` to try, in order. Python assigns 4 and 3 to no kind of tool."""
 HELD_MIN = 256
 
 
@@ -29,7 +29,7 @@ class RecordNotes[Note]:
 
     def __init__(self, on_new_class: Callable[[], None]) -> None:
         self.classes = frozenset[type]()
-        """Those that have ever had a note."""
+        """The classes whose records have ever had a note."""
         self._on_new_class = on_new_class
         self._notes: dict[int, Note] = {}
         self._references: dict[int, weakref.ref[Any]] = {}
@@ -40,7 +40,7 @@ class RecordNotes[Note]:
         self._lock = threading.RLock()
 
     def get(self, record: object) -> Note | None:
-        """None if it has no note."""
+        """Return the record's note, or None if it has none."""
         return self._notes.get(id(record))
 
     def attach(self, record: object, note: Note) -> None:
@@ -61,7 +61,7 @@ class RecordNotes[Note]:
         del self._notes[key], self._references[key]
 
     def _release_unused(self) -> None:
-        """Let go of the records to which nothing else refers. A record goes before those inside it."""
+        """Release the records to which nothing else refers, each before the records inside it."""
         probe = {0: object()}
         unused_count = sys.getrefcount(probe[0])
         for key in [*self._held]:

@@ -38,10 +38,10 @@ FORGOTTEN = "the cluster has forgotten this session"
 
 
 class Session(ThrottledPipeline):
-    """One session, and those that replace it."""
+    """A client's session, which takes a new id whenever the cluster has forgotten the old one."""
 
     state: State
-    """session.c stores it, and only `_advance` changes it."""
+    """The session's state. session.c stores it, and only `_advance` changes it."""
 
     def __init__(
         self,
@@ -151,7 +151,7 @@ class Session(ThrottledPipeline):
     def _take_refused(self, frame: frames.Refused) -> None:
         kind = frame.refused_type
         if kind in (SlotType.COMMAND, SlotType.OPEN) and frame.session != self.id:
-            return  # It was for the session before a renewal.
+            return  # The refusal is for the session from before a renewal.
         if kind == SlotType.OPEN or (kind == SlotType.COMMAND and frame.request == PROBE):
             self._take_refused_open(frame)
         else:
@@ -273,7 +273,9 @@ class Session(ThrottledPipeline):
         if any(not self._replaced.get(each.number, each).pinned for each in failed):
             self.gaps += 1
             failed += self._backlog
-        for request in reversed(failed):  # So that after an interrupt, none is left to overtake.
+        # Go backwards, so that after an interrupt no later request is left to overtake an earlier
+        # one.
+        for request in reversed(failed):
             request.settle(None, SessionExpired(IN_DOUBT))
             self._commands.pop(request.number, None)
         self._replace_session(carried)
@@ -306,8 +308,8 @@ class Session(ThrottledPipeline):
         self._continue_resuming()
 
     def _continue_resuming(self) -> None:
-        """After the answers to the fetch, send the fence. After those to the fence, open the
-        session."""
+        """Send the fence once the fetch is answered, and open the session once the fence is
+        answered."""
         if self.resumption is None or self.state is not State.RESUMING or self._commands:
             return
         if self.resumption.fenced > self.resumption.last:

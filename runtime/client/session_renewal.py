@@ -5,12 +5,12 @@ and subscriptions are not affected by anything here.
 
 1. Probe: after a quiet period or a suspension of the machine, commands wait until a probe
    (session_resume.py) has shown whether the session still exists. A command that was written to a dead
-   connection would be in doubt; the probe finds that out in its place.
+   connection would be in doubt; the probe finds the dead connection first.
 2. Replace: once the cluster says that the session is gone, in reply to the probe or to a command, the
    client takes a new id. Suspicion is not enough: a process that resumed the old id would then
    take the commands of the new session for unapplied, and repeat them.
 3. Carry over: a command that cannot have run gets a number in the new session. One that may have run
-   fails with SessionExpired, and so do those behind it, which must not overtake it (I9).
+   fails with SessionExpired, and so do the later commands, which must not overtake it (I9).
 4. Open: OPEN is sent as soon as a command waits.
 
 A process may also be one of many that were started from one memory image. If they shared a session,
@@ -76,7 +76,8 @@ class Idleness:
 def split_at_doubt(
     commands: Sequence[Request], expired: int
 ) -> tuple[list[Request], list[Request]]:
-    """The unanswered commands that may go into a new session, and those that must fail.
+    """Split the unanswered commands into those that may go into a new session and those that must
+    fail.
 
     `commands` are in order, and `expired` is the request that found the session gone. A session has
     no gaps, so if the first command has not run, none has. A pinned command fails all the same,

@@ -67,7 +67,7 @@ class Resumption:
 
     @property
     def applied(self) -> int:
-        """The highest of its requests that was applied."""
+        """The highest number among the earlier process's requests that were applied."""
         number = max(self.last, self.fenced)
         while number in self._barred:
             number -= 1
@@ -116,5 +116,6 @@ class Resumption:
         if not 0 < number <= self.last:
             raise ValueError(f"request {number} was not sent by an earlier process of this session")
         forgotten = AnswerForgotten(f"the answer to request {number} is no longer kept", 0, 0)
-        forgotten.applied = None  # It may have been the fence of a process that was killed too.
+        # The request may have been the fence of a process that was killed too.
+        forgotten.applied = None
         raise forgotten

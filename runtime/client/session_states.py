@@ -22,7 +22,7 @@ class State(Enum):
     FINDING = auto()
     """A probe asks whether an earlier process's session still exists."""
     REOPENING = auto()
-    """It does, and OPEN asks for its last request."""
+    """The earlier process's session exists, and OPEN asks for its last request."""
     RESUMING = auto()
     """The earlier process's replies are being fetched, and its numbers fenced."""
     OPEN = auto()
@@ -30,15 +30,15 @@ class State(Enum):
     QUIET = auto()
     """The cluster may have forgotten the session. The next command sends a probe."""
     PROBING = auto()
-    """That probe is in flight."""
+    """The probe of a quiet session is in flight."""
     UNOPENED = auto()
     """The cluster has not confirmed this id. The next command sends OPEN."""
     OPENING = auto()
-    """That OPEN is in flight."""
+    """The OPEN of a renewed session is in flight."""
     FAILED = auto()
     """The session ended before it could be used."""
     ENDED = auto()
-    """It ended later."""
+    """The session ended after it had become usable."""
 
 
 class Trigger(Enum):
@@ -47,9 +47,9 @@ class Trigger(Enum):
     ASKED = auto()
     """OPEN or a probe was sent for a waiting command."""
     UNANSWERED = auto()
-    """It was refused for now, or the connection was lost."""
+    """The OPEN or the probe was refused for now, or the connection was lost."""
     NO_ROOM = auto()
-    """It has failed, because the disk or the table of sessions is full."""
+    """The OPEN or the probe has failed, because the disk or the table of sessions is full."""
     OPENED = auto()
     """OPEN has succeeded."""
     FOUND = auto()
@@ -121,6 +121,6 @@ TRANSITIONS: dict[State, dict[Trigger, State]] = {
 AWAITS_OPEN = (State.NEW, State.REOPENING, State.OPENING)
 AWAITS_PROBE = (State.FINDING, State.PROBING)
 STARTING = (State.NEW, State.FINDING, State.REOPENING, State.RESUMING, State.FAILED)
-"""None of the program's requests has been sent yet."""
+"""The states in which none of the program's requests has been sent yet."""
 UNCONFIRMED = (State.QUIET, State.PROBING, State.UNOPENED, State.OPENING)
 """Commands wait, while queries and subscriptions, which need no session, go on."""

@@ -1,11 +1,11 @@
 """The subscriptions of a session: each event arrives once and in order, from whichever replica.
 No I/O.
 
-Each subscription knows the position up to which it has all of its events: that of the last one, or a
-later one that the gateway has reported while it was quiet. After a reconnect, to the same replica or to
-another, it asks for the events after it, and ignores duplicates. If the cluster no
-longer keeps them, the reader gets EventsLost. If the reader is slower than the events, the
-subscription is stopped, and started again when its queue is empty (I10).
+Each subscription knows the position up to which it has all of its events: the last event's
+position, or a later position that the gateway has reported while it was quiet. After a reconnect,
+to the same replica or to another, it asks for the events after it, and ignores duplicates. If the
+cluster no longer keeps them, the reader gets EventsLost. If the reader is slower than the events,
+the subscription is stopped, and started again when its queue is empty (I10).
 
 A restored cluster uses positions again (protocol/restore_point.py). So the reader also gets EventsLost
 if it starts at another cluster's position that the two logs do not share, or at a plain tuple that is
@@ -70,7 +70,7 @@ class Subscription:
     floor: Position = BEFORE_ALL
     """What OLDEST_RETAINED stands for, according to the cluster."""
     began_index: int = 0
-    """If it began at OLDEST_RETAINED, the log index at that time."""
+    """The log index when the subscription began, if it began at OLDEST_RETAINED."""
     unconfirmed: Position | None = None
     """The position at which the reader has asked to begin, until it is known to be in this log."""
 
@@ -116,15 +116,16 @@ class Subscriptions:
     cluster_id: bytes = field(default=frames.ANY_CLUSTER, init=False)
     ended: Exception | None = field(default=None, init=False)
     _restored: ClusterPosition | None = field(default=None, init=False)
-    """If the client has moved to a restored cluster, the last position that the logs share."""
+    """The last position that the old and the new log share, if the client has moved to a restored
+    cluster."""
     starting: set[int] = field(factory=set[int], init=False)
     """The numbers of the subscriptions that start from now and have no answer yet."""
     _by_number: dict[int, Subscription] = field(factory=dict[int, Subscription], init=False)
     _by_key: dict[bytes, dict[int, Subscription]] = field(
         factory=dict[bytes, dict[int, Subscription]], init=False
     )
-    """The same, so that an event costs no more if many other keys are followed. The empty key has
-    those that follow all."""
+    """The subscriptions by actor key, so that an event costs no more if many other keys are
+    followed. Subscriptions to all actors are under the empty key."""
     _last_number: int = field(default=0, init=False)
     _lookups: dict[int, _Lookup] = field(factory=dict[int, _Lookup], init=False)
     _last_lookup: int = field(default=LOOKUPS, init=False)
@@ -254,7 +255,7 @@ class Subscriptions:
                 self._give_ids(subscription, ids, answer.index)
 
     def _waiting_for(self, request: int) -> list[Subscription]:
-        """End a lookup, and return those of its subscriptions that are still wanted."""
+        """End a lookup, and return the subscriptions that waited for it and are still wanted."""
         lookup = self._lookups.pop(request, None)
         numbers = lookup.numbers if lookup else []
         return [self._by_number[number] for number in numbers if number in self._by_number]
@@ -362,7 +363,7 @@ class Subscriptions:
         subscription.wake()
 
     def _remove(self, subscription: Subscription) -> bool:
-        """Returns whether it was there."""
+        """Remove a subscription, and return whether it was there."""
         of_key = self._by_key.get(subscription.key, {})
         of_key.pop(subscription.number, None)
         if not of_key:
@@ -395,7 +396,12 @@ class Subscriptions:
             self._look_up(subscription, subscription.named.names)
 
     def _ambiguity_of(self, position: Position) -> ValueError | None:
-        """It is no EventsLost: a reader that accepts the gap would repeat events at each start."""
+        """Return an error if `position` is a plain tuple that could be from before or after a
+        restore.
+
+        The error is not EventsLost, because a reader that accepts the gap would repeat events at
+        each start.
+        """
         point = restore_point(self.cluster_id)
         if not point or position[0] <= point.last_index or isinstance(position, AnsweredPosition):
             return None
@@ -433,7 +439,8 @@ class Subscriptions:
         )
 
     def _fall_behind(self, subscription: Subscription) -> None:
-        """One page is complete: the next is requested when the reader needs it."""
+        """Pause a subscription after a full page of events, until its reader needs the next
+        page."""
         subscription.behind = True
         subscription.wake()
 
@@ -450,7 +457,7 @@ class Subscriptions:
         room = EVENTS_QUEUED_MAX - len(subscription.events)
         if room > 0:
             queued = subscription.events + deque(events[:room])
-            # In one step, so that an interrupt neither loses an event nor repeats one.
+            # Assign both in one step, so that an interrupt neither loses an event nor repeats one.
             subscription.events, subscription.position = queued, queued[-1].position
             subscription.wake()
         if len(events) > room and (subscription.live or self._retaining is subscription):

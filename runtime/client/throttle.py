@@ -20,9 +20,10 @@ PACE_S = 0.02
 QUEUE_S = 0.25
 """How long requests should wait at the leader. It tells of a wait at least twice in this time."""
 WAIT_S_MAX = 0.6
-"""The most that is allowed for that wait. A longer one stems from a pause, or from a first burst."""
+"""The longest wait at the leader that is allowed for. A longer wait stems from a pause, or from a
+first burst."""
 SLACK_S = 0.08
-"""For the network, and for a client or a leader that is late for its turn."""
+"""A margin for the network, and for a client or a leader that is late for its turn."""
 SAFETY_FACTOR = 1.5
 RATE_SAMPLES = 4
 QUIET_S = 3.0
@@ -84,7 +85,8 @@ class Throttle:
         return max(self._rates)
 
     def horizon_s(self, now_s: float) -> float:
-        """For how long that rate is expected to hold: as long as the overload has lasted so far."""
+        """Return how long the reply rate is expected to hold: as long as the overload has
+        lasted."""
         return self._overloaded_s if now_s - self._noticed_s < QUEUE_S else 0.0
 
     @property
@@ -94,5 +96,6 @@ class Throttle:
 
     @property
     def send_s(self) -> float:
-        """One that is sent with less time than this would probably have to be recalled."""
+        """The least time before its deadline that a request needs. A request that is sent later
+        would probably have to be recalled."""
         return self.recall_s + min(SAFETY_FACTOR * self._waited_s, WAIT_S_MAX)

@@ -3,13 +3,14 @@
 It sends no more than the throttle allows (throttle.py), in order, and gives up on a request
 when its deadline is near:
 
-- One that still waits here fails with Overloaded. If it has a number, an empty command uses that up.
-- One that waits at the leader is recalled first, along with the commands after it. Only the leader's
-  refusal shows that it is in no log.
+- A request that still waits here fails with Overloaded. An empty command uses up any number it
+  has.
+- A request that waits at the leader is recalled first, along with the commands after it. Only the
+  leader's refusal shows that it is in no log.
 - A command that was sent on an earlier connection may have run, so it never fails this way.
 
-Once that happens, an asyncio call that is too far back in line fails at once. If it waited out its
-deadline, its caller's retries would prolong the overload by several deadlines.
+Once requests begin to fail this way, an asyncio call that is too far back in line fails at once. If
+it waited out its deadline, its caller's retries would prolong the overload by several deadlines.
 """
 
 from bisect import insort
@@ -44,7 +45,7 @@ class ThrottledPipeline(Pipeline):
         self.throttle = Throttle()
         self.missed_deadline_s = -inf
         """The latest deadline of a command that was given up. No other command that is due by then
-        is sent, so those of one `ask_many` never overtake one that has failed."""
+        is sent, so the commands of one `ask_many` never overtake a failed one."""
         self.open_batches = WeakSet[object]()
         """The calls of `ask_many` that await outcomes. Beside one, no command fails early, since a
         later command of its list might still run."""
@@ -105,7 +106,8 @@ class ThrottledPipeline(Pipeline):
         return now_s + max(self.throttle.recall_s, min(self.throttle.send_s, fresh_s))
 
     def _late_in(self, backlog: list[Request], room: int, cutoff_s: float) -> list[Request]:
-        """The late requests among those that are sent next, unless there is room for all."""
+        """Return the late requests among the next to be sent, or none if the window has room for
+        all."""
         late: list[Request] = []
         for seen, request in enumerate(backlog if len(backlog) > room else ()):
             if seen - len(late) > min(self.limit, self.window):
@@ -134,8 +136,11 @@ class ThrottledPipeline(Pipeline):
                 request.settle(None, overloaded(is_query=False))
 
     def _late_numbered(self, cutoff_s: float) -> list[Request]:
-        """The late commands that are held back, in order. Those of one `ask_many` share a deadline,
-        and none of them may fail while a later one may still run."""
+        """Return the late commands that are held back, in order.
+
+        The commands of one `ask_many` share a deadline, and none of them may fail while a later one
+        may still run.
+        """
         late: list[Request] = []
         unsure_deadlines_s = set[float]()
         for command in reversed(self._commands.values()):
@@ -148,7 +153,8 @@ class ThrottledPipeline(Pipeline):
         return late[::-1]
 
     def _is_held_back(self, command: Request) -> bool:
-        """Whether it is not simply about to be sent for the first time."""
+        """Return whether the command is held back, rather than about to be sent for the first
+        time."""
         is_missed = command.deadline_s <= self.missed_deadline_s
         return is_missed or self.room <= 0 or bool(command.reason or self._returned)
 

@@ -95,7 +95,8 @@ def current(
 
 
 def note_position(span: Any, reply: frames.Reply | frames.Answer | bytes | None) -> None:
-    """A command has its position, and a query the index of the state that answered it."""
+    """Put the log position on a span: a command's own, or the index of the state that answered a
+    query."""
     if span is not None and reply is not None and span.is_recording():
         frame = frame_of(reply)
         is_command = isinstance(frame, frames.Reply)
@@ -104,20 +105,21 @@ def note_position(span: Any, reply: frames.Reply | frames.Answer | bytes | None)
 
 @define(eq=False)
 class TracedCall:
-    """Takes the place of a request's `recording`, and passes the outcome on to the real one."""
+    """A span that stands in for a request's `recording`, and passes the outcome on to the real
+    one."""
 
     span: Any
     request: Request | None
     recording: Recording | None
 
     def answered(self, reply: Any) -> None:
-        """It ended with this reply."""
+        """End the span of a call that got this reply."""
         self._end(None)
         if self.recording is not None:
             self.recording.answered(reply)
 
     def ended(self, error: BaseException) -> None:
-        """It ended with this error."""
+        """End the span of a call that raised this error."""
         self._end(error)
         if self.recording is not None:
             self.recording.ended(error)

@@ -50,7 +50,8 @@ class Drain:
             self.report({"settled": self.feed.fed})
 
     def stepped_down(self) -> None:
-        """If this replica is elected again, its peers are stopping too, so it keeps the lead."""
+        """Stop handing over the lead. If this replica is elected again, its peers are stopping
+        too."""
         self._hand_over_until_ns = min(self._hand_over_until_ns, 1)
 
     def _has_handed_over(self, now_ns: int) -> bool:

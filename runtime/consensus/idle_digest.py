@@ -22,7 +22,7 @@ class IdleDigest:
     """How long the log must be idle; 0: never add an entry."""
     _last: int = field(default=0, init=False)
     _due_ns: int | None = field(default=None, init=False)
-    """None once the log has been examined up to `_last`."""
+    """When to examine the log next, or None once it has been examined up to `_last`."""
 
     def is_due(self, now_ns: int, applied: int, digest: int, covered: int) -> bool:
         """Whether to propose the entry now; true at most once in each idle period. Logic has

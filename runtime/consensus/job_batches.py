@@ -18,10 +18,11 @@ from ..protocol.job_slots import Offer, unpack_offer
 from .admission.memory_room import MemoryRoom
 
 NEARBY_NS = 5_000_000
-"""Replicas with a shorter round trip count as nearby. Busy ones on one machine measure a few ms."""
+"""Replicas with a shorter round trip count as nearby. Busy replicas on one machine measure a few
+ms."""
 IN_FLIGHT_MAX = 48
-"""This many are enough for 300,000 visits a second at 70 ms. More would lengthen the clients' wait
-when visits suddenly become slow."""
+"""The most batches in flight, which is enough for 300,000 visits a second at 70 ms. More would
+lengthen the clients' wait when visits suddenly become slow."""
 INTERVAL_MIN_NS = 1_400_000
 """Shorter distances keep to about the same rate, so they have fewer batches in flight."""
 LOGIC_SHARE = 0.8

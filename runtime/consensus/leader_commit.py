@@ -1,8 +1,9 @@
 """Tells a follower that has started how far the cluster has committed. No I/O.
 
-Its own commit index says nothing about that: a heartbeat's stops at what the follower has, and no
-entry arrives during a snapshot's transfer. So it asks the leader, which answers as it would a query,
-once a quorum has confirmed that it still leads. Any message may be lost, so the request is repeated.
+The follower's own commit index does not show that: a heartbeat commits only what the follower has,
+and no entry arrives during a snapshot's transfer. So the follower asks the leader, which answers as
+it would a query, once a quorum has confirmed that it still leads. Any message may be lost, so the
+request is repeated.
 """
 
 from collections.abc import Callable, Mapping
@@ -18,7 +19,8 @@ RETRY_NS = 100_000_000
 
 @define(eq=False)
 class LeaderCommit:
-    """Both sides: the follower that asks, and the leader that answers."""
+    """The exchange about the commit index, for both the follower that asks and the leader that
+    answers."""
 
     raft: Raft
     offers: Mapping[int, BuildOffer]
@@ -27,11 +29,12 @@ class LeaderCommit:
     _asked_ns: int = field(default=-RETRY_NS, init=False)
     _asked_term: int = field(default=0, init=False)
     _requests: dict[int, ReadIndex] = field(factory=dict[int, ReadIndex], init=False)
-    """On a leader: those that Raft has not confirmed, by follower."""
+    """The followers' requests that Raft has not confirmed yet, by follower. Only a leader has
+    any."""
 
     def index(self, now_ns: int) -> int | None:
-        """On a follower: an index that covers all that was committed when it started; None until
-        that is known."""
+        """Return an index that covers all that was committed when this follower started, or None
+        until the leader has answered."""
         if self._answer:
             return self._answer
         raft = self.raft

@@ -13,7 +13,8 @@ from ..replica.clock import LogTime
 from .member_clocks import MemberClocks, duration
 
 LEAP_NS = 1_000_000_000
-"""Also the smallest skew between log time and the clock that is reported."""
+"""The smallest forward jump of the clock that counts as a leap. It is also the smallest skew
+between log time and the clock that is reported."""
 LONG_GAP_NS = 30 * 86_400 * 1_000_000_000
 
 
@@ -24,7 +25,7 @@ class LogClock:
     clocks: MemberClocks
     report: Callable[[dict[str, Any]], None]
     time: LogTime | None = field(default=None, init=False)
-    """None while this replica does not lead."""
+    """The log time of this term, or None while this replica does not lead."""
     _is_reported: bool = field(default=False, init=False)
     """Whether the operator has been warned that log time is ahead."""
 

@@ -96,7 +96,7 @@ class LogicFeed:
         return self.fed < self.feedable or bool(self.readable) or self.restore is not None
 
     def give(self, *, leads: bool) -> int:
-        """Give logic what it lacks, as far as there is room. Returns how many slots."""
+        """Give logic what it lacks, as far as the ring has room, and return the number of slots."""
         if not self.pending:
             return 0
         done = 0

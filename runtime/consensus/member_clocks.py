@@ -30,7 +30,7 @@ CLOCK_STEP_NS = 100_000_000
 """A wall clock that moved by more than this against the monotonic clock was set, or the machine was
 suspended."""
 SETTLE_NS = 1_000_000_000
-"""How long to wait for replies after that."""
+"""How long to wait for the peers' replies after the wall clock has jumped."""
 FOREVER_NS = 1 << 62
 UNANSWERED_MAX = 30
 """A replica's clock is ignored after this many unanswered requests."""
@@ -44,7 +44,7 @@ class MemberClocks:
     raft: Raft
     clock: Clock
     offers: Mapping[int, BuildOffer]
-    """What the linked replicas offer."""
+    """The build that each linked replica offers."""
     send: Callable[[Condition], None]
     report: Callable[[dict[str, Any]], None]
     sync_ns: int = field(default=0, init=False)
@@ -136,7 +136,7 @@ class MemberClocks:
         return {id: ns for id, ns in ahead_ns.items() if abs(ns) > WRONG_NS}
 
     def warning(self) -> str:
-        """Which clock is wrong, and what to do; empty if none is known to be."""
+        """Say which clock is wrong and what to do, or return "" if none is known to be wrong."""
         wall, wrong = self.wall(), self.wrong()
         if WRONG_NS < wall.latest_ns - wall.earliest_ns < FOREVER_NS:
             apart = duration(wall.latest_ns - wall.earliest_ns)

@@ -1,8 +1,8 @@
 """Measures the round trip to each member, from the messages that compare their clocks. No I/O.
 
 A link's round trip is the shortest of its last few samples, because a busy process or a lost packet
-only ever adds to one. So it falls at once, and rises within SAMPLES requests. None of this is
-replicated, and Raft's safety depends on none of it.
+can only lengthen a sample. So the estimate falls at once, and rises within SAMPLES requests. None
+of this is replicated, and Raft's safety depends on none of it.
 """
 
 from collections import deque
@@ -16,7 +16,7 @@ from .member_clocks import MemberClocks
 
 SAMPLES = 5
 LOADED_BYTES = 64 * 1024
-"""With more than this in flight, a sample may show our own queue instead of the distance."""
+"""The bytes in flight above which a sample may show our own queue instead of the distance."""
 
 
 @define(eq=False)

@@ -1,4 +1,4 @@
-"""Fits everything that depends on round trips to their latest measurements, and publishes those."""
+"""Fits everything that depends on round trips to the latest measurements, and publishes them."""
 
 from attrs import define
 

@@ -58,7 +58,7 @@ FOR_REPAIR = 1 << 63
 MESSAGE_FIXED_BYTES = 128
 TAKE_BYTES = 1024 * 1024
 UNSENT_BULK_MAX = 64
-"""This many full messages hold the largest window."""
+"""The most bulk messages that may wait. When full, this many hold the largest window."""
 REPORT_NS = 1_000_000_000
 DECLINE_NS = 20_000_000
 """How often a replica whose disk is full answers entries that it cannot take."""
@@ -79,13 +79,14 @@ class PeerMessages:
     state_checks: StateChecks
     first_difference: FirstDifference
     clocks: MemberClocks = field(init=False)
-    """Startup sets it: it sends its requests through this object."""
+    """The members' clocks. Startup sets this field, since MemberClocks sends through this
+    object."""
     repair: StateRepair = field(init=False)
     network: Network = field(init=False)
     windows: Windows = field(init=False)
     placement: LeaderPlacement = field(init=False)
     preparations: Preparations = field(init=False)
-    """Also set by Startup."""
+    """The preparations for a new build. Startup sets this field and `placement`."""
     leader_commit: LeaderCommit = field(init=False)
     divergence_notice: Diverged | None = field(default=None, init=False)
     """The leader's message that this replica differs from the others."""
@@ -99,18 +100,18 @@ class PeerMessages:
     """The addresses at which linked replicas listen for peers, as they report them."""
     dropped: int = field(default=0, init=False)
     announced: slots.Peers | None = field(default=None, init=False)
-    """What the gateway was last told."""
+    """The peers that the gateway was last told to connect to."""
     unsent_peers: bytes = field(default=b"", init=False)
     """The PEERS slot, while it waits for room in `send`."""
     unsent_bulk: deque[bytes] = field(factory=deque[bytes], init=False)
     """The messages that wait for room in `bulk_send`."""
     offers: dict[int, BuildOffer] = field(factory=dict[int, BuildOffer], init=False)
-    """What the linked replicas offer (upgrades.py)."""
+    """The build that each linked replica offers (upgrades.py)."""
     installations: dict[int, Installation] = field(factory=dict[int, Installation], init=False)
     """The leftfold, the Python and the libraries of each linked replica."""
     _had_link: bool = field(default=False, init=False)
     offer: BuildOffer = field(factory=BuildOffer, init=False)
-    """What this replica offers."""
+    """The build that this replica offers."""
     _fetches: dict[int, Fetch] = field(factory=dict[int, Fetch], init=False)
     _fetched: list[Entry] = field(factory=list[Entry], init=False)
     _next_tag: int = field(default=slots.SINGLE_BATCH_TAG_MIN, init=False)
@@ -347,7 +348,7 @@ class PeerMessages:
             self.raft.suspect_leader()
 
     def _gain_link(self) -> None:
-        """At the first link after a restart, shorten the election timeout to its random part: all
+        """Shorten the election timeout to its random part, at the first link after a restart. All
         replicas may have been restarted, and then there is no leader to wait for."""
         if not self._had_link and self.raft.log.last and not self.raft.leader_id:
             for _ in range(self.raft.config.election_ticks):

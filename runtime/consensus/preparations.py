@@ -1,4 +1,4 @@
-"""Has the replicas prepare their state for a new build, so that its activation is no pause.
+"""Has the replicas prepare their state for a new build, so that activating it causes no pause.
 
 While the leader wants to activate a build, it asks its own logic and its peers at each housekeeping
 how far they are, and asking is what starts them. It proposes the build once it and a majority are

@@ -75,7 +75,8 @@ HOUSEKEEPING_NS = 200_000_000
 discarded, whether the replicas agree."""
 READ_RUN_BYTES = 1024 * 1024
 FAST_INPUTS = PERSISTED | APPLIED | INGRESS
-"""After an iteration with only these inputs, there is no work until a ring signals some."""
+"""The inputs of the common case. After an iteration with only these, there is no work until a ring
+signals some."""
 ROLES = (Role.FOLLOWER, Role.PRE_CANDIDATE, Role.CANDIDATE, Role.LEADER)
 """The counter `role` shows the position of the role in this tuple."""
 REPAIRED_NOTICE = (
@@ -168,7 +169,7 @@ class Consensus:
         if housekeeping:
             self._housekeeping(now_ns)
         # Housekeeping takes whatever is in `ingress`: operators must get an answer even while the
-        # disk or logic hangs. Clients also go before each batch of jobs, since a stream of those
+        # disk or logic hangs. Clients also go before each batch of jobs, since a stream of batches
         # never lets the disk fall idle.
         job_batch = time_entries.due_job_batch(now_ns) if time_entries.jobs.is_offered else b""
         takes_all = housekeeping or self.skips.is_stalled or bool(job_batch)

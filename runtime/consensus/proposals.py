@@ -84,7 +84,7 @@ class Proposals:
         self._reached = deque(reached)
 
     def take_back(self) -> Iterator[tuple[bytes, int]]:
-        """Remove all entries, and yield (body, count) of those that logic has not applied."""
+        """Remove all entries, and yield (body, count) for each that logic has not applied."""
         self._reached.clear()
         self._undurable.clear()
         while self._unapplied:

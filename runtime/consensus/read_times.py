@@ -4,7 +4,8 @@ them waits for a new entry. Only logic finds out which reads use the time (runti
 Guarantees: a read that is not announced as needing a newer time arrived within READ_LAG_NS of the
 log's last entry, which it will see. That is measured by the monotonic clock, so it also holds while
 log time runs at half speed. Any later entry satisfies all reads that wait. The other reads do not
-wait for an entry that is written only for them, so a lone replica whose disk hangs still answers those.
+wait for an entry that is written only for them, so a lone replica whose disk hangs still answers
+them.
 """
 
 from attrs import define, field
@@ -24,7 +25,7 @@ READ_LAG_NS: int = lib.LEADER_READ_LAG_NS
 
 @define(eq=False)
 class ReadTimes:
-    """What logic was told last, and what it waits for."""
+    """What logic was last told about the age of log time, and the time that its reads wait for."""
 
     raft: Raft
     feed: LogicFeed

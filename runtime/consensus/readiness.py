@@ -2,9 +2,9 @@
 
 Ready means that logic has applied and checked everything that was committed when the replica
 started, so that an operator may stop the next one. On a leader, the entries that start its term
-cover that. A follower has to ask (leader_commit.py). The digests that check those entries are in later
-ones, so it then also applies what has been committed in the meantime. It does that only once: a member
-with a slower disk never draws level while clients write.
+cover that. A follower has to ask (leader_commit.py). The digests that check those entries are in
+later entries, so the follower then also applies what has been committed in the meantime. It does
+that only once: a member with a slower disk never draws level while clients write.
 
 A follower that had lost entries also waits until its disk records the end of the repair. Otherwise a
 crash would put it under repair again, when the operator may already have wiped the next disk.
@@ -55,7 +55,8 @@ class Readiness:
     repair: StateRepair
     report: Callable[[dict[str, Any]], None]
     running: RunningCommand | None = None
-    """None where no logic process runs, as in tests."""
+    """The logic process's status in shared memory, or None if there is no such process, as in
+    tests."""
     objection_to_founding: str = ""
     is_ready: bool = field(default=False, init=False)
     _checked_at: int = field(default=0, init=False)

@@ -15,7 +15,8 @@ from ...raft import Raft, Role
 from ...raft.doubt import LogEnd
 
 STANDSTILL_NS = 10_000_000_000
-"""This is far longer than an election, or a restart of all replicas, takes."""
+"""How long a standstill lasts before it is reported. This is far longer than an election, or a
+restart of all replicas, takes."""
 REMEDY = (
     "A majority of the voters ({}) must be up with their logs: start those that have theirs. "
     'If too few do, follow "Quorum loss" in the manual, which begins with `leftfold survivors`.'
@@ -45,8 +46,11 @@ def wait_for_batch(raft: Raft, linked: Collection[int]) -> str:
 
 
 def _best_survivor(raft: Raft, linked: Collection[int]) -> str:
-    """Compare this log with those of the peers that are looking for a leader too. One that may not
-    campaign shows an empty log, whatever it has."""
+    """Say which replica has the most up-to-date log, among this one and its linked peers that have
+    no leader either.
+
+    A peer that may not campaign shows an empty log, whatever it has.
+    """
     ends = {id: end for id, end in raft.log_ends.items() if id in linked and end.index}
     if raft.leader_id or not ends:
         return ""

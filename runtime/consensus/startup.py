@@ -42,7 +42,8 @@ CHUNK_BYTES = 128 * 1024
 
 
 def start_consensus(wiring: Wiring, running_command: RunningCommand) -> Startup:
-    """The process as it is until the journal and logic have reported."""
+    """Create the process in its first phase, which lasts until the journal and logic have
+    reported."""
     return Startup(
         wiring.config,
         wiring.clock,

@@ -2,9 +2,9 @@
 
 Logic reports that its outputs are not the acknowledged ones (runtime/logic/replay_digests.py). The
 log is intact, so the replica still votes and acknowledges entries, but serves no clients. Once it
-has caught up, it asks all peers for a snapshot of its commit index or a later entry. A peer whose own
-replay is wrong stays silent. Any other one answers, takes such a snapshot, and sends it part by
-part. The journal checks and stores it, and the supervisor restarts the replica from it.
+has caught up, it asks all peers for a snapshot of its commit index or a later entry. A peer whose
+own replay is wrong stays silent. Any other peer answers, takes such a snapshot, and sends it part
+by part. The journal checks and stores it, and the supervisor restarts the replica from it.
 
 If no peer answers for PEER_TIMEOUT_NS, or there is none, the replica stops and says what to do. Any
 message may be lost: requests are repeated once no part has arrived for a while.
@@ -43,7 +43,8 @@ READS_MAX = 128
 
 @define(eq=False)
 class StateRepair:
-    """Both sides: the replica that needs a snapshot, and the one that provides it."""
+    """The transfer of a repair snapshot, for both the replica that needs it and the one that
+    provides it."""
 
     raft: Raft
     peers: PeerMessages
@@ -79,13 +80,15 @@ class StateRepair:
     def take_verdict(self, verdict: ReplayVerdict) -> None:
         """Logic's verdict has changed."""
         self.verdict, self.through, self._part = verdict, 0, None
-        if verdict.finding is Finding.ACCEPTED:  # So that the next start need not accept it again.
+        # Take a snapshot, so that the next start need not accept the difference again.
+        if verdict.finding is Finding.ACCEPTED:
             self.snapshots.want(slots.BY_SCHEDULE)
 
     # The replica whose state is wrong
 
     def begin(self, now_ns: int) -> None:
-        """No later entry can explain the difference. Raises OperatorError if there is no peer."""
+        """Begin to ask the peers for a snapshot, now that no later entry can explain the
+        difference. Raise OperatorError if there is no peer."""
         if self.through:
             return
         if self.raft.membership.members <= {self.raft.id}:

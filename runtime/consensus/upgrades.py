@@ -38,9 +38,9 @@ class Upgrades:
 
     raft: Raft
     offered: BuildRecord
-    """What this replica offers."""
+    """The build that this replica offers."""
     offers: Mapping[int, BuildOffer]
-    """What the linked replicas offer (peer_messages.py)."""
+    """The build that each linked replica offers (peer_messages.py)."""
     report: Callable[[dict[str, Any]], None]
     part_bytes: int = field(default=PART_BYTES_MAX, kw_only=True)
     """How much of the sources fits into one entry."""
@@ -189,7 +189,7 @@ class Upgrades:
             self.report({"notice": f"Build {current} of the app {fate}: {self.differences()}."})
 
     def differences(self) -> str:
-        """What each voter offers, in words."""
+        """Describe the build that each voter offers."""
         offers = self.offers_of_voters()
         return ", ".join(
             f"replica {id} {f'has build {offer.build}' if offer.build else 'is unreachable'}"

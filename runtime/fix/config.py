@@ -16,19 +16,21 @@ is_comp_id = re.compile(r"[!-~]([ -~]{0,62}[!-~])?").fullmatch
 
 @frozen(kw_only=True)
 class FixLimits:
-    """What one member, or a stranger, may cost."""
+    """Limits on the resources that one member, or a connection that has not logged on, may use."""
 
     connections_max: int = 10_000
     strangers_max: int = 256
-    """Connections that have not logged on. A new one displaces the oldest."""
+    """The most connections that have not logged on. A new one displaces the oldest."""
     logon_s: float = 10.0
     messages_per_s_max: int = 5_000
     """Above this rate a member is served more slowly. It may send a second's worth at once."""
     waiting_max: int = 1_024
-    """With this many of a member's messages waiting for the cluster, it is not read."""
+    """The most messages of one member that may wait for the cluster. At this limit, its socket is
+    not read."""
     unread_bytes_max: int = 8 << 20
     unread_s: float = 30.0
-    """A member is disconnected if more than those bytes wait for it, or its backlog lasts this long."""
+    """How long a member may leave its output unread. A member is disconnected after this time, or
+    once more than `unread_bytes_max` wait for it."""
 
 
 @frozen(kw_only=True)

@@ -36,7 +36,7 @@ LINGER_S = 2.0
 """How long the last events may take, and then how long the member may take to close its side.
 Closing a socket with unread data resets it, which can lose the Logout."""
 MESSAGE_BYTES = 512
-"""For the rate, this many bytes count as a message, even if they are garbage."""
+"""The number of bytes that the rate limit counts as one message, even if they are garbage."""
 BATCH_S = 0.5
 """A batch should be answered within this time."""
 FIRST_BATCH, BATCH_GROWTH = 16, 4
@@ -46,7 +46,8 @@ NO_ROOM = "The venue has no room for messages: log on again later"
 
 @define(eq=False)
 class Connection(asyncio.BufferedProtocol):
-    """It lives until its session has heard of its end, which may be after the socket has closed."""
+    """One member's connection. The object lives until the member's session has heard of its end,
+    which may be after the socket has closed."""
 
     acceptor: Acceptor
     id: int
@@ -170,7 +171,7 @@ class Connection(asyncio.BufferedProtocol):
             (self._transport.pause_reading if must_pause else self._transport.resume_reading)()
 
     def eof_received(self) -> bool:
-        """What has arrived is still answered."""
+        """Close the connection, but still answer the messages that have arrived."""
         self._has_eof = True
         self.close("It closed the connection")
         return self._transport.can_write_eof()
@@ -187,7 +188,7 @@ class Connection(asyncio.BufferedProtocol):
         self._work.notify()
 
     def close(self, reason: str, *, log_out: bool = False, at_once: bool = False) -> None:
-        """As `Conversation.close`."""
+        """End the connection, with the options of `Conversation.close`."""
         self.conversation.close(reason, log_out=log_out, at_once=at_once)
         self._work.notify()
 
@@ -219,7 +220,7 @@ class Connection(asyncio.BufferedProtocol):
     def tick(self, now_s: float) -> None:
         """Check all deadlines."""
         conversation, limits = self.conversation, self.acceptor.limits
-        if self._is_paused:  # Its silence is our doing.
+        if self._is_paused:  # The member seems silent only because we have stopped reading.
             conversation.heard(now_s)
             self._control_flow()
         if not conversation.member and now_s - self._opened_s > limits.logon_s:

@@ -5,7 +5,7 @@ returns their outcomes to `settle` before it takes another. Nothing here needs t
 has the numbers, and the member resends whatever was still held here.
 
 A failed command is rolled back with its sequence number. A second command then uses up that number
-and rejects the message, and those that were sent behind it are sent again.
+and rejects the message, and the commands that were sent after it are sent again.
 """
 
 import re
@@ -39,11 +39,11 @@ from .wire import VERSION, Frame, Parser, frame, read_value
 
 BATCH_MAX = 256
 RESEND_REQUESTS_MAX = 3
-"""For one number. A member that has still not sent it is logged out."""
+"""How often one missing number is requested. A member that has still not sent it is logged out."""
 LOGOUT_PATIENCE_S = 3.0
 """A Logout behind a gap is confirmed once the gap has not shrunk for this long."""
 LOGON_RETRY_S = 0.15
-"""Between the attempts of a Logon that waits for another connection to give way."""
+"""The pause between the attempts of a Logon that waits for another connection to give way."""
 TERSE = {fields((Tag.TEXT, REASON_TEXTS[each])) for each in (Reason.COMP_ID, Reason.SENDING_TIME)}
 """The bodies of the Logouts that only a trusted member gets."""
 REFERENCE = re.compile(f"{Tag.REF_SEQ_NUM:d}=([0-9]{{1,19}})")
@@ -52,19 +52,20 @@ LOST = "Messages for it were lost on their way here"
 
 
 class Refused(Exception):
-    """Why a connection may not log on."""
+    """A connection may not log on, for the reason in the message."""
 
 
 class Admission(NamedTuple):
-    """A member's terms."""
+    """The terms on which a member is admitted."""
 
     key: str
-    """Of its session."""
+    """The key of the member's session actor."""
     resets: bool = False
     """Whether each logon resets the numbers."""
     is_trusted: bool = True
-    """False if anybody could claim to be it. Then it is not told why its Logon is invalid, and a
-    Logout for its CompIDs or its clock has no Text, as QuickFIX's acceptance cases expect."""
+    """Whether the member has proved who it is. An untrusted member is not told why its Logon is
+    invalid, and a Logout for its CompIDs or its clock has no Text, as QuickFIX's acceptance cases
+    expect."""
     microseconds: bool = False
     rate: int | None = None
 
@@ -77,9 +78,10 @@ class Stage(IntEnum):
     """A connection only moves down this list. It may skip stages."""
 
     STRANGER = 0
-    """It has sent no Logon with the right credentials."""
+    """The peer has not yet sent a Logon with the right credentials."""
     ADMITTED = 1
-    """Its messages go to its session. It is logged on once that has accepted the Logon."""
+    """The member's messages go to its session. It is logged on once the session has accepted the
+    Logon."""
     CLOSING = 2
     """Further input is ignored. What has arrived is still answered, and then the session is told."""
     OVER = 3
@@ -110,7 +112,7 @@ class Outgoing:
 
 @define(eq=False)
 class Conversation:
-    """From a connection's first byte until `is_over`."""
+    """The FIX protocol on one connection, from its first byte until `is_over`."""
 
     translator: Translator
     id: int
@@ -139,7 +141,7 @@ class Conversation:
     """Our own commands, which go before the member's."""
     _deferred: Deferred | None = field(default=None, init=False)
     _last: Command[Any] | None = field(default=None, init=False)
-    """The command that ends the connection, after those that wait."""
+    """The command that ends the connection. It is sent after the waiting commands."""
     _batch_size: int = field(default=BATCH_MAX, init=False)
     _has_failed: bool = field(default=False, init=False)
     _now_s: float = field(default=0.0, init=False)
@@ -149,7 +151,7 @@ class Conversation:
 
     @property
     def member(self) -> str:
-        """The key of its session, once it is admitted."""
+        """The key of the member's session, once the member is admitted."""
         return self._admission.key
 
     @property
@@ -174,7 +176,7 @@ class Conversation:
         queues = self._urgent, self.waiting, self._outgoing.resends, self._deferred
         return any(queues) or self.is_closing
 
-    # From the member
+    # Input from the member.
 
     def feed(self, data: bytes, now_s: float, time_s: float) -> int:
         """Returns how many messages are complete. `now_s` is monotonic, and `time_s` since 1970."""
@@ -225,7 +227,8 @@ class Conversation:
         self.taken += 1
 
     def _receive_logon(self, received: Frame, time_s: float) -> None:
-        """Only a member that has shown who it is gets an answer."""
+        """Handle a connection's first message. Only a member that has shown who it is gets an
+        answer."""
         translator, values = self.translator, received.values
         sender = values.get(Tag.SENDER_COMP_ID, "")
         try:
@@ -343,7 +346,11 @@ class Conversation:
         return batch
 
     def _fits(self, batch: list[Request], request: Request) -> bool:
-        """Only handled messages share a batch: they do nothing if one before them has failed."""
+        """Return whether `request` may join the batch.
+
+        Only messages for the app's handlers share a batch, since they do nothing if an earlier one
+        has failed.
+        """
         return not batch or (
             request.is_handled and batch[0].is_handled and len(batch) < self._batch_size
         )
@@ -401,7 +408,8 @@ class Conversation:
                 self._gaps.hold(request)
                 return False
             heartbeat = self.translator.session.fix_heartbeat(request.header)
-            self._gaps.hold(Request(request.header, HEARTBEAT, heartbeat))  # Its number is left.
+            # Use up the number that the request has left unused.
+            self._gaps.hold(Request(request.header, HEARTBEAT, heartbeat))
         if request.logon:
             self._heartbeats.interval_s = request.logon.heartbeat_s
             self.heard(self._now_s)
@@ -470,10 +478,10 @@ class Conversation:
         if command not in self._urgent:
             self._urgent.append(command)
 
-    # From the cluster
+    # Input from the cluster.
 
     def write(self, event: FixOutgoing | FixHangUp, time_ns: int, now_s: float) -> bytes:
-        """The bytes for one of this connection's events."""
+        """Return the bytes to write for one of this connection's events."""
         if self.has_hung_up:
             return b""
         if isinstance(event, FixHangUp):
@@ -506,7 +514,11 @@ class Conversation:
         return frame(type, number, ours, outgoing.comp_id, time_ns, body, first_ns, microseconds)
 
     def _note_rejection(self, body: str) -> None:
-        """A session catches its handlers' `Rejected`, so the command's reply does not show it."""
+        """Count the message that an outgoing reject refers to as rejected.
+
+        A session catches its handlers' `Rejected`, so the command's reply does not show the
+        rejection.
+        """
         if not (self.in_flight and (reference := REFERENCE.match(body))):
             return
         at = int(reference[1]) - self.in_flight[0].header.number
@@ -537,7 +549,7 @@ class Conversation:
 
 
 def _number_in(values: dict[int, str]) -> int | None:
-    """MsgSeqNum; None if it is missing or malformed."""
+    """Return the MsgSeqNum, or None if it is missing or malformed."""
     try:
         return read_value(int, values[Tag.MSG_SEQ_NUM])
     except KeyError, ValueError:

@@ -34,7 +34,7 @@ def _reads(kind: type, prefix: str = "") -> Callable[[str], bool]:
 
 is_integer = _reads(int)
 is_decimal = re.compile(r"-?([0-9]+\.?[0-9]*|\.[0-9]+)").fullmatch
-"""Of any length, unlike a value that the app reads."""
+"""Matches a decimal number of any length. Only the values that the app reads are limited."""
 CHECKS: dict[str, Callable[[str], object]] = {
     "INT": is_integer,
     **dict.fromkeys(("LENGTH", "NUMINGROUP", "SEQNUM"), re.compile("[0-9]{1,18}").fullmatch),
@@ -52,7 +52,8 @@ class Part:
     """A message, or the entry of a group."""
 
     tags: dict[int, Part | None] = field(factory=dict[int, "Part | None"])
-    """In order. The count of a group has the group's entry."""
+    """The permitted tags, in order. A group's count tag maps to the Part for the group's
+    entries."""
     required: list[int] = field(factory=list[int])
 
 

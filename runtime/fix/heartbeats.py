@@ -21,7 +21,7 @@ class Heartbeats:
     interval_s: int = 0
     heard_s: float = 0.0
     written_s: float | None = None
-    """None until our Logon is written."""
+    """When we last wrote to the member, or None until our Logon is written."""
     is_testing: bool = False
     """Whether the member has been silent since a TestRequest."""
 

@@ -44,7 +44,8 @@ class Member:
 
 @define(eq=False)
 class Members:
-    """Without a file, everybody is a member. Raises OperatorError."""
+    """The members that may log on. Without a file, everybody is a member. A bad file raises
+    OperatorError."""
 
     path: Path | None
     _members: dict[str, Member] = field(factory=dict[str, Member], init=False)
@@ -67,8 +68,11 @@ class Members:
     def admit(
         self, comp_id: str, sub_id: str, password: str, certified: Collection[str] | None = None
     ) -> Admission:
-        """`password`: as it came from the wire. `certified`: the names in the client's certificate,
-        if the acceptor asks for one. Raises Refused."""
+        """Check a Logon's credentials, and return the member's terms or raise Refused.
+
+        `password` is as it came from the wire. `certified` has the names in the client's
+        certificate, if the acceptor asks for one.
+        """
         key = own if (own := f"{comp_id}/{sub_id}") in self._members else comp_id
         if key not in self:
             raise Refused(f"{comp_id[:64]!r} is not a member")

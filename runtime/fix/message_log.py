@@ -27,7 +27,7 @@ WRITE_S, EXPIRE_S, STOP_S = 0.1, 600.0, 2.0
 LINE_BYTES = 64 << 10
 """Bytes without a trailer are logged once there are this many, or when the connection ends."""
 STRANGER_BYTES = 4 << 10
-"""Only this much is logged of a connection that is not admitted."""
+"""The most bytes that are logged for a connection that is not admitted."""
 NAME = re.compile(r"fix-\d{8}T\d{6}\.\d{6}-\d+\.log")
 
 TRAILER = re.compile(rb"\x0110=[^\x01]{0,3}\x01")
@@ -35,7 +35,8 @@ PASSWORD = re.compile(rb"(?<![0-9])(554|925)=[^\x01]*")
 CUT_PASSWORD = re.compile(rb"(?<![0-9])(554|925)=[^\x01]*\Z")
 HAS_CREDENTIALS = re.compile(rb"\x0135=(A|BE)\x01")
 RAW_DATA = re.compile(rb"\x01(?:95=([0-9]{1,6})\x01)?96=")
-"""In a Logon or a UserRequest, it holds a password or its equivalent."""
+"""Matches the RawData field, which holds a password or its equivalent in a Logon or a
+UserRequest."""
 MASK = b"***"
 
 
@@ -96,7 +97,7 @@ class MessageLog:
     """The files of one acceptor."""
 
     def __init__(self, directory: Path, days: float) -> None:
-        """Raises OperatorError."""
+        """Open the log in `directory`, or raise OperatorError."""
         try:
             directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         except OSError as error:
@@ -109,7 +110,8 @@ class MessageLog:
         self._waiting_bytes = 0
         self._news: deque[tuple[str, str]] = deque(maxlen=16)
         self._lost_before: int | None = None
-        """While messages are being lost, the count at which that began."""
+        """The value of `lost` when the present losses began, or None while no messages are being
+        lost."""
         self._file: int | None = None
         self._file_bytes, self._file_date = 0, datetime.now(UTC).date()
         self._thread = threading.Thread(target=self._run, name="message log", daemon=True)

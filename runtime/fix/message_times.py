@@ -19,13 +19,14 @@ _read_and_outcome = attrgetter("read_s", "outcome")
 
 @define(eq=False)
 class MessageTimes:
-    """Each connection has one."""
+    """The counts and times of one connection's messages."""
 
     metrics: ServerMetrics
     _counted: int = field(default=0, init=False)
 
     def end(self, answered: Iterable[Request]) -> None:
-        """These need no further command. Those of one read are recorded together."""
+        """Record the requests that need no further command. Requests from one read are recorded
+        together."""
         for (read_s, outcome), together in groupby(answered, _read_and_outcome):
             if read_s is not None:
                 count = len([*together])

@@ -54,9 +54,9 @@ Report = Callable[..., None]
 
 TICK_S, RELOAD_S = 0.1, 1.0
 READ_BYTES = 32 << 10
-"""One member's turn in the event loop is this much."""
+"""The most bytes that are read from one member in one turn of the event loop."""
 ID_BITS = 53
-"""Of a connection's id, which JSON must be able to show."""
+"""The size of a connection's id, which a JSON number must hold exactly."""
 OWNERS_PER_REPORT = 4_096
 
 
@@ -64,7 +64,7 @@ class Acceptor:
     """What all connections share."""
 
     def __init__(self, config: FixConfig, app: App, report: Report, metrics: ServerMetrics) -> None:
-        """Raises OperatorError."""
+        """Set up the acceptor, or raise OperatorError if its files cannot be used."""
         self.config, self.limits, self._report = config, config.limits, report
         dictionary = None if config.dictionary is None else Dictionary.read(config.dictionary)
         self.translator = Translator(session_class(app), config.comp_id, dictionary)
@@ -74,12 +74,12 @@ class Acceptor:
         self.buffer = memoryview(bytearray(READ_BYTES))
         self.connections: dict[int, Connection] = {}
         self.by_member: dict[str, Connection] = {}
-        """From a connection's admission until its session has heard of its end."""
+        """Each member's connection, from its admission until its session has heard of its end."""
         self._strangers: dict[int, Connection] = {}
         self.client: EagerClient | None = None
-        """None until the cluster can take the members' messages."""
+        """The client for the members' messages, or None until the cluster can take them."""
         self.prompter: Client | None = None
-        """For the heartbeats, which must not wait behind those messages."""
+        """The client for heartbeats, which must not wait behind the members' messages."""
         self._ids: dict[str, int] = {}
         self._changed = asyncio.Event()
         """Set and replaced when there is a client, and when a connection has ended."""
@@ -98,7 +98,7 @@ class Acceptor:
         """The CompIDs of the members that are logged on."""
         return sorted(id for id, each in self.by_member.items() if each.conversation.is_logged_on)
 
-    # For the connections
+    # Methods that the connections call.
 
     def opened(self, connection: Connection) -> None:
         """A socket was accepted."""
@@ -108,7 +108,7 @@ class Acceptor:
             self._strangers.pop(next(iter(self._strangers))).drop("There are too many connections")
 
     def admitted(self, connection: Connection, comp_id: str) -> None:
-        """Its Logon has the right password."""
+        """Register a connection whose Logon has the right password."""
         self._strangers.pop(connection.id, None)
         self.by_member[comp_id] = connection
 
@@ -119,14 +119,14 @@ class Acceptor:
         self._report("logon", f"{member} logged on from {address}.", member=member, address=address)
 
     def ended(self, connection: Connection) -> None:
-        """It sends no more commands."""
+        """Record that a connection sends no more commands."""
         member = connection.conversation.member
         if self.by_member.get(member) is connection:
             del self.by_member[member]
         self._announce_change()
 
     def closed(self, connection: Connection) -> None:
-        """Its socket is closed too."""
+        """Forget a connection whose socket has closed, and report why it ended."""
         self.ended(connection)
         del self.connections[connection.id]
         self._strangers.pop(connection.id, None)
@@ -139,7 +139,7 @@ class Acceptor:
             self.warn(f"Refused {member or 'a connection'} from {connection.address}: {reason}.")
 
     async def wait_for_end(self, connection: Connection) -> None:
-        """Until it sends no more commands."""
+        """Wait until the connection sends no more commands."""
         while not (connection.conversation.is_over or connection.task.done()):
             await self._changed.wait()
 

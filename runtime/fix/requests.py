@@ -62,7 +62,7 @@ class Logon(NamedTuple):
     heartbeat_s: int
     asks_for_reset: bool
     next_expected: int
-    """0 if it has none."""
+    """The Logon's NextExpectedMsgSeqNum, or 0 if it has none."""
 
 
 @define(eq=False)
@@ -75,17 +75,19 @@ class Request:
     is_handled: bool = False
     """Whether the command is one of the app's handlers."""
     is_ordered: bool = True
-    """Whether it must wait for its turn. Otherwise it acts at once, and may leave its number unused."""
+    """Whether the request must wait for its turn in the sequence. Otherwise it acts at once, and
+    may leave its number unused."""
     fallback: Command[int] | None = None
     """What is sent instead while the cluster runs a build of release 0.2, which lacks the command."""
     logon: Logon | None = None
     resend: tuple[int, int] | None = None
     complaint: str = ""
-    """What the operator should hear of it."""
+    """A warning for the operator about this message, if any."""
     read_s: float | None = None
-    """When it was read, by the monotonic clock; None if it only uses up a message's number."""
+    """When the message was read, by the monotonic clock. None if the request only uses up a
+    number."""
     outcome: Outcome = "ok"
-    """What the metrics count it as."""
+    """The outcome under which the metrics count this request."""
 
 
 def session_class(app: App) -> type[Session]:
@@ -137,7 +139,8 @@ class Translator:
             self.comp_id,
         ):
             for tag in (Tag.SENDER_COMP_ID, Tag.TARGET_COMP_ID):
-                _value(values, tag)  # One that is missing does not end the session.
+                # A missing CompID is rejected here, and does not end the session.
+                _value(values, tag)
             raise Invalid(Reason.COMP_ID)
         header.sent_us = round(_first_sent_s(type, values, time_s) * 1e6)
         if type in self.handlers:

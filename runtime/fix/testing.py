@@ -177,7 +177,7 @@ class FixMember:
             self._send("5", "")
 
     def _take(self, message: Received) -> bool:
-        """Whether no message is missing before this one."""
+        """Take in a message, and return False if an earlier message is still missing."""
         number, layout = int(message[34]), self._layouts.get(message.type)
         if number != self._next_in and message.type != "5":
             return number < self._next_in

@@ -1,8 +1,9 @@
 """FIX on the wire: splits a stream of bytes into the fields of messages, and frames outgoing ones.
 
 Any bytes are safe to feed, and the result does not depend on how they are split into reads. As the
-specification asks, a garbled message is skipped: its sender notices the gap and resends it. One whose
-length and checksum are right would come back the same, so its malformed field is reported instead.
+specification asks, a garbled message is skipped: its sender notices the gap and resends it. A
+message whose length and checksum are right would come back the same, so its malformed field is
+reported instead.
 
 splitting.c, reading.c and framing.c do the work.
 """
@@ -34,7 +35,7 @@ DATA_TAGS = {
     **{length: length + 1 for length in (90, 95, 212, 445, 618, 621, *range(348, 366, 2))},
     93: 89,
 }
-"""For the tag of each length, that of its data, which may contain SOH."""
+"""Maps the tag of each length field to the tag of its data field, which may contain SOH."""
 
 
 class Frame(NamedTuple):
@@ -42,11 +43,11 @@ class Frame(NamedTuple):
 
     version: str
     fields: list[tuple[int, str]]
-    """From MsgType up to the checksum, without that."""
+    """The fields from MsgType up to, but not including, the checksum."""
     values: dict[int, str]
     """The first value of each tag."""
     fault: Invalid | None
-    """If there is one, some fields are missing."""
+    """The malformed field, if there is one. Some fields are then missing."""
 
 
 @define(eq=False)

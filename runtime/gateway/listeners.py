@@ -53,7 +53,8 @@ def listen_address(peer_address: str) -> tuple[str, int]:
     """Return the host and the port to listen on for other replicas that use this address.
 
     A host name may resolve to another machine that forwards connections, or to an address that only
-    this machine can reach. In those cases, and while it does not resolve, listen on all addresses.
+    this machine can reach. In those cases, and while the name does not resolve, listen on all
+    addresses.
     """
     host, port = host_and_port(peer_address)
     if is_numeric(host) or is_loopback(host):
@@ -139,7 +140,7 @@ def _bind(host: str, port: int, option: str) -> socket.socket:
     try:
         family, kind, protocol, _, address = _resolve(host, port)
         if not is_loopback(host) and is_loopback(str(address[0])):
-            # Debian gives a machine's own name such an address, which nobody else can reach.
+            # Debian maps a machine's own name to a loopback address, which nobody else can reach.
             family, kind, protocol, _, address = _resolve(ANY_HOST, port)
         bound = socket.socket(family, kind, protocol)
     except (socket.gaierror, UnicodeError) as error:

@@ -30,7 +30,7 @@ NO_COOKIE = b"\xff" * 8
 REQUEST = Struct("=IHHII BBxxI 2s2s16s16sI8s")
 """`struct nlmsghdr` and `struct inet_diag_req_v2`."""
 REPLY = Struct("=4xH10x xB2x 48x 12xII")
-"""Of `struct nlmsghdr`, the type. Of `struct inet_diag_msg`, the state, the user and the inode."""
+"""The type in `struct nlmsghdr`, and the state, user and inode in `struct inet_diag_msg`."""
 REPLY_BYTES_MAX = 4096
 SOCKET_TABLES = (Path("/proc/net/tcp"), Path("/proc/net/tcp6"))
 WORD_BYTES = 4
@@ -56,7 +56,7 @@ def can_tell_users() -> bool:
 
 
 def require_known_users() -> None:
-    """Raise OperatorError if it does not."""
+    """Raise OperatorError if this system cannot tell which user has made a connection."""
     if not can_tell_users():
         raise OperatorError(
             "This system does not say which user has made a connection, so every local user could "

@@ -52,7 +52,7 @@ REMEDIES = {
     "connections": "Share one client in each process",
     "subscriptions": "Subscribe to a whole class instead of each key",
 }
-"""For the gateway's limits that a growing app can reach. Logic warns about sessions."""
+"""Advice for each limit of the gateway that a growing app can reach. Logic warns about sessions."""
 SLEEP_MS = 100
 """The longest sleep, so that signals and timeouts are noticed. No wakeup depends on it."""
 
@@ -117,7 +117,7 @@ class Gateway:
     tokens: Tokens = field(
         default=Factory(lambda self: Tokens(unnamed(self.identity.tokens)), takes_self=True)
     )
-    """The identity's tokens, plus those from the token file."""
+    """The identity's tokens, plus the tokens from the token file."""
     trusts: Callable[[int], bool] | None = field(default=None, kw_only=True)
     """Whether the client on a descriptor may be served; None if all may."""
     warn: Callable[[str], None] = lambda _: None
@@ -339,7 +339,8 @@ class Gateway:
         self._loop.accept_ns = 0 if all(accepted) else now_ns + TICK_NS
 
     def _accept_from(self, number: int, listener: socket.socket, now_ns: int) -> bool:
-        """Accept clients of one protocol; False: the system has no descriptors or memory left."""
+        """Accept clients of one protocol. Return False if the system is out of descriptors or
+        memory."""
         count = lib.gateway_accept(self._native, listener.fileno(), number, now_ns)
         context = self.tls if number == lib.FRAME_PROTOCOL else None
         for index in range(count):

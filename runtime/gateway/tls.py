@@ -102,7 +102,7 @@ def _reason(error: OSError) -> str:
 def require_security(addresses: Iterable[str], files: TlsFiles | None, *, insecure: bool) -> None:
     """Raise OperatorError if another machine could read and write without a certificate.
 
-    `addresses` are those of the listening sockets and of every peer, as host or host:port.
+    `addresses` lists the listening sockets and every peer, as host or host:port.
     """
     exposed = [address for address in addresses if not is_loopback(address)]
     if exposed and files is None and not insecure:

@@ -3,10 +3,9 @@
 New connections use the new files at once; open ones are unaffected. While the files do not match,
 for example between writing a new key and its certificate, the old ones stay in use.
 
-The expiry is that of the certificate, or of its CA if that is earlier. It is reported once a day
-during the last WARN_DAYS. `leftfold status` and the metrics read it from the counter
-`certificate_end_s`. An in-memory handshake validates the certificate with the same checks that
-others apply.
+The expiry is the certificate's, or its CA's if that is earlier. It is reported once a day during
+the last WARN_DAYS. `leftfold status` and the metrics read it from the counter `certificate_end_s`.
+An in-memory handshake validates the certificate with the same checks that others apply.
 """
 
 import ssl
@@ -40,12 +39,12 @@ class Validity:
     """How others see a certificate."""
 
     end_s: int
-    """When it is no longer accepted, in seconds since 1970; 0 if it is not accepted now."""
+    """When the certificate expires, in seconds since 1970, or 0 if it is not accepted now."""
     reason: str = ""
-    """Why it is not accepted."""
+    """Why the certificate is not accepted."""
 
     def has_expired(self, now_s: float) -> bool:
-        """Whether it has expired, either since it was read or before."""
+        """Return whether the certificate has expired, either since it was read or before."""
         return 0 < self.end_s <= now_s or "expired" in self.reason
 
 

@@ -119,7 +119,7 @@ class Tokens:
     report: Callable[[dict[str, Any]], None] = lambda _: None
     keys: MemberKeys = field(factory=MemberKeys.decode)
     keep: Callable[[tuple[Token, ...]], None] = lambda _: None
-    """Is given the file's tokens after each reload."""
+    """A function that receives the file's tokens after each reload."""
     is_file_unusable: bool = field(default=False, init=False)
     """Whether the file is missing or has an error, so that its earlier tokens are still valid."""
     _loaded: tuple[int, int, int] | None = field(default=None, init=False)
@@ -248,7 +248,8 @@ def describe(frame: bytes) -> str:
         action, by, reason = (_text_in(body, name) for name in ("action", "by", "reason"))
         return f"{action or cls.__name__} by {by}: {reason}"
     if cls is not None and number not in requests.ROLES:
-        with contextlib.suppress(msgspec.MsgspecError, ValueError):  # It is cut off, or malformed.
+        # The request may be cut off, or malformed.
+        with contextlib.suppress(msgspec.MsgspecError, ValueError):
             return repr(msgspec.msgpack.decode(body, type=cls))
     return f"system request {number}" if cls is None else cls.__name__
 

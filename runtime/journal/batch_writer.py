@@ -1,8 +1,8 @@
 """Python's interface to the C fast path for batch writes. See batch_writer.h.
 
-The C leaves all other batches in the ring, and journal.py writes them: those that are long, contain
-a request or a truncation, begin a new term, or do not fit into the segment. If a test has replaced
-the system calls of `Disk`, journal.py writes every batch.
+The C leaves all other batches in the ring, and journal.py writes them. These are the batches that
+are long, contain a request or a truncation, begin a new term, or do not fit into the segment. If a
+test has replaced the system calls of `Disk`, journal.py writes every batch.
 """
 
 import os
@@ -26,8 +26,8 @@ if TYPE_CHECKING:
 BYTES_MAX = BUFFER_BYTES // 2
 """The longest batch that C writes."""
 QUIET_NS = 5_000_000
-"""For this long after a batch, the journal does only urgent disk work. A closed-loop client sends
-its next command within this time, and other work would delay it."""
+"""How long after a batch the journal does only urgent disk work. A closed-loop client sends its
+next command within this time, and other work would delay it."""
 HISTOGRAMS = ("write_ns", "fsync_ns", "batch_bytes")
 COUNTERS = ("batches", "bytes", "syncs", "durable_index")
 

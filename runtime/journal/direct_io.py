@@ -22,7 +22,8 @@ from .._native import ffi
 from .records import BLOCK_BYTES, Buffer
 
 BUFFER_BYTES = 2 * 1024 * 1024
-"""One huge page, if the kernel has one: the disk then gets a batch from contiguous memory."""
+"""The buffer's size, which is one huge page. If the kernel has one, the disk gets a batch from
+contiguous memory."""
 ZEROS = memoryview(mmap.mmap(-1, 128 * 1024, mmap.MAP_PRIVATE, mmap.PROT_READ))
 
 

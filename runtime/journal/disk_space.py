@@ -24,7 +24,8 @@ from ..errors import OperatorError
 MIB = 1024 * 1024
 RESERVE_BYTES_MAX = 256 * MIB
 RESERVE_SHARE = 20
-"""By default a twentieth of the file system stays free, or 256 MiB if that is less."""
+"""The reserve as a fraction of the file system: by default a twentieth stays free, or 256 MiB if
+that is less."""
 HYSTERESIS_SHARE = 4
 SEGMENTS_MIN = 4
 
@@ -69,7 +70,7 @@ class DiskSpace:
     message: str = field(default="", init=False)
     """Why space is low, for the clients whose commands are refused."""
     _disk_room_bytes: int = field(default=0, init=False)
-    """At the last poll, how much more could be written before the file system is low."""
+    """How much more could be written, at the last poll, before the file system is low on space."""
     _used_bytes: int = field(default=0, init=False)
 
     def missing_bytes(self, needed_bytes: int, kept_bytes: int) -> int:

@@ -31,7 +31,7 @@ from .snapshot_store import list_snapshots
 
 _Header = TypeVar("_Header")
 SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM)
-"""These errors say nothing about the file that was being read."""
+"""The errors that mean a shortage of resources, and say nothing about the file being read."""
 
 
 @frozen
@@ -55,9 +55,9 @@ class Start:
     segment_ns: int
     """A log time before which that segment holds no entry."""
     log_bytes: int
-    """The size of the segments from that one on, without the journal's last."""
+    """The size of the segments from the starting segment on, without the journal's last."""
     snapshot: Path | None = None
-    """Its file, if that is in the history."""
+    """The snapshot's file, if it is in the history."""
     snapshot_bytes: int = 0
 
 
@@ -78,7 +78,7 @@ class HistoryFiles:
 
 
 def history_directory(replica: Path) -> Path:
-    """Where the files are. It exists only once the journal has removed one."""
+    """Return the history's directory, which exists only once the journal has removed a file."""
     return replica / KEPT_NAME / HISTORY_NAME
 
 

@@ -120,7 +120,7 @@ class Journal:
     _recovered_copy: Copy = field(default=Copy(), init=False)
     """The second copy of term and vote, as recovery found it."""
     _written_copy: Copy | None = field(default=None, init=False)
-    """That copy, once this process has synced it."""
+    """The second copy of term and vote, once this process has synced it."""
     _read_error: OSError | None = field(default=None, init=False)
     """Why a block of the last segment that recovery has scanned was unreadable."""
     _has_peers: Callable[[bytes], bool] = field(default=lambda members: False, init=False)
@@ -637,7 +637,8 @@ class Journal:
         self.torn = f"{path} at offset {scan.bad_offset}: {scan.reason}; the rest was dropped"
 
     def _restore_vote(self) -> None:
-        """If the log has lost the newest term or vote, it may have lost entries of that term too."""
+        """Restore the newest term and vote from their second copy, if the log has lost them. The
+        log may then have lost entries of that term too, so the replica is in doubt."""
         copy, log_index = self._recovered_copy.vote, self.log_index
         if copy > self._vote:
             self._record_doubt(LogEnd(copy.term, ANY_INDEX))

@@ -34,12 +34,12 @@ class KeptState:
 
     release: AppRelease
     oldest_ns: int
-    """Its files hold nothing that was deleted before this log time."""
+    """The log time of the oldest data. The files hold nothing that was deleted before this time."""
     until_ns: int = 0
-    """When the replica will delete it, by the options that it last had."""
+    """When the replica will delete this state, according to the options that it last had."""
 
     def directory_in(self, replica: Path) -> Path:
-        """Where its files are."""
+        """Return the directory that holds this state's files."""
         return replica / KEPT_NAME / str(self.release.index)
 
     def __str__(self) -> str:
@@ -83,7 +83,7 @@ def write_record(directory: Path, kept: KeptState) -> None:
 
 
 def remove_kept(replica: Path, kept: KeptState) -> None:
-    """Delete it, unless another process is doing so. Raises OSError."""
+    """Delete a kept state, unless another process is doing so. Raises OSError."""
     directory = kept.directory_in(replica)
     with suppress(FileNotFoundError):
         shutil.rmtree(directory.rename(directory.with_suffix(".old")))

@@ -31,7 +31,7 @@ second, and the thread may be busy with a snapshot."""
 CLOSE_SNAPSHOTS_MAX = 32
 """How many snapshots may stay although they are close to their neighbors. A tool opens them all."""
 UNREADABLE_MINUTES_MAX = 10
-"""After this long, a file that cannot be read counts as damaged."""
+"""How long a file may stay unreadable before it counts as damaged."""
 
 
 @frozen
@@ -39,7 +39,7 @@ class HistoryLimits:
     """What the operator has asked for."""
 
     allowance_bytes: int
-    """For the history and the journal's entries together; 0 keeps no history."""
+    """The space for the history and the journal's entries together. 0 keeps no history."""
     age_ns: int
     """The history reaches at least this far back, even beyond the allowance."""
     close_bytes: int

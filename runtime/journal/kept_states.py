@@ -50,11 +50,11 @@ class KeptStates:
     counters: Counters
     report: Callable[[dict[str, Any]], None]
     forgetting: Forgetting = field(factory=Forgetting, init=False)
-    """As logic last reported it."""
+    """The state of forgetting, as logic last reported it."""
     _may_have_files: bool = field(init=False)
     _states: list[KeptState] = field(factory=list[KeptState], init=False)
     _own_bytes: int = field(default=0, init=False)
-    """The size of their files that neither the journal nor the history has."""
+    """The size of the kept states' files that neither the journal nor the history has."""
     _listed: object = field(default=None, init=False)
     """What the files were like when they were last read. A review follows each MiB of log, so it
     reads them again only if this has changed."""
@@ -189,7 +189,8 @@ class KeptStates:
                 kept_files.write_record(directory, evolve(kept, until_ns=end_ns))
 
     def _make_room(self, missing_bytes: Callable[[int], int]) -> None:
-        """One step at a time, since the disk is measured again before the next review."""
+        """Free some space if the journal needs it. Take only one step, since the disk is measured
+        again before the next review."""
         missing = missing_bytes(self._own_bytes + self.history.size_bytes)
         if missing and self.history.size_bytes:
             self.history.make_room(missing)
@@ -218,7 +219,7 @@ class KeptStates:
         return end_ns
 
     def _expiry(self, kept: KeptState) -> str:
-        """Why its time is up; empty if it is not."""
+        """Return why a kept state has expired, or "" if it has not."""
         now_ns = self._now_ns()
         if now_ns >= kept.release.time_ns + self.period_ns:
             return "the period of --keep-before-release has ended"

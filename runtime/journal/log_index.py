@@ -8,10 +8,10 @@ If an ENTRY has the index of an existing one, it replaces the log from there on,
 batch that would replace a committed entry, or leave a gap, raises `Inconsistent`: it is a bug or
 damage on disk.
 
-The positions are stored as *places*: (index, segment, offset of the record). There is one place for
-every 256 KiB of the journal, and one wherever the log's order and the order on disk differ. Between
-two places, the entries follow each other in the same segment. A place needs 24 bytes, so the index
-of a journal of 64 GiB needs 6 MiB.
+The index is sparse. Each of its rows, called a *place*, is (index, segment, offset of the record).
+There is one place for every 256 KiB of the journal, and one wherever the log's order and the order
+on disk differ. Between two places, the entries follow each other in the same segment. A place needs
+24 bytes, so the index of a journal of 64 GiB needs 6 MiB.
 """
 
 from array import array
@@ -149,10 +149,10 @@ class LogIndex:
         return first_index
 
     def fold_common_case(self, run: memoryview, segment: int, offset: int) -> int | None:
-        """Like `fold`, but in a single C call, for the common case.
+        """Index a run of slots in a single C call, as `fold` does, if it is the common case.
 
-        That is a run of hard states and of entries that continue the log in its last term. Return
-        None for any other run; then nothing has changed.
+        The common case is a run of hard states and of entries that continue the log in its last
+        term. Return None for any other run; then nothing has changed.
         """
         if offset >= self.place_at(segment):
             return None

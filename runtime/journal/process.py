@@ -274,7 +274,7 @@ class JournalProcess:
         return taken >= 0
 
     def ends(self) -> Ends:
-        """The ring ends that wake the process: those that it reads, and those that may be full."""
+        """The ring ends that wake the process: its inputs, and the outputs that may be full."""
         return self._ends
 
     def sleep_ns(self) -> int:
@@ -613,7 +613,7 @@ class JournalProcess:
                 self.disk_space.low
             )  # The space that is left is reserved for snapshots.
         if self.repeats_votes:
-            self.journal.repeat_vote()  # In case the disk was too full for it.
+            self.journal.repeat_vote()  # The disk may have been too full for the vote's copy.
         has_room = self.snapshot_writer.reserve_room(self.disk_space)
         if self.counters is not None:
             self.counters.words["room_for_interim"][0] = has_room

@@ -95,8 +95,8 @@ class Salvage:
 def salvage(
     segments: Sequence[tuple[Path, SegmentHeader]], log_index: LogIndex, disk: Disk
 ) -> Salvage:
-    """Index the records before the damage, and read term, vote and last entry from those after
-    it."""
+    """Index the records before the damage, and read term, vote and last entry from the later
+    ones."""
     result = Salvage(log_index)
     rest: list[Record] = []
     gap = False

@@ -48,8 +48,8 @@ SHORT_LOG_FILLED_BYTES = 4 * 1024 * 1024
 test or a trial never need two segments of zeros."""
 SPARE_NAME = "spare.tmp"
 BAD_BLOCKS_MAX = 16
-"""If more blocks of a segment are unreadable, the whole device has probably failed. It may come back
-with all its data, so nothing is dropped."""
+"""The most unreadable blocks that a segment may have. With more, the whole device has probably
+failed. It may come back with all its data, so nothing is dropped."""
 _FULL = (errno.ENOSPC, errno.EDQUOT, errno.EFBIG)
 _Result = TypeVar("_Result")
 
@@ -178,7 +178,7 @@ class Segment:
     """Under load, nothing is filled before the records reach this offset."""
     seed: int = field(init=False)
     buffer: BlockBuffer | None = field(default=None, init=False)
-    """None while it is written through the page cache."""
+    """The buffer for direct I/O, or None while the segment is written through the page cache."""
 
     def __attrs_post_init__(self) -> None:
         self.seed = self.header.seed

@@ -11,10 +11,10 @@ and the operator is warned. The log is kept from the older of the two newest sna
 replica or has a newer format, the replica refuses to start, and the operator must find out how it
 got there.
 
-An *interim* snapshot only shortens the next start. It does not count among those two, so it releases
-no log, and it is not kept in the history. The next interim snapshot replaces it. Nothing on disk
-marks it: after a start it counts as a regular one, like the snapshot of a clean stop. It also
-becomes one if the disk has no room for a further snapshot.
+An *interim* snapshot only shortens the next start. It does not count among the two newest, so it
+releases no log, and it is not kept in the history. The next interim snapshot replaces it. Nothing
+on disk marks it: after a start it counts as a regular one, like the snapshot of a clean stop. It
+also becomes a regular snapshot if the disk has no room for a further snapshot.
 
 `admit` and `promote_interim` may run in another thread, one call at a time: they replace the tuple
 `kept` and never mutate it. The format is in runtime/protocol/snapshot_file.py, and the data is

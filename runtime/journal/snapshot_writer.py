@@ -62,7 +62,7 @@ class Outcome:
     kept: StoredSnapshot | None = None
     reason: str = ""
     adopted: bool = False
-    """Whether it came from another replica."""
+    """Whether the snapshot came from another replica."""
 
 
 @define(eq=False)
@@ -176,7 +176,7 @@ class SnapshotWriter:
     disk: Disk
     clock: Clock
     threaded: bool = True
-    """If not, the owner calls `step`."""
+    """Whether the writer runs in its own thread. If not, its owner calls `step`."""
     written_bytes: int = field(default=0, init=False)
     """The bytes of the current snapshot written so far."""
     _requests: queue.SimpleQueue[_Request] = field(init=False)
@@ -326,7 +326,7 @@ class SnapshotWriter:
     def _end(self, index: int, status: int) -> None:
         """Read the remaining packets of a child that has ended.
 
-        They are all in the socket, and those of the next child may follow them.
+        They are all in the socket, and the next child's packets may follow them.
         """
         receiving = self._receiving
         while self._sent_by(index, has_begun=receiving is None or receiving.file >= 0):
@@ -347,7 +347,8 @@ class SnapshotWriter:
         """Return whether the next packet is from the child of `index` or an earlier one.
 
         The end of the stream counts as well. Indexes only grow. But there can be a second child
-        with the same index: if the file `has_begun`, a packet with a header is from that one.
+        with the same index: if the file `has_begun`, a packet with a header is from the second
+        child.
         """
         try:
             seen = self.packets.recv(slots.PACKET.size + len(MAGIC), socket.MSG_PEEK)

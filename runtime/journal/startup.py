@@ -33,7 +33,7 @@ def start_journal(
     store = SnapshotStore.open(config.directory / "snapshots", identity, disk=disk)
     for warning in store.warnings:
         report({"warning": warning})
-    if store.newest is None:  # With a snapshot, Journal.open notices what is lost.
+    if store.newest is None:  # If there is a snapshot, Journal.open notices what is lost.
         refuse_lost_journal(config.directory, len(list_segments(config.directory / "journal")))
     journal = Journal.open(
         config.directory / "journal",

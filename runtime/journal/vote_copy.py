@@ -2,8 +2,8 @@
 
 One damaged block at the end of the log can take many batches with it, and a replica that forgot its
 vote could vote twice. So a new term or vote is synced to the log, then to this file, and only then
-reported. A copy that is newer than the log therefore proves that the log has lost its end. A
-member then gets that end from its peers; one that has none does not start.
+reported. A copy that is newer than the log therefore proves that the log has lost its end. A member
+then gets that end from its peers. A replica without peers does not start.
 
 The index of the newest change of members is kept in the same way. A founder that forgot that others
 have joined would lead a cluster of its own.
@@ -92,7 +92,7 @@ def _write(path: Path, copy: Copy, disk: Disk) -> None:
     except OSError as error:
         raise failed(path, OTHER_FAILURE, "open", error) from error
     try:
-        if not os.fstat(file).st_size:  # It is new, or a full disk has left it empty.
+        if not os.fstat(file).st_size:  # The file is new, or a full disk has left it empty.
             disk.sync_directory(path.parent)
         disk.write_all(file, path, [_encode(copy)], 0)
         disk.sync_file(file, path)

@@ -1,7 +1,7 @@
 """The names behind the message ids by which logic counts calls.
 
-Logic reports those of each active build, and the supervisor keeps them in `replica.json`. So the tools
-need no code of the app, and follow its releases.
+Logic reports the names of each active build, and the supervisor keeps them in `replica.json`. So
+the tools need no code of the app, and follow its releases.
 """
 
 import msgspec
@@ -16,7 +16,7 @@ class HandlerName(msgspec.Struct, frozen=True, array_like=True):
     actor: str
     method: str
     writes: bool
-    """Whether it takes a command, a timer or a result, whose failures are counted."""
+    """Whether the handler takes a command, a timer or a result, whose failures are counted."""
     is_timer: bool = False
 
 

@@ -15,11 +15,11 @@ ROWS = 1024
 
 
 class Row(NamedTuple):
-    """One run."""
+    """The times at which one run of slots passed a ring."""
 
     number: int
     written_ns: int
-    """0 if it is not known."""
+    """When the run was written, or 0 if that is not known."""
     taken_ns: int
     released_ns: int
 

@@ -31,7 +31,7 @@ FIX = "fix"
 SUFFIX = ".counters"
 ROLE = "server"
 START_TIME_FIELD = 19
-"""In /proc/PID/stat, counted from the state."""
+"""The position of the start time in /proc/PID/stat, counted from the state field."""
 
 
 def web_process_name(number: int) -> str:
@@ -43,7 +43,7 @@ class ServerMetrics:
     """What a server records."""
 
     def __init__(self, counters: Counters | None = None) -> None:
-        """Without `counters`, no other process can read them."""
+        """Record into `counters`, or else into private memory that no other process can read."""
         counters = counters or Counters.private(SCHEMA)
         self._counters = counters.counters
         self._words = {outcome: counters.counters[outcome].word for outcome in OUTCOMES}
@@ -68,12 +68,12 @@ class ServerMetrics:
         self._words[outcome][0] += 1  # `Counter.add` would cost each request another call.
 
     def answered_together(self, outcome: Outcome, read_ns: int, count: int) -> None:
-        """As `answered`, for so many requests that were read at once."""
+        """Record the answers to `count` requests that were read at the same time."""
         self._request_ns.record_n(monotonic_ns() - read_ns, count)
         self._words[outcome][0] += count
 
     def abandoned(self, count: int = 1) -> None:
-        """So many requests will get no answer."""
+        """Count requests that will get no answer."""
         self._counters["abandoned"].add(count)
 
 

@@ -1,7 +1,7 @@
 """The records of the slow log, and their wording. None of this is replicated.
 
-Logic makes those for its own thread (runtime/logic/slow_calls.py), and the supervisor makes the
-others and keeps them all (runtime/supervisor/slow_log.py).
+Logic makes the records for its own thread (runtime/logic/slow_calls.py), and the supervisor makes
+the others and keeps them all (runtime/supervisor/slow_log.py).
 """
 
 import time
@@ -22,21 +22,21 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """Something that has held up a process for longer than the threshold."""
 
     began_s: float
-    """By the wall clock."""
+    """When the event began, by the wall clock."""
     process: str
     kind: str
-    """Such as "command", "live query", "sync" or "garbage collection"."""
+    """The kind of work, such as "command", "live query", "sync" or "garbage collection"."""
     took_ms: float
     cpu_ms: float | None = None
     method: str | None = None
     key: str | None = None
-    """As Python writes it."""
+    """The actor's key, as Python writes it."""
     caller: str | None = None
     position: str | None = None
     """INDEX.ORDINAL; for a query, the index of the last entry before it."""
     burst_calls: int = 0
-    """If no single call was slow: how often the method ran that took the most time. The key, the
-    caller and the position are those of one of its calls."""
+    """How often the costliest method ran, if no single call was slow. The key, the caller and the
+    position then come from one of its calls."""
     burst_calls_ms: float = 0.0
     omitted: int = 0
     """How many events before this one were left out, to limit the rate."""
@@ -50,12 +50,12 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     scan_advice: str = ""
     disk_ms: float = 0.0
     logic_ms: float = 0.0
-    """For a slow request: about how long the disk and logic were busy meanwhile."""
+    """About how long the disk and logic were busy during a slow request."""
     is_during_snapshot: bool = False
 
     @property
     def ended_s(self) -> float:
-        """By the wall clock."""
+        """When the event ended, by the wall clock."""
         return self.began_s + self.took_ms / 1000
 
     @property
@@ -77,7 +77,7 @@ class SlowEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         return f"{began} UTC {self.sentence()}"
 
     def sentence(self) -> str:
-        """What took how long."""
+        """Say what took how long."""
         took = f"{self.took_ms:,.0f} ms"
         if self.cpu_ms is not None:
             took += f" (CPU {self.cpu_ms:,.0f} ms)"

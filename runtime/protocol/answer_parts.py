@@ -1,8 +1,8 @@
 """Splits a large ANSWER into ANSWER_PART frames, and joins them again. No I/O.
 
 A part is a header and the next bytes of the ANSWER frame, whose own header gives the total length.
-The parts of one answer are in order, and never mixed with those of another. Other frames may come
-between them, also answers with a later index. runtime/gateway/answer_parts.c passes them on.
+The parts of one answer are in order, and never mixed with another answer's parts. Other frames may
+come between them, also answers with a later index. runtime/gateway/answer_parts.c passes them on.
 """
 
 from attrs import define, field
@@ -16,7 +16,7 @@ FIRST_PART = 1
 
 
 def split(run: bytes, part_bytes: int = PART_BYTES) -> bytes:
-    """A run of ANSWER slots, with parts in place of each that is too long."""
+    """Return a run of ANSWER slots in which each that is too long is replaced by its parts."""
     if len(run) <= part_bytes:
         return run
     view, slots, at = memoryview(run), list[bytes | memoryview](), 0

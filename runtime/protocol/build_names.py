@@ -62,27 +62,28 @@ class Build:
         return match and f"{match[2]}.{match[3]}"
 
     def with_entropy(self) -> Build:
-        """This build with one more name, which tells leaders that it uses `context.secure_rng`."""
+        """Return this build with one more name, which tells leaders that it uses
+        `context.secure_rng`."""
         return self._with_suffix(ENTROPY)
 
     @property
     def needs_entropy(self) -> bool:
-        """Whether `with_entropy` made it."""
+        """Whether the build uses `context.secure_rng`, as marked by `with_entropy`."""
         return any(name.endswith(ENTROPY) for name in self.names)
 
     def with_screening(self) -> Build:
-        """This build with one more name, which tells leaders that logic may object to it
+        """Return this build with one more name, which tells leaders that logic may object to it
         (actors/releases/predicting/screening.py)."""
         return self._with_suffix(SCREENING)
 
     @property
     def needs_screening(self) -> bool:
-        """Whether `with_screening` made it."""
+        """Whether logic may object to the build, as marked by `with_screening`."""
         return any(name.endswith(SCREENING) for name in self.names)
 
     def with_data(self, files_hash: str) -> Build:
-        """This build with one more name, which also covers its data files. It stays the same build,
-        and keeps its first and its last name."""
+        """Return this build with one more name, which also covers its data files. It stays the same
+        build, and keeps its first and its last name."""
         return self._with_suffix(f"+{files_hash}") if files_hash else self
 
     def _with_suffix(self, suffix: str) -> Build:
@@ -103,8 +104,11 @@ class Build:
         return not self._hashes().isdisjoint(other._hashes())
 
     def strictly_matches(self, other: Build) -> bool:
-        """Like `is_same_as`, but a name of the form FIRST counts only if one of the two has no
-        other. It misses modules that are imported by computed names, such as Django's settings."""
+        """Return whether two builds are the same, by a stricter test than `is_same_as`.
+
+        A name of the form FIRST counts only if one of the builds has no other name. That form
+        misses modules that are imported by computed names, such as Django's settings.
+        """
         if self.is_first or other.is_first:
             return self.is_same_as(other)
         return any(name in other.names for name in self.names if not FIRST.fullmatch(name))

@@ -51,11 +51,11 @@ class ActiveBuild:
     refused: str = ""
     """The first name of the build that failed to load the state."""
     refusal: str = field(default="", kw_only=True)
-    """Why it failed."""
+    """Why the refused build failed to load the state."""
     dropped: str = field(default="", kw_only=True)
     """What the active build has dropped by an operator's consent, when it took over."""
     warnings: list[str] = field(factory=list[str], kw_only=True, hash=False)
-    """What operators should know about its takeover, if that has just happened."""
+    """What operators should know about the build's activation, if that has just happened."""
     objection: str = field(default="", kw_only=True)
     """Why the build that this replica offers should not follow it; empty if nothing is known."""
     no_way_back: str = ""
@@ -64,13 +64,14 @@ class ActiveBuild:
     """The cluster version after a rollback."""
     is_first: bool = False
     """Whether this is the first build that the log names, after entries whose build it does not
-    keep. A snapshot must cover those before other code can start here."""
+    keep. A snapshot must cover those entries before other code can start here."""
     has_sources: bool = False
     """Whether the log has its sources. If not, each replica applies the entries with its own code."""
     since: int = 0
-    """The entry at which it replaced other code; 0 if it did not, or it came with a snapshot."""
+    """The entry at which this build replaced other code. It is 0 if the build replaced none, or
+    came with a snapshot."""
     frees: tuple[int, ...] = field(default=(), converter=_ids)
-    """The ids of its commands that are marked `frees=True`."""
+    """The ids of the build's commands that are marked `frees=True`."""
     frees_by_name: dict[str, int] = field(factory=dict[str, int], kw_only=True, hash=False)
     """The commands in `frees` that a request may name instead."""
     cache_id: int = 0
@@ -93,7 +94,7 @@ def pack_active_build(build: ActiveBuild) -> bytes:
 
 
 def _first_warnings(warnings: list[str]) -> list[str]:
-    """As many of them as fit into TEXT_MAX, and a note if anything is missing."""
+    """Return as many warnings as fit into TEXT_MAX, and a note if anything is missing."""
     shown: list[str] = []
     for warning in warnings:
         start = _shortened(warning, TEXT_MAX // 2)

@@ -51,7 +51,8 @@ READS_BUILD = 0x100
 """The client wants an Activation whenever another build becomes active."""
 ANY_CLUSTER = bytes(16)
 LAST_REQUEST_MAX = 1 << 62
-"""No session gets this far, and a client's signed 64-bit numbers can still count on from it."""
+"""The highest valid request number in a reply to OPEN. No session gets this far, and a client's
+signed 64-bit numbers can still count on from it."""
 FRAME_BYTES_MAX = 16 * 1024 * 1024
 """The longest frame that a client accepts. The gateway's own limit is in its WELCOME."""
 
@@ -73,7 +74,7 @@ SECRET = Struct("<IHH8s32s")
 PROGRESS = Struct("<IHHQII")
 QUEUED = Struct("<IHH16sIIII")
 QUEUE_PAUSED, QUEUE_WAITS_FOR_TIMERS = 1, 2
-"""The flags in its tag, as in slots.h."""
+"""The flags in the tag of a QUEUED frame, as in slots.h."""
 ACTIVATION = Struct("<IHHQ")
 RECALL = Struct("<IHH16sQQ")
 
@@ -155,7 +156,8 @@ class Reply:
 
     @property
     def last_request(self) -> int:
-        """In a reply to OPEN: the session's last request that was applied. Raises ProtocolError."""
+        """The session's last request that was applied, if this is a reply to OPEN. Raises
+        ProtocolError if the body is malformed."""
         number = int.from_bytes(self.body, "little")
         if len(self.body) not in (0, LAST_REQUEST.size) or number > LAST_REQUEST_MAX:
             raise ProtocolError("a reply to OPEN that cannot be decoded")
@@ -164,7 +166,7 @@ class Reply:
 
 @define
 class Answer:
-    """The outcome of a query. The fields are those of Reply."""
+    """The outcome of a query. It has the same fields as Reply."""
 
     message_id: int
     session: bytes
@@ -193,7 +195,7 @@ class EventFrame:
     body: bytes
     version: int = 0
     audience: bytes = b""
-    """Who may receive it (actors/access/private_events.py); empty for a public event."""
+    """Who may receive the event (actors/access/private_events.py), or empty for a public event."""
 
 
 @define
@@ -220,7 +222,7 @@ class Lost:
     request: int
     floor: Position
     is_withheld: bool = False
-    """Whether they are all kept, but a guard that an upgrade has added withholds them."""
+    """Whether the events are all kept, but a guard that an upgrade has added withholds them."""
 
 
 @define
@@ -251,7 +253,7 @@ class Queued:
 
     session: bytes
     waited_ms: int
-    """How long the oldest of them has waited."""
+    """How long the session's oldest queued request has waited."""
     service_ms: int
     """How long a request takes once it is admitted."""
     overloaded_ms: int
@@ -305,10 +307,12 @@ class Roster:
 
     term: int
     leader: int
-    """0 if the replica is in touch with no leader, or leads and has not heard from a majority."""
+    """The leader's id. It is 0 if the replica is in touch with no leader, or leads and has not
+    heard from a majority."""
     election_ms: int
     members: dict[int, str]
-    """Where each serves clients; empty for the sender, and for members that it has no link to."""
+    """Where each member serves clients. The address is empty for the sender, and for members that
+    it has no link to."""
 
     def encode(self, bytes_max: int) -> bytes:
         """The frame. Addresses that do not fit are left out."""
@@ -361,7 +365,8 @@ class Decoder:
         return list(self.remaining(data, lambda _, at: at))
 
     def remaining(self, data: bytes | memoryview, take: Take) -> Iterator[Frame]:
-        """Like `receive`, but let `take` consume frames first, and yield only those that it leaves."""
+        """Decode `data` as `receive` does, but let `take` consume frames first, and yield only the
+        frames that it leaves."""
         buffer = self._buffer
         buffer += data
         at, end = take(buffer, 0), len(buffer)

@@ -153,7 +153,7 @@ def pack_ordinals(index: int, digests: array[int] | None) -> Iterator[bytes]:
 
 
 class Difference(IntEnum):
-    """What differs."""
+    """The kind of difference between two replicas."""
 
     OF_OUTPUT = 0
     OF_STATE = 1
@@ -169,7 +169,7 @@ class OutputOrigin(IntEnum):
     COMMAND = 1
     SENT_AGAIN = 2
     TIMER = 3
-    """And all higher values, which depend on the timer's actor."""
+    """The output came from a timer. So do all higher values, which depend on the timer's actor."""
 
 
 @frozen

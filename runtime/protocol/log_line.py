@@ -13,7 +13,8 @@ LINE_BYTES_MAX = 256 * 1024
 """The supervisor waits for the end of a line up to this length."""
 TEXT_MAX = 16 * 1024
 JSON_BYTES_MAX = 100 * 1024
-"""For text that is JSON, which a cut would make unreadable. Escaping may double its size."""
+"""The size limit for a line of JSON, which a cut would make unreadable. Escaping may double its
+size."""
 REPLAY_MARK = "[replay] "
 FIELDS_BYTES_MAX = 16 * 1024
 
@@ -43,8 +44,10 @@ def unpack(printed: str) -> list[dict[str, Any]]:
 
 
 def json_object(line: str) -> dict[str, Any] | None:
-    """The object on a structured log line; None for any other line. One that was printed in a replay
-    gets the key `leftfold_replay` in place of the mark."""
+    """Return the object on a structured log line, or None for any other line.
+
+    A line that was printed in a replay gets the key `leftfold_replay` in place of its mark.
+    """
     text = line.removeprefix(REPLAY_MARK)
     try:
         fields = msgspec.json.decode(text, type=dict[str, Any])

@@ -7,8 +7,8 @@ Every member can compute the same secret, and a client with another token cannot
 At an address that it has only learned, the client sends a HELLO with a *challenge* in place of its
 token. The replica answers with a PROOF, and the client then sends its real HELLO. The challenge and
 the proof are HMACs under the secret. They cover a fresh nonce, so neither can be reused, and the
-address that was dialed, so a stranger cannot have a member at another address answer. No key is ever
-sent to a client, and without the key, nothing here can test a guess of a token.
+address that was dialed, so an impostor cannot have a member at another address answer. No key is
+ever sent to a client, and without the key, nothing here can test a guess of a token.
 
 This does not stop someone who can read or redirect the traffic, or pose as a replica to the members.
 That takes TLS.
@@ -37,19 +37,19 @@ class Secret:
     value: bytes = field(repr=False)
 
     def challenge(self, nonce: bytes, address: str) -> bytes:
-        """What the client sends to this address."""
+        """Return the challenge that a client sends to this address."""
         assert len(nonce) == NONCE_BYTES
         signature = _sign(self.value, b"client" + nonce + address.encode())
         return MARK + self.key_id + nonce + signature
 
     def proof(self, nonce: bytes, address: str) -> bytes:
-        """What the member at this address answers."""
+        """Return the proof with which the member at this address answers."""
         return _sign(self.value, b"member" + nonce + address.encode())
 
 
 @define
 class MemberKeys:
-    """The keys that one member knows, by id. Its own is the first."""
+    """The keys that one member knows, by id. The member's own key is the first."""
 
     _keys: dict[bytes, bytes] = field(repr=False)
 
@@ -59,7 +59,7 @@ class MemberKeys:
         return cls(_by_id(encoded) or _by_id(secrets.token_bytes(KEY_BYTES)))
 
     def encode(self) -> bytes:
-        """All keys, for the other members and for the disk."""
+        """Encode all keys, for the other members and for the disk."""
         return b"".join(self._keys.values())
 
     def merge(self, encoded: bytes) -> bool:

@@ -19,5 +19,5 @@ class Keeper(IntEnum):
 
     @property
     def label(self) -> str:
-        """Its name in `status` and in the metrics."""
+        """The keeper's name in `status` and in the metrics."""
         return self.name.lower().replace("_", " ")

@@ -34,7 +34,7 @@ class Peers:
     rules: int = NEWEST
     """The newest cluster version that this replica supports (actors/protocol/rules.py)."""
     has_sources: bool = False
-    """Whether the log can keep the sources of its build."""
+    """Whether the log can keep the sources of this replica's build."""
     last_id: int = 0
     """A non-member with this id or a lower one was removed from the cluster; 0 if unknown."""
     founders: str = ""
@@ -90,7 +90,7 @@ def pack_link(
 
 
 def unpack_link(slot: memoryview) -> tuple[int, str, str, str, str]:
-    """Return (replica, its address for clients, the one for replicas, `offers`, `release`) of a
-    LINK. The tag says up or down."""
+    """Unpack a LINK into (replica, client address, peer address, `offers`, `release`). The slot's
+    tag says whether the link is up or down."""
     serves, address, release, offers = bytes(slot[_LINK.size :]).decode().split("\n", 3)
     return _LINK.unpack_from(slot)[3], serves, address, offers, release

@@ -24,11 +24,12 @@ class Stage(IntEnum):
 
     PREPARING = 0
     READY = 1
-    """It has prepared all but the latest changes, or its state is too small to need that."""
+    """The replica has prepared all but the latest changes, or its state is too small to need
+    that."""
     FAILED = 2
     """The new build cannot read the state as it is now."""
     NO_MEMORY = 3
-    """It will convert the whole state at the switch."""
+    """The replica lacks memory for a copy, and will convert the whole state at the switch."""
     STOPPED = 4
     """The new build's code hung or crashed while it converted the state."""
 

@@ -1,5 +1,5 @@
-"""The encoding of the messages between replicas: Raft's, and those of digests.py, condition.py,
-candidacy.py, preparation.py, read_index.py and replay_verdict.py.
+"""The encoding of the messages between replicas: Raft's own, and the messages in digests.py,
+condition.py, candidacy.py, preparation.py, read_index.py and replay_verdict.py.
 
 A message has the same bytes in the ring `send`, on the connection between two replicas, and in the
 ring `receive`. It is a RAFT_MESSAGE slot, little-endian, whose tag says which message it is:
@@ -59,7 +59,7 @@ _FLAG_MAX = 1
 
 
 class Malformed(LeftfoldError):
-    """These bytes are not a valid message. The error says what is wrong."""
+    """An error for bytes that are not a valid message. Its text says what is wrong."""
 
 
 @frozen

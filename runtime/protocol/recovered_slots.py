@@ -24,7 +24,7 @@ _PAIR = struct.Struct("<QQ")
 class Recovered:
     """What the journal found on disk at the start.
 
-    `snapshot_index` and `snapshot_term` are those of the newest snapshot, or 0 if there is none.
+    `snapshot_index` and `snapshot_term` describe the newest snapshot, and are 0 if there is none.
     `snapshot_build` is the build of the app that wrote it, and `snapshot_bytes` the length of its
     content. There is no gap between the snapshot and the log: its index is at least `first - 1`.
     """

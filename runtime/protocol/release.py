@@ -55,7 +55,8 @@ class Installation:
         return cls(Release.read(text), match and match[1])
 
     def differs_from(self, other: Installation) -> bool:
-        """Whether their Pythons or their libraries are known to differ."""
+        """Return whether the two installations are known to differ in their Pythons or
+        libraries."""
         pairs = (self.release.python, other.release.python), (self.libraries, other.libraries)
         return any(ours and theirs and ours != theirs for ours, theirs in pairs)
 

@@ -22,7 +22,7 @@ class Finding(IntEnum):
 
     MATCHES = 0
     DIFFERS = 1
-    """The outputs are not those that were acknowledged. A later entry may still explain that."""
+    """The outputs differ from the acknowledged ones. A later entry may still explain that."""
     HALTED = 2
     """The build of an entry cannot be imported, so logic applies nothing more."""
     ACCEPTED = 3
@@ -31,7 +31,7 @@ class Finding(IntEnum):
 
 @frozen
 class ReplayVerdict:
-    """Logic sends it whenever its finding changes."""
+    """Logic's report on its replay, which it sends whenever the finding changes."""
 
     finding: Finding = Finding.MATCHES
     index: int = 0

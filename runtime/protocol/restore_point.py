@@ -2,9 +2,10 @@
 
     5 random bytes │ the first 4 bytes of the origin's id │ u40 the last shared index │ u16 CRC
 
-A restored log uses the indexes after that entry again, so a position from the origin may mean another
-event here. Every member and every client knows the id, so they can tell with no further message. It
-names only the direct origin. Other ids are random throughout, as are those of older releases.
+A restored log uses the indexes after that entry again, so a position from the origin may mean
+another event here. Every member and every client knows the id, so they can tell with no further
+message. It names only the direct origin. Other ids are random throughout, as are the ids that older
+releases made.
 """
 
 import os
@@ -27,7 +28,7 @@ class RestorePoint(NamedTuple):
     """Where a cluster's log parts from its origin's."""
 
     origin: bytes
-    """The start of that cluster's id."""
+    """The first bytes of the origin's cluster id."""
     last_index: int
 
 
@@ -38,7 +39,7 @@ def restored_cluster_id(origin: bytes, index: int) -> bytes:
 
 
 def restore_point(cluster_id: bytes) -> RestorePoint | None:
-    """None if the id is not that of a restored cluster."""
+    """Return where a restored cluster parts from its origin, or None if it was not restored."""
     if cluster_id[_CRC_AT:] != _crc(cluster_id[:_CRC_AT]):
         return None
     index = int.from_bytes(cluster_id[_INDEX_AT:_CRC_AT])

@@ -17,7 +17,7 @@ class Paces(NamedTuple):
 
     usual: Pace
     widest: Pace
-    """For an entry that has to fire all timers ahead of requests."""
+    """The pace for an entry that has to fire all timers ahead of requests."""
 
 
 def pack_timer_pace(paces: Paces) -> bytes:

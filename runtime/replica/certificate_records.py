@@ -1,7 +1,7 @@
 """When the certificates of a replica's web server and FIX acceptor expire, for `status` and the metrics.
 
-A replica names its directory to these servers, and each keeps replacing a small file there. The file
-of one that has stopped, or no longer uses TLS, goes stale and is ignored.
+A replica names its directory to these servers, and each keeps replacing a small file there. The
+file of a server that has stopped, or no longer uses TLS, goes stale and is ignored.
 """
 
 import os
@@ -20,7 +20,10 @@ def replica_directory() -> Path | None:
 
 
 def record_certificate_end(server: str, end_s: int, now_s: float) -> None:
-    """Call it every RECORD_S. It does nothing in a server that no replica has started."""
+    """Record when a server's certificate expires. Call this every RECORD_S.
+
+    It does nothing in a server that no replica has started.
+    """
     if directory := replica_directory():
         path = _path(directory, server)
         with suppress(OSError):  # A full disk must not disconnect the server's clients.

@@ -40,12 +40,13 @@ def memory_limits(membership: str, cgroups: Path) -> Iterator[tuple[int, Path]]:
     the kernel slows a process almost to a halt."""
     for level in _levels("memory", membership, cgroups):
         for name in ("memory.max", "memory.high", "memory.limit_in_bytes"):
-            with contextlib.suppress(OSError, ValueError):  # It holds "max" if unlimited.
+            # The file holds "max" if there is no limit.
+            with contextlib.suppress(OSError, ValueError):
                 yield int((level / name).read_text()), level
 
 
 def held_bytes(group: Path) -> int:
-    """The memory of a group and of those below it, without the cached files that the kernel can
+    """Return the memory of a group and its subgroups, without the cached files that the kernel can
     drop."""
     figures = figures_in(group / "memory.stat")
     names = ("total_rss", "total_shmem") if "total_rss" in figures else ("anon", "shmem")
@@ -62,7 +63,7 @@ def available_bytes() -> int:
 
 
 def processes_in(group: Path) -> list[str]:
-    """The ids of the processes in a group and in those below it."""
+    """Return the ids of the processes in a group and its subgroups."""
     pids: list[str] = []
     for directory, _, _ in os.walk(group):
         with contextlib.suppress(OSError):

@@ -36,8 +36,8 @@ after the older of two snapshots is kept, so it has about twice this size at mos
 """
 
 SNAPSHOT_REPLAY_S = 8.0
-"""It also takes one when applying the entries after the last one has taken this long, which bounds the
-time of a restart."""
+"""The time spent applying entries since the last snapshot, after which a replica takes another.
+This bounds the time of a restart."""
 
 MESSAGE_BYTES = 128
 """An upper limit for the size of a Raft message without its entries."""
@@ -59,7 +59,8 @@ class TransportLimits:
 
     frame_bytes_max: int = FRAME_BYTES_MAX
     entry_bytes_max: int = FRAME_BYTES_MAX + 4 * KIB
-    """It also bounds a batch of entries. A peer closes its link at a message above 512 KiB."""
+    """The size limit of an entry, and also of a batch of entries. A peer closes its link at a
+    message above 512 KiB."""
     ingress_bytes: int = 4 * MIB
     egress_bytes: int = 8 * MIB
     receive_bytes: int = 4 * MIB
@@ -162,7 +163,8 @@ class PeerLimits:
     """The timeouts and the buffer limit of a connection to another replica (I10)."""
 
     queued_bytes_max: int = 10 * MIB
-    """This exceeds the largest window (runtime/consensus/windows.py)."""
+    """The most bytes queued for one link, which exceeds the largest window
+    (runtime/consensus/windows.py)."""
     hello_ns: int = 1_500 * NS_PER_MS
     """The longest time from the start of connecting to the other side's HELLO."""
     alive_ns: int = 400 * NS_PER_MS
@@ -176,7 +178,8 @@ class PeerLimits:
     """The pause before the next attempt, if the other replica refused the last one with a
     reason."""
     absent_ns: int = 10_000 * NS_PER_MS
-    """If a replica that should connect to this one has not for this long, the operator is told."""
+    """How long a replica that should connect to this one may stay away before the operator is
+    told."""
 
 
 @frozen(kw_only=True)
@@ -262,14 +265,14 @@ class ReplicaConfig:
     tls_key: str = ""
     tls_authority: str = ""
     tokens: tuple[str, ...] = field(default=(), repr=False)
-    """Each client must send one of these, which have every permission, or one of `file_tokens`. If
-    both are empty, see `serves_own_user_only`.
-    """
+    """The tokens that have every permission. Each client must send one of them, or one of
+    `file_tokens`. If both are empty, see `serves_own_user_only`."""
     token_file: str = ""
     file_tokens: tuple[Token, ...] = ()
-    """What that file last held."""
+    """The tokens that `token_file` last held."""
     reloads_tokens: bool = False
-    """Whether a gateway has found it to be a regular file. A pipe can be read only once."""
+    """Whether a gateway has found `token_file` to be a regular file. A pipe can be read only
+    once."""
     insecure: bool = False
     """Serve anyone who can connect, without TLS or tokens. The operator must set this."""
     raft_trace: str = ""
@@ -280,8 +283,8 @@ class ReplicaConfig:
     wall_offset_s: float = 0.0
     """Added to every reading of the wall clock, for tests and rehearsals."""
     under_dev: bool = False
-    """`leftfold dev` runs it. It shows what handlers log at any level, unless the app configures
-    logging, and its workers send webhooks to loopback."""
+    """Whether `leftfold dev` runs this replica. It then shows what handlers log at any level,
+    unless the app configures logging, and its workers send webhooks to loopback."""
     lazy_rings: bool = False
     """Allocate each page of a ring when it is first used, instead of reserving all at the start."""
 

@@ -60,7 +60,8 @@ def write_new(path: Path, content: bytes) -> bool:
     except FileExistsError:
         return False
     except OSError as error:
-        if error.errno in NOT_SUPPORTED:  # It cannot be permissions: the file is our own.
+        # Permissions cannot be the cause, since the file is our own.
+        if error.errno in NOT_SUPPORTED:
             raise NoHardLinks(error.errno, "its file system has no hard links") from error
         raise
     finally:

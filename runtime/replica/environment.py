@@ -9,7 +9,7 @@ import os
 import sys
 
 INHERITED = ("PATH", "PYTHONPATH", "HOME", "TMPDIR", "VIRTUAL_ENV", "LD_LIBRARY_PATH")
-"""The variables that the four processes inherit, besides RECORDING and those of trackers."""
+"""The variables that the four processes inherit, besides RECORDING and the trackers' variables."""
 TRACKER_PREFIXES = ("SENTRY_", "OTEL_")
 TRACKER_NETWORK = (
     *("HTTP_PROXY", "HTTPS_PROXY", "ALL_PROXY", "NO_PROXY", "GRPC_PROXY", "NO_GRPC_PROXY"),

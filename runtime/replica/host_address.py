@@ -29,9 +29,8 @@ def parse_address(address: str | tuple[str, int]) -> tuple[str, int]:
 
 
 def host_and_port(address: str) -> tuple[str, int]:
-    """Like `parse_address`, for an address that a replica listens on: the host must be an IP address
-    or a DNS name, and the port may be 0.
-    """
+    """Parse an address that a replica listens on. Unlike in `parse_address`, the host must be an IP
+    address or a DNS name, and the port may be 0."""
     host, port = _split(address)
     if port is None or not (is_numeric(host) or NAME.fullmatch(host)):
         raise OperatorError(

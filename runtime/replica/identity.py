@@ -40,7 +40,8 @@ from .durable_files import (
 
 FORMAT = 1
 RESTORED_FORMAT = 2
-"""The same fields, beside a log that marks its restore. Releases before 0.12.0 would misread that entry."""
+"""The format of an identity whose log marks its restore. It has the same fields as FORMAT, but
+releases before 0.12.0 would misread that entry."""
 IDENTITY_NAME = "identity.json"
 LOCK_NAME = "lock"
 BEGUN_NAME = "begun"

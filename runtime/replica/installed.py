@@ -1,7 +1,7 @@
 """Names what is installed here, so that replicas notice when they differ in it.
 
-All libraries count, since those that the app imports have dependencies of their own. Their versions
-are read from the names of `*.dist-info` folders: importlib.metadata would slow down every start.
+All libraries count, since the app's own imports have dependencies of their own. Their versions are
+read from the names of `*.dist-info` folders: importlib.metadata would slow down every start.
 """
 
 import os

@@ -40,7 +40,7 @@ class Neighbors:
     _has_seen_copy: bool = field(default=False, init=False)
 
     def measure(self, now_ns: int, own_bytes: int) -> int:
-        """What they take, in bytes, if the replica takes `own_bytes`."""
+        """Return how many bytes the neighbors take, if the replica takes `own_bytes`."""
         if now_ns < self._next_ns:
             return self._bytes
         self._next_ns = now_ns + MEASURE_NS
@@ -70,7 +70,7 @@ class Neighbors:
 
 
 def _holds_copy(pid: str) -> bool:
-    with contextlib.suppress(OSError, ValueError):  # It has exited.
+    with contextlib.suppress(OSError, ValueError):  # The process may have exited.
         if is_expendable(pid):
             _, resident, shared, *_ = map(int, Path(f"/proc/{pid}/statm").read_bytes().split())
             return (resident - shared) * mmap.PAGESIZE >= COPY_BYTES_MIN

@@ -40,7 +40,7 @@ class Usage(NamedTuple):
 
     used_bytes: int
     logic_bytes: int
-    """Logic's part of it, which is mostly the state."""
+    """Logic's part of `used_bytes`, which is mostly the state."""
     limit_bytes: int
     source: str
     """What sets the limit."""
@@ -50,7 +50,7 @@ class Sizes(NamedTuple):
     """The sizes of one process, in bytes."""
 
     resident: int
-    """Without mapped files and shared memory."""
+    """The resident memory, without mapped files and shared memory."""
     data: int
     address_space: int
 
@@ -78,7 +78,7 @@ def shared_bytes_of(pid: int | str) -> int:
 def _total(measure: Callable[[str], int], pids: set[str]) -> int:
     total = 0
     for pid in pids:
-        with contextlib.suppress(OSError):  # It has exited.
+        with contextlib.suppress(OSError):  # The process may have exited.
             total += measure(pid)
     return total
 
@@ -151,7 +151,7 @@ class MemoryGauge:
 
 
 def usage_text(used_bytes: int, limit_bytes: int) -> str:
-    """For example `270 of 300 MiB (90%)`."""
+    """Format a use of memory, as in `270 of 300 MiB (90%)`."""
     unit, name, digits = (GIB, "GiB", 1) if used_bytes >= GIB else (MIB, "MiB", 0)
     amounts = f"{used_bytes / unit:,.{digits}f} of {limit_bytes / unit:,.{digits}f} {name}"
     return f"{amounts} ({used_bytes / limit_bytes:.0%})"

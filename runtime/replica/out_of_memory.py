@@ -1,7 +1,7 @@
 """Whom the kernel kills when memory runs out, and whether it has done so.
 
-Left to itself, it kills the largest process, which is logic. So every process that holds a second
-copy of the state is *expendable*: it is killed first, and only its own work is lost.
+Left to itself, the kernel kills the largest process, which is logic. So every process that holds a
+second copy of the state is *expendable*: it is killed first, and only its own work is lost.
 """
 
 import contextlib
@@ -16,7 +16,7 @@ _KILLS_AT_START = oom_kills(own_membership(), CGROUPS)
 
 
 def make_expendable(pid: int | str = "self") -> None:
-    """Have the kernel kill a process, and those that it starts, before any other."""
+    """Have the kernel kill a process, and its future children, before any other."""
     with contextlib.suppress(OSError):
         Path(f"/proc/{pid}/oom_score_adj").write_text(FIRST_TO_GO)
 

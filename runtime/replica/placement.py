@@ -112,7 +112,8 @@ the first time, and at most. Each time lasts four times as long as the one befor
 SETTLED_POLLS = 100
 """A stay on the shared core that lasts this long was no mistake."""
 LIGHTER_SHARE = 2 / 3
-"""They may return at once if the load falls to this share of what made them leave."""
+"""The processes may return to the shared core at once if the load falls to this share of what made
+them leave."""
 LAG_ENTRIES_MAX = 16
 """A follower's logic counts as behind beyond this many entries, or about 30 ms of a job."""
 
@@ -227,9 +228,10 @@ class Arrangement(Enum):
     """How the profile `shared` places the processes under the current load."""
 
     TOGETHER = auto()
-    """On one core, for small batches, which they handle one after another."""
+    """The processes share one core. This suits small batches, which they handle one after
+    another."""
     ANYWHERE = auto()
-    """Each on any core, for large batches."""
+    """Each process may run on any core. This suits large batches."""
     LOGIC_ALONE = auto()
     """Logic on a core of its own, and the other three on the rest."""
 
@@ -255,7 +257,7 @@ class Backoff:
         self._polls_left = self._polls_together = 0
 
     def left(self, traffic: Traffic, before: Traffic) -> None:
-        """They have left it because of this traffic."""
+        """Record that the processes have left the shared core because of this traffic."""
         if self._polls_together >= SETTLED_POLLS or traffic.is_burst_after(before):
             self._hold_polls = 0
         self._load_bytes = traffic.load_bytes

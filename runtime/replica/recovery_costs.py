@@ -5,9 +5,9 @@ is replicated.
 
 COST_WORDS = 5
 APPLIED_NS, APPLIED_AT_FORK_NS, SNAPSHOT_CPU_NS, LOAD_NS, COPYING_NS = range(COST_WORDS)
-"""How long logic has taken for all entries so far, and for those that its last snapshot covers; the
-CPU time for writing that snapshot; how long logic last took to load one; and the time that the last
-snapshot cost logic itself, for the fork and for copying pages."""
+"""How long logic has taken for all entries so far, and for the entries that its last snapshot
+covers; the CPU time for writing that snapshot; how long logic last took to load one; and the time
+that the last snapshot cost logic itself, for the fork and for copying pages."""
 
 
 def no_costs() -> memoryview:

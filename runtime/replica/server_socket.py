@@ -31,7 +31,8 @@ def server_socket(host: str, port: int) -> socket.socket:
 
 
 def bound_socket(host: str, port: int) -> socket.socket:
-    """Bind to one address of the host, for a name preferably its IPv4 one. Raises OSError."""
+    """Bind a socket to one address of the host, preferably to a name's IPv4 address. Raises
+    OSError."""
     name = bindable_host(host) or None
     found = socket.getaddrinfo(name, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE)
     family, *_, address = min(found, key=lambda entry: entry[0] != socket.AF_INET)

@@ -32,7 +32,7 @@ class SharedMemory:
     """The supervisor's side."""
 
     segments: dict[str, Segment] = field(factory=dict[str, Segment])
-    """One for each ring, by its name, and BELLS."""
+    """The segment of each ring, by the ring's name, and the segment BELLS."""
     eventfd: int = -1
 
     @classmethod
@@ -78,14 +78,14 @@ class SharedMemory:
         return {name: self.segments[name].descriptor for name in names}
 
     def attach(self, process: str, generation: int) -> Attachment:
-        """Take the place of a process that has exited."""
+        """Attach to the rings of a process that has exited, in order to stand in for it."""
         copies = {
             name: os.dup(descriptor) for name, descriptor in self.descriptors(process).items()
         }
         return attach(copies, generation, process, self.eventfd)
 
     def close(self) -> None:
-        """Unmap it. The kernel frees the memory when the last process has unmapped it."""
+        """Unmap the memory. The kernel frees it when the last process has unmapped it."""
         for segment in self.segments.values():
             segment.close()
         self.segments.clear()
@@ -96,7 +96,8 @@ class SharedMemory:
 
 @frozen
 class Attachment:
-    """One process's side: its own doorbell, and by name the rings that it reads and writes."""
+    """One process's side of the shared memory: its own doorbell, and the ends of its rings by
+    name."""
 
     bell: Waiter
     consumers: Mapping[str, Consumer]

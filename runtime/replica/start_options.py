@@ -1,8 +1,8 @@
 """The options of a replica's last start: the file `start.json` in its directory.
 
-A replica that is started without one of these options takes it from here, so `leftfold run APP --dir
-DIR` is enough. A standalone one remembers only those for backups and history.
-No secret is stored, only the name of the token file, or the fact that there were
+A replica that is started without one of these options takes it from here, so
+`leftfold run APP --dir DIR` is enough. A standalone replica remembers only the options for backups
+and history. No secret is stored, only the name of the token file, or the fact that there were
 tokens. Removing the file makes the replica forget these options.
 """
 
@@ -28,7 +28,7 @@ RETENTION_OPTIONS = (*BACKUP_OPTIONS, "keep_history", "keep_before_release")
 
 @frozen(kw_only=True)
 class StartOptions:
-    """Each is None if it was not given."""
+    """The options that a replica remembers. Each is None if it was not given."""
 
     host: str | None = None
     port: int | None = None
@@ -43,7 +43,8 @@ class StartOptions:
     token_file: str | None = None
     had_tokens: bool | None = None
     standalone_token_file: str | None = None
-    """For an operator's commands on the same machine. The next start does not use it."""
+    """A standalone replica's token file, for an operator's commands on the same machine. The next
+    start does not use it."""
     backup: str | None = None
     backup_every: str | None = None
     backup_keep: str | None = None
@@ -53,18 +54,20 @@ class StartOptions:
 
     @property
     def backup_location(self) -> str | None:
-        """None if no backups are taken."""
+        """Where backups go, or None if none are taken."""
         return None if self.backup == NEVER else self.backup
 
     @property
     def retention(self) -> dict[str, str]:
-        """Those of RETENTION_OPTIONS that are set."""
+        """The options in RETENTION_OPTIONS that are set, with their values."""
         return {name: value for name in RETENTION_OPTIONS if (value := getattr(self, name))}
 
     @classmethod
     def load(cls, directory: Path) -> StartOptions:
-        """Like `read`, but all are None if the file is unusable. A start must not rely on this,
-        since it would forget that clients need a token."""
+        """Read the options, or return empty options if the file is unusable.
+
+        A start must use `read` instead, since it would otherwise forget that clients need a token.
+        """
         try:
             return cls.read(directory)
         except OperatorError:
@@ -89,8 +92,11 @@ class StartOptions:
         return cls(**{name: value for name, value in stored.items() if name in known})
 
     def or_else(self, previous: StartOptions) -> StartOptions:
-        """These options, falling back to `previous` for those that are not set. With `backup`, the
-        other options for backups start afresh, so that removing a maximum age takes effect."""
+        """Return these options, with any that are not set taken from `previous`.
+
+        If `backup` is set, the other options for backups start afresh, so that removing a maximum
+        age takes effect.
+        """
         current, fallback = attrs.asdict(self), attrs.asdict(previous)
         if self.backup is not None:
             fallback |= dict.fromkeys(BACKUP_OPTIONS)

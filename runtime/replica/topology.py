@@ -77,7 +77,7 @@ RINGS = (
 
 
 def rings_of(process: str) -> tuple[list[RingRow], list[RingRow]]:
-    """Return the rings that a process reads, and those that it writes."""
+    """Return the rings that a process reads, and the rings that it writes."""
     consumed = [ring for ring in RINGS if ring.consumer == process]
     produced = [ring for ring in RINGS if ring.producer == process]
     return consumed, produced

@@ -44,13 +44,14 @@ class Certificate:
     certificate: Path
     key: Path
     client_authority: Path | None = None
-    """If given, each client needs a certificate from one of the authorities in this file."""
+    """A file of certificate authorities. If it is given, each client needs a certificate from one
+    of them."""
     server: str = field(default="web", kw_only=True)
-    """Its name in certificate_records.py."""
+    """The server's name in certificate_records.py."""
     needs_aead: bool = field(default=False, kw_only=True)
     """Whether to refuse the CBC ciphers of TLS 1.2, which only old clients need."""
     end_s: int = field(default=0, init=False)
-    """When it expires, as a Unix timestamp; 0 if that is unknown."""
+    """When the certificate expires, as a Unix timestamp, or 0 if that is unknown."""
     _warned_s: float = field(default=0.0, init=False)
     _recorded_s: float = field(default=0.0, init=False)
     context: _Relay = field(factory=lambda: _Relay(ssl.PROTOCOL_TLS_SERVER), init=False)

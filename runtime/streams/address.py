@@ -67,7 +67,7 @@ def parse_url(text: str) -> Url:
             unquote(part, errors="surrogateescape") for part in rest[: max(0, end)].partition(":")
         )
         if re.search(r"\?\w+=", rest[: max(0, end)].partition(":")[0]):
-            break  # That @ is in a query which does not parse.
+            break  # The @ is in a query string that does not parse.
         hosts, path, query = (location[name] or "" for name in ("hosts", "path", "query"))
         return Url(scheme, user, password if colon else None, hosts, path, query)
     raise OperatorError(
@@ -85,7 +85,7 @@ def _is_cut_password(location: re.Match[str]) -> bool:
 
 
 def has_password(address: str) -> bool:
-    """Whether it spells a password or a token out, rather than naming a variable."""
+    """Return whether an address spells out a password or a token, rather than naming a variable."""
     literal = re.sub(r"\$\w+|\$\{\w+\}", "", address)
     return re.search(r"://[^:/]*:.+@|password=[^&]|^(nats|tls)://[^:/]+@", literal) is not None
 
@@ -109,7 +109,7 @@ def with_environment(address: str) -> str:
             raise OperatorError(
                 "The environment lacks a variable that the address names with $: set it, or write "
                 "$ as %24."
-                if "://" in before and not name.isupper()  # It may be a part of a password.
+                if "://" in before and not name.isupper()  # The $ may be a part of a password.
                 else f"The environment variable {name} is not set: set it, or write $ as %24."
             )
         is_login = "://" in before and "@" in address[match.end() :].partition("?")[0]

@@ -13,7 +13,7 @@ OPENERS: dict[bytes, Callable[..., Any]] = {
     b"\xfd7zXZ\x00": lzma.open,
     b"\x28\xb5\x2f\xfd": zstd.open,
 }
-"""By the magic number of their format."""
+"""The function that opens each compressed format, by the format's magic number."""
 
 
 def decompressed(file: BinaryIO) -> BinaryIO:

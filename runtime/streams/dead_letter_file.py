@@ -27,7 +27,8 @@ LOCK_POLL_S = 0.005
 
 
 class Letter(msgspec.Struct, omit_defaults=True):
-    """One line. It has neither `data` nor `base64` if the source had already lost the message."""
+    """One dead letter, as a line of the file. It has neither `data` nor `base64` if the source had
+    already lost the message."""
 
     source: str
     series: int
@@ -58,7 +59,8 @@ _decode = msgspec.json.Decoder(Letter).decode
 
 @frozen
 class DeadLetterFile:
-    """It is created with the first dead letter. Every failure is an OperatorError."""
+    """A file of dead letters, which is created with the first one. Every failure is an
+    OperatorError."""
 
     path: Path
 
@@ -94,7 +96,7 @@ class DeadLetterFile:
 
     def letters(self, source: str, series: int, after: int, up_to: int) -> Iterator[Letter]:
         """The stored letters with numbers after `after` and up to `up_to`, in order."""
-        ends: list[float] = []  # For each run of rising numbers, where a later run takes over.
+        ends: list[float] = []  # Where a later run takes over from each run of rising numbers.
         previous = inf
         for letter in self._lines(source, series):
             if letter.number <= previous:

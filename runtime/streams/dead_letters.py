@@ -155,7 +155,8 @@ class Retrier:
         bytes_max = self.cluster.message_bytes_max
         content = Content(unreadable=LOST) if message is None else self.read(message, bytes_max)
         position = letter.position
-        if position.startswith(RETRY_MARK):  # Its position in the stream is in another file.
+        # The letter's position in the stream is in another file.
+        if position.startswith(RETRY_MARK):
             position = ""
         checksum = crc32(message or b"")
         return RetryDeadLetter(

@@ -74,7 +74,7 @@ class Exporter:
     after: Position = BEFORE_ALL
     """The operator has chosen to skip the events up to here."""
     accept_gap: bool = False
-    """Whether to also skip those that are no longer retained at startup."""
+    """Whether to also skip the events that are no longer retained at startup."""
     once: bool = False
     """Exit when the sink has all events."""
     written: int = field(default=0, init=False)
@@ -194,7 +194,8 @@ class Exporter:
         return answer
 
     async def _read(self, after: Position, wait_s: float = 0.0) -> Events:
-        """The ids are read after the events, so that they include those of a build that is new."""
+        """Read the next events, and then the log's ids, so that the ids cover a build that is
+        new."""
         events = await self.cluster.query(
             ReadEvents(after, private=True, wait_ms=ceil(wait_s * 1e3), read_ahead=True)
         )
@@ -208,7 +209,8 @@ class Exporter:
             self.record_of.former = await self.cluster.query(ReadFormerClasses(with_active=True))
 
     async def _append(self, records: list[Record]) -> None:
-        """If the sink rejects one of the records permanently, write all those before it."""
+        """Write records to the sink. If it rejects one permanently, write all the records before
+        that one."""
         try:
             self._end = await self._watched(self.sink.append(records, self._end))
         except SinkWarning as warning:
@@ -309,7 +311,7 @@ class Exporter:
         return end.position
 
     def _advice_on(self, hold: Hold | None) -> str:
-        """What else it takes to move to a new stream."""
+        """Say what else it takes to move this export to a new stream."""
         if is_hold_of_posts(self.hold_name):
             return (
                 " The new stream gets the posts that are waiting. Let the other cluster import "

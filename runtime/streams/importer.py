@@ -34,7 +34,8 @@ from .stream import BATCH_MAX, Message, Notifies, Source, keep_open, numbers_of
 SEND_S = 0.0005
 """Time for a batch to leave, before reading the next one keeps the event loop busy."""
 MESSAGES_PER_TURN = 500
-"""After converting these, the importer lets the batch before go on, so the cluster stays busy."""
+"""How many messages the importer converts before it lets the previous batch go on, so that the
+cluster stays busy."""
 WAIT_S = 1.0
 """How often an idle source is read anyway, which shows whether it has lost messages."""
 
@@ -52,7 +53,7 @@ class Importer:
     once: bool = False
     """Exit when all messages are imported."""
     dead_letter_file: DeadLetterFile | None = None
-    """Without one, dead letters are only reported."""
+    """The file that stores dead letters. Without a file, they are only reported."""
     intent: Intent = field(factory=Intent)
     advance: Callable[[int], None] | None = None
     """Is told how many messages of the source are consumed."""
@@ -233,7 +234,8 @@ class Importer:
     # Gaps
 
     def _before_gap(self, messages: list[Message], previous: str) -> int:
-        """How many of the messages may be taken."""
+        """Return how many messages may be taken: all of them, or only those before an unaccepted
+        gap."""
         gaps = [at for at, message in enumerate(messages) if message.follows_gap]
         if gaps and self.accept_gap:
             after = messages[gaps[0] - 1].position if gaps[0] else previous

@@ -69,8 +69,8 @@ def _login_of(url: Url) -> dict[str, Any]:
 
 
 class _Client(Client):
-    """Parses only the headers that are a status. Those of delivered messages are never read here, and
-    parsing them would slow an import down."""
+    """A NATS client that parses only status headers. The headers of delivered messages are never
+    read here, and parsing them would slow an import down."""
 
     async def _process_headers(self, headers: bytes | None) -> dict[str, str] | None:
         is_status = headers is not None and headers.startswith(b"NATS/1.0 ")

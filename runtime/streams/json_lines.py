@@ -4,8 +4,9 @@ One exporter writes at a time, under a lock, and syncs each batch. An unfinished
 removed at the next start. A file that ends with anything else is never changed.
 
 An empty file continues where the rotated files next to it end (rotated_files.py). So logrotate may
-move the file, or copy and truncate it, whether or not the exporter is running. Once all of those are
-empty, the exporter says where the file ends. If they are missing or cannot be read, the export stops.
+move the file, or copy and truncate it, whether or not the exporter is running. Once all of the
+rotated files are empty, the exporter says where the file ends. If they are missing or cannot be
+read, the export stops.
 
 In a new or emptied directory, the file is refilled. The marker .FILE.exported tells that apart from
 what `olddir` leaves. It is hidden, so that neither logrotate nor a reader of FILE* touches it.
@@ -39,7 +40,7 @@ class FirstLine(msgspec.Struct):
 
     after: SinkEnd | None
     written_ns: int
-    """By the file system's clock."""
+    """When the file was written, by the file system's clock."""
 
 
 class JsonLines:

@@ -24,7 +24,8 @@ ReadPlain = Callable[[bytes], EncodedCommand | None]
 
 
 class _Command(msgspec.Struct, gc=False):
-    """It is encoded as an `EncodedCommand` is, and made in a fifth of the time."""
+    """A command that is encoded exactly as an `EncodedCommand` is, but is made in a fifth of the
+    time."""
 
     body: bytes
     key: bytes
@@ -34,7 +35,8 @@ class _Command(msgspec.Struct, gc=False):
 
 
 def plain_reader(routes: Iterable[Route]) -> ReadPlain:
-    """For commands with different names. The reader returns None for any other message."""
+    """Return a fast reader for these commands, which must have different names. The reader returns
+    None for any other message."""
     classes = {_line_class(route): route for route in routes if _is_plain(route)}
     if not classes:
         return lambda _: None
@@ -59,7 +61,8 @@ def _is_plain(route: Route) -> bool:
 
 
 def _line_class(route: Route) -> type:
-    """The fields are sorted, as those of any message are in the log."""
+    """Define a struct for one command's JSON line. Its fields are sorted, as a message's are in the
+    log."""
     fields = sorted((field.name, field.type) for field in attrs.fields(route.message))
     arguments = msgspec.defstruct("Arguments", fields, forbid_unknown_fields=True, gc=False)
     return msgspec.defstruct(

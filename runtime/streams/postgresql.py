@@ -89,7 +89,7 @@ class Table:
                 keepalives_idle=round(TIMEOUT_S),
                 tcp_user_timeout=timeout_ms,
             )
-        except psycopg.ProgrammingError:  # Its text may quote the password.
+        except psycopg.ProgrammingError:  # The error's text may quote the password.
             raise OperatorError("Write the URL as postgresql://USER@HOST:PORT/DATABASE.") from None
         except psycopg.OperationalError as error:
             if refusal := LOGIN_REFUSED.search(str(error)):

@@ -26,7 +26,7 @@ class ReadAhead:
         return bool(self._events) and position == self._after
 
     def fill(self, run: bytes) -> None:
-        """Replace the events with those of a new read."""
+        """Replace the buffered events with the events of a new read."""
         self._events = deque(events_of(run))
 
     def take_batch(self) -> list[RawEvent]:

@@ -6,8 +6,8 @@
 | is not there                                | ambiguous       | new       |
 
 A second download and next month's unchanged payroll look the same, and so do an edited file and a
-new one in its place. So the operator settles these, with --resume or --as-new. Two files that merely
-share some messages are different sources.
+new one in its place. So the operator settles the ambiguous cases, with --resume or --as-new. Two
+files that merely share some messages are different sources.
 """
 
 from enum import Enum, auto
@@ -24,7 +24,7 @@ class Likeness(Enum):
 
     OTHER = auto()
     OVERLAPS = auto()
-    """It begins with what the source held at some time, but cannot continue it."""
+    """The content begins with what the source held at some time, but cannot continue it."""
     CONTINUES = auto()
 
 
@@ -35,7 +35,7 @@ class Comparison:
     candidates: dict[str, Source]
     likenesses: dict[str, Likeness] = field(init=False)
     digests: dict[str, int] = field(factory=dict[str, int], init=False)
-    """For each source that the file continues, the running hash at its position."""
+    """The running hash at the position of each source that the file continues."""
     _names_by_count: dict[int, list[str]] = field(factory=dict[int, list[str]], init=False)
     _count: int = field(default=0, init=False)
     _digest: int = field(default=0, init=False)
@@ -65,7 +65,7 @@ class Comparison:
 
     def _likeness(self, source: Source, position: str, checksum: int) -> Likeness:
         origin = source.origin
-        if not origin:  # Of such a source, the cluster knows only the last message.
+        if not origin:  # Without an origin, the cluster knows only the source's last message.
             is_same = (position, checksum) == (source.position, source.checksum)
             return Likeness.CONTINUES if is_same else Likeness.OTHER
         if not source.taken:

@@ -67,7 +67,7 @@ class RedisStream:
             self._redis: Any = Redis.from_url(  # pyright: ignore[reportUnknownMemberType]
                 url.encoded, protocol=2, socket_timeout=TIMEOUT_S, retry=Retry(NoBackoff(), 0)
             )
-        except ValueError:  # Its text may quote the password.
+        except ValueError:  # The error's text may quote the password.
             raise OperatorError("Write the URL as redis://USER:PASSWORD@HOST:PORT/0.") from None
 
     async def open(self, *, writing: bool) -> None:

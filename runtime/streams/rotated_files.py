@@ -41,9 +41,9 @@ class Rotation:
 
     end: SinkEnd | None = None
     modified_ns: int | None = None
-    """When the newest was last written; None if there are none."""
+    """When the newest rotated file was last written, or None if there are none."""
     oldest_ns: int | None = None
-    """When the oldest was last written; None if there are none."""
+    """When the oldest rotated file was last written, or None if there are none."""
     unreadable: str = ""
     """Which file may hold a later event than `end`, and why that is unknown."""
     is_compressing: bool = False
@@ -61,7 +61,7 @@ def read_rotation(path: Path) -> Rotation:
 
 
 def _rotated_files(path: Path) -> dict[Path, int]:
-    """Each with its inode."""
+    """Find the rotated files next to `path`, and map each to its inode."""
     stem, suffix = re.escape(path.stem), re.escape(path.suffix)
     compressions = "|".join(map(re.escape, COMPRESSED))
     appended = rf"{stem}{suffix}[-._]\d[-\d_T]*"
@@ -73,7 +73,8 @@ def _rotated_files(path: Path) -> dict[Path, int]:
 
 
 def _read(files: dict[Path, int]) -> Rotation:
-    """Of the compressed files, only the newest with an event is read."""
+    """Find the last event in the rotated files. Of the compressed ones, only the newest with an
+    event is read."""
     unfinished = {
         file for file in files if file.suffix in COMPRESSED and file.with_suffix("") in files
     }
@@ -107,7 +108,7 @@ def _last_event(path: Path) -> SinkEnd | None:
 
 
 def _lines(path: Path) -> Iterator[bytes]:
-    """At least the last two lines."""
+    """Yield the end of a file, which includes at least its last two lines."""
     with path.open("rb") as file:
         start = file.read(len(LINE_START))
         if LINE_START.startswith(start):

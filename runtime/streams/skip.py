@@ -6,7 +6,7 @@ from typing import Final
 
 
 class Skip(Enum):
-    """Its only member is SKIP."""
+    """The type of SKIP, which is its only member."""
 
     SKIP = "skip"
 

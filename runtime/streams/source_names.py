@@ -27,7 +27,8 @@ from .stream import Message, OtherContent, Source, TooShort, short_name
 
 @frozen
 class SourceNames:
-    """Its methods move the position of the source, which must be open."""
+    """Finds the cluster's name for one source. The source must be open, and the methods move its
+    position."""
 
     cluster: ServiceClient
     source: Source
@@ -137,12 +138,12 @@ class SourceNames:
         if not progress.taken:
             return has_same_start
         if first and ("-" in first.position) != ("-" in progress.position):
-            return False  # It is another kind of stream.
+            return False  # The source is another kind of stream.
         try:
             last = await self.source.seek(progress.position, 0)
         except OtherContent:
             return False
-        except TooShort:  # Its exporter may fill it again.
+        except TooShort:  # The stream's exporter may fill it again.
             return has_same_start or is_own
         if last is None:
             return is_own or has_same_start or name.partition(" (")[0] == self.source.name

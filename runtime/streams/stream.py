@@ -94,7 +94,7 @@ class Message(msgspec.Struct, frozen=True, gc=False):
     position: str
     data: bytes
     follows_gap: bool = False
-    """Messages between the one before and this one are gone."""
+    """Whether messages are missing between the previous message and this one."""
     ordinal: int = 0
     """How many messages the source has had up to this one, if its positions do not show that."""
 
@@ -104,9 +104,9 @@ class Stream(Protocol):
 
     errors: ClassVar[tuple[type[Exception], ...]]
     name: str
-    """Its kind and name. It stays the same when the server moves."""
+    """The stream's kind and name, which stay the same when the server moves."""
     location: str
-    """Its location, without a password."""
+    """The stream's location, without a password."""
 
     async def open(self, *, writing: bool) -> None:
         """Connect. For writing, create the stream if it does not exist."""
@@ -134,7 +134,7 @@ class HasLocks(Protocol):
     """A sink in which others can block an exporter."""
 
     async def cause_of_delay(self) -> str:
-        """Who blocks the request that is under way; empty if that is not known."""
+        """Say who blocks the request that is under way, or return "" if that is not known."""
         ...
 
 
@@ -152,16 +152,18 @@ class Notifies(Protocol):
     """A source whose server can say when a message has arrived, so that it need not be polled."""
 
     async def wait(self, seconds: float) -> None:
-        """After a `read` that found nothing: return when there may be more, or after this long."""
+        """Wait until there may be more messages, for at most `seconds`, after a `read` that found
+        none."""
 
 
 class Source(Stream, Protocol):
     lost_end: str
-    """After a `read` that found nothing: the last position, if messages up to it expired unread."""
+    """The last position, if a `read` found nothing because the messages up to there expired
+    unread."""
 
     async def check_retention(self, *, accept_gap: bool) -> str:
-        """Raise OperatorError if its settings rule out an import. Returns a warning if they let
-        messages expire."""
+        """Raise OperatorError if the stream's settings rule out an import. Return a warning if they
+        let messages expire."""
         ...
 
     async def seek(self, position: str, ordinal: int) -> bytes | None:

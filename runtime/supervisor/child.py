@@ -25,7 +25,7 @@ class Child:
     pidfd: int
     reports: int
     output: int
-    """What it prints, on stdout and stderr."""
+    """The pipe for what the process prints, on stdout and stderr."""
     buffer: bytes = b""
     printed: bytes = b""
     """The start of an unfinished line."""

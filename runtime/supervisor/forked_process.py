@@ -28,7 +28,7 @@ from ..errors import OperatorError
 TEMPLATE = "leftfold.runtime.supervisor.template"
 START_S_MAX = 300
 SYS_PIDFD_OPEN = 434
-"""The same on x86_64 and aarch64."""
+"""The number of the system call pidfd_open, which is the same on x86_64 and aarch64."""
 
 
 def pidfd_open(pid: int) -> int:
@@ -44,7 +44,8 @@ def pidfd_open(pid: int) -> int:
 
 @define(eq=False)
 class ForkedProcess:
-    """One of the four, with the methods of `subprocess.Popen` that the supervisor uses."""
+    """One of the four processes, with the methods of `subprocess.Popen` that the supervisor
+    uses."""
 
     pid: int
     returncode: int | None = field(default=None, init=False)
@@ -58,7 +59,8 @@ class ForkedProcess:
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
-        """Wait for it to exit, and return the exit code. Raises subprocess.TimeoutExpired."""
+        """Wait for the process to exit, and return its exit code. Raises
+        subprocess.TimeoutExpired."""
         if self.poll() is None and timeout is not None:
             ended = pidfd_open(self.pid)
             try:
@@ -93,7 +95,7 @@ class Template:
     environment: Mapping[str, str]
 
     early: ClassVar[Template | None] = None
-    """The one that was forked before this process became a supervisor, until it is used."""
+    """The template that was forked before this process became a supervisor, until it is used."""
 
     @classmethod
     def with_environment(cls, environment: Mapping[str, str]) -> Template:

@@ -1,7 +1,7 @@
 """Loads the build that a replica offers, within one of its four processes.
 
 The first logic process tells the supervisor which build that is, and which files it consists of
-(started_code.py). A later one offers the same build, or none.
+(started_code.py). A later logic process offers the same build, or none.
 """
 
 import os
@@ -48,7 +48,7 @@ class StartedBuild:
     """The build that the first generation offered."""
 
     code: str
-    """The name of its code, which leaves out the data files."""
+    """The name of the build's code, which leaves out the data files."""
     names: str
     sources_hex: str
     copy: str | None = None
@@ -64,7 +64,8 @@ def import_app(config: ReplicaConfig, started: StartedBuild | None) -> App:
         except OperatorError:
             if started is None:
                 raise
-            raise CodeChanged from None  # It could be imported before.
+            # The app could be imported before, so its code must have changed.
+            raise CodeChanged from None
     copy = Path(started.copy)
 
     def kept_file(path: Path) -> Path | None:

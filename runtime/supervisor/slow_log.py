@@ -1,9 +1,9 @@
 """The slow log: one line for each thing that has held up a process for longer than --slow-ms.
 
-Logic reports its own. Slow syncs, the other processes' collections and waits for a core are found
-here, in the metrics and in /proc, so they cost those processes nothing. The rate of lines is limited,
-and the latest are kept in `replica.json`, also across a restart. A call that does not end is left to
-stalls.py.
+Logic reports its own slow calls. Slow syncs, the other processes' collections and waits for a core
+are found here, in the metrics and in /proc, so they cost those processes nothing. The rate of lines
+is limited, and the latest are kept in `replica.json`, also across a restart. A call that does not
+end is left to stalls.py.
 """
 
 import json
@@ -57,7 +57,8 @@ class Starvation:
         wait_ns, cpu_ns = total_wait_ns - self.total_wait_ns, total_cpu_ns - self.total_cpu_ns
         if not wait_ns and not cpu_ns:
             self.polled_ns = now_ns
-            return 0, 0  # It may still be waiting: the kernel counts a wait when it ends.
+            # The process may still be waiting: the kernel counts a wait only when it ends.
+            return 0, 0
         is_starved = wait_ns >= STARVED_SHARE * (now_ns - self.polled_ns)
         self.polled_ns, self.total_wait_ns, self.total_cpu_ns = now_ns, total_wait_ns, total_cpu_ns
         if is_starved:
@@ -80,7 +81,8 @@ class RateLimit:
     _last_omitted: SlowEvent | None = None
 
     def admit(self, event: SlowEvent, now_s: float) -> SlowEvent | None:
-        """The event with the count of those that were omitted before it, unless it is omitted."""
+        """Return the event, with the count of events omitted before it, or None if it is omitted
+        too."""
         if self._bucket.available(now_s) == BURST_LINES:
             self._longest_ms = 0.0
         if self._bucket.is_empty(now_s) and event.took_ms < 2 * self._longest_ms:
@@ -111,7 +113,7 @@ class SlowLog:
     on_event: Callable[[dict[str, Any]], None]
     _latest: deque[SlowEvent] = field(factory=lambda: deque[SlowEvent](maxlen=KEPT_MAX), init=False)
     _limits: dict[str, RateLimit] = field(factory=dict[str, RateLimit], init=False)
-    """By kind, so that a flood of one does not hide another."""
+    """A rate limit for each kind of event, so that a flood of one kind does not hide another."""
     _tails: dict[tuple[str, str], HistogramTail] = field(
         factory=dict[tuple[str, str], HistogramTail], init=False
     )
@@ -168,7 +170,7 @@ class SlowLog:
         for (process, pid), starvation in self._starvations.items():
             try:
                 wait_ns, cpu_ns = starvation.poll(*_scheduling_of(pid))
-            except OSError:  # It has exited.
+            except OSError:  # The process has exited.
                 continue
             if process == LOGIC:
                 self._logic_waits.append((time.time(), starvation.total_wait_ns))
@@ -193,7 +195,10 @@ class SlowLog:
         self.on_event(msgspec.to_builtins(admitted))
 
     def _blame_starvation(self, event: SlowEvent) -> SlowEvent:
-        """Without a core, whatever logic does is slow. Its stopwatch cannot tell."""
+        """Blame a slow event on the wait for a core, if that explains most of its time.
+
+        Without a core, whatever logic does is slow, and logic's own stopwatch cannot tell why.
+        """
         if event.cpu_ms is None or event.cpu_ms > STARVED_CPU_SHARE * event.took_ms:
             return event
         if not self._logic_waits:
@@ -213,7 +218,7 @@ class SlowLog:
         self._latest = deque(kept, KEPT_MAX)
 
     def latest(self) -> list[dict[str, Any]]:
-        """For `replica.json`."""
+        """Return the latest events as plain values, for `replica.json`."""
         return msgspec.to_builtins([*self._latest])
 
 

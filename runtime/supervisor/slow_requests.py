@@ -20,7 +20,8 @@ CAUSES_KEPT = 100
 GRACE_S = 0.5
 """The line about a cause may come this much later than the reply."""
 EXPLAINED_SHARE = 0.75
-"""If other lines account for this much of a request's time, it needs none."""
+"""The share of a request's time that other lines must explain, for the request to need no line of
+its own."""
 SPIKE_FACTOR = 3
 """Times the usual latency. Between distant replicas, every request may pass the threshold."""
 USUAL_PERCENTILE = 10
@@ -39,9 +40,9 @@ class Spike(NamedTuple):
     """The slowest request between two polls."""
 
     event: SlowEvent
-    """It is dated as if it had ended at the second poll."""
+    """The slow request, dated as if it had ended at the later of the two polls around it."""
     earliest_s: float
-    """When it began if it ended at the first."""
+    """When the request began, if it ended at the earlier poll."""
 
 
 class SlowRequests:

@@ -65,7 +65,7 @@ class Stalls:
     migrations: dict[str, str] = field(factory=dict[str, str], init=False)
     """The names of the migrations that logic has begun last, by message id."""
     migration: dict[str, Any] | None = field(default=None, init=False)
-    """The one that is running, with the wall-clock time at which it was first seen."""
+    """The migration that is running, with the wall-clock time at which it was first seen."""
     stuck: dict[str, Any] | None = field(default=None, init=False)
     """The command that keeps the replica from serving."""
     crashed_queries: deque[str] = field(
@@ -101,7 +101,7 @@ class Stalls:
             self.stuck = self.stuck or self._stuck(served=served)
 
     def details(self) -> dict[str, Any]:
-        """What is running, with the name of its message."""
+        """Describe what logic is running, with the name of its message."""
         details = self.running.details()
         if self.running.is_preparing():
             return details | {"name": None, "is_preparation": True}
@@ -123,7 +123,7 @@ class Stalls:
         self.observer("warning", {"sentence": sentence})
 
     def _report_stack(self, send_signal: Callable[[int], None], *, replaying: bool) -> None:
-        """On SIGUSR1 faulthandler writes the stack of logic, while the handler continues."""
+        """Report logic's stack. On SIGUSR1, faulthandler writes it while the handler continues."""
         details = self.details() | {"query": bool(self.running.query_number())}
         stack = self.config.directory / "overrun.txt"
         size = stack.stat().st_size if stack.exists() else 0
@@ -135,7 +135,7 @@ class Stalls:
         details = self.details()
         remedy = self._remedy(details, served=served)
         what = f"Stuck in {position_name(details)}"
-        if _is_upgrade(details):  # With many actors, it is expected to take a while.
+        if _is_upgrade(details):  # With many actors, an upgrade is expected to take a while.
             name = message_name(details)
             what = f"{name[0].upper()}{name[1:]} has run for {self._running_s:.0f} s"
         message = f"{what}: no client is served until it ends. If it never will, {remedy}."

@@ -24,7 +24,8 @@ from ..errors import LeftfoldReplaced, OperatorError
 
 COPY_NAME = "started"
 KEPT_BYTES_MAX = 64 * 1024 * 1024
-"""The memory for the app's files. For those beyond it, the copy links to the current ones."""
+"""The memory for keeping the app's files. For files beyond this limit, the copy links to the
+current ones."""
 APP_REPLACED = (
     "The app has changed on disk. The replica recovers with the code that it was started with; "
     "restart it to deploy the new code."
@@ -77,7 +78,8 @@ class StartedCode:
         the first generation, before the start or after it."""
         if self._leftfold is None:
             yield
-            self._leftfold = imported_checksum()  # By now, this delays none of the four.
+            # At this point, the checksum delays none of the four processes.
+            self._leftfold = imported_checksum()
             return
         self._require_leftfold()
         try:

@@ -45,7 +45,8 @@ class StatusRecord:
     ids: dict[str, int] = field(factory=dict[str, int], init=False)
     """The ids that the log has assigned to the active build, by which the metrics count calls."""
     handlers: dict[str, Any] = field(factory=dict[str, Any], init=False)
-    """Their names (handler_names.py). The counters of earlier builds remain, and so do theirs."""
+    """The names of the handlers behind `ids` (handler_names.py). Earlier builds' names remain, as
+    their counters do."""
     details: dict[str, Any] = field(factory=dict[str, Any], init=False)
     """The details that were published with the state."""
 
@@ -110,7 +111,7 @@ def read_status(directory: Path) -> dict[str, Any]:
     try:
         record: dict[str, Any] = json.loads((directory / "replica.json").read_text())
     except FileNotFoundError:
-        if (directory / IDENTITY_NAME).exists():  # As after a restore.
+        if (directory / IDENTITY_NAME).exists():  # This happens after a restore, for example.
             raise OperatorError(
                 f"The replica in {directory} has never run: start it with `leftfold run`."
             ) from None

@@ -213,7 +213,8 @@ class Supervisor:
             finally:
                 self.placement.end()
                 self._end_all()
-            if self.served:  # From now on, it keeps running whichever settings its code asks for.
+            # From now on, the replica keeps running whichever settings its code asks for.
+            if self.served:
                 self.config = attrs.evolve(self.config, requires_settings=False)
             # Checked first, since the disk may fail while the journal closes after a drain.
             if self.failure is not None:
@@ -514,7 +515,8 @@ class Supervisor:
                         self.selector.unregister(descriptor)
                 child.close()
             self.children.clear()
-            if os.getpid() == 1:  # In a container the forks of a dead process become its children.
+            # In a container, the forks of a dead process become the supervisor's children.
+            if os.getpid() == 1:
                 with contextlib.suppress(ChildProcessError):
                     while os.waitpid(-1, os.WNOHANG)[0]:
                         pass
@@ -581,7 +583,7 @@ class Supervisor:
 
 
 def _create_counters(path: Path) -> None:
-    """On a full disk, the new counters get the space of the old ones. Raises OSError."""
+    """Create the counters file, or raise OSError. On a full disk, it takes the old file's space."""
     try:
         Counters.create(path, metrics.schema())
     except OSError as error:

@@ -1,8 +1,8 @@
 """The template of a replica's four processes: it imports what they need, forks them, and exits.
 
-The first one is usually forked before `leftfold run` becomes the supervisor, as soon as it has the
-modules that both need. Each then imports the rest on a core of its own. Other templates are separate
-programs (forked_process.py). An app cannot tell the two kinds apart.
+The first template is usually forked before `leftfold run` becomes the supervisor, as soon as it has
+the modules that both need. Each then imports the rest on a core of its own. Other templates are
+separate programs (forked_process.py). An app cannot tell the two kinds apart.
 
 Each of the four continues in child_main.py. Nothing is imported here until garbage collection is
 off: collections would take a fifth of the import time, and find nothing.
@@ -123,7 +123,7 @@ def fork_all(processes: dict[str, dict[str, Any]]) -> NoReturn:
 
     if any(spec["config"]["peer_address"] for spec in processes.values()):
         importlib.import_module(f"leftfold.runtime.{FOR_PEERS}")
-    gc.freeze()  # So collections do not copy the pages that the processes share.
+    gc.freeze()  # Freezing keeps collections from copying the pages that the processes share.
     descriptors = {descriptor for spec in processes.values() for descriptor in spec["descriptors"]}
     template = os.getpid()
     pids: list[int] = []

@@ -1,7 +1,7 @@
 """Kills one of the four processes if it hangs, so that the supervisor restarts them.
 
-Each of them wakes several times a second, even when idle. One that uses no CPU at all is therefore
-stopped or blocked. Three cases are left alone:
+Each of them wakes several times a second, even when idle. A process that uses no CPU at all is
+therefore stopped or blocked. Three cases are left alone:
 
     logic in a handler       stalls.py reports it; a restart would only run the command again
     a wait for the disk      it is reported, but a signal cannot end it
@@ -75,7 +75,7 @@ class Watchdog:
             if process.returncode is not None or (name == LOGIC and self.running.running()):
                 self._idleness.pop(name, None)
                 continue
-            with contextlib.suppress(OSError):  # It has just exited.
+            with contextlib.suppress(OSError):  # The process may have just exited.
                 spent_ns = cpu_time_ns(process.pid)
                 if name == GATEWAY:
                     self._check_heartbeat(process, spent_ns)

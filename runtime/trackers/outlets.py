@@ -24,7 +24,7 @@ SENDERS = (
     "opentelemetry.sdk.trace:ConcurrentMultiSpanProcessor.on_end",
     "opentelemetry.sdk.logs._internal:SynchronousMultiLogRecordProcessor.on_emit",
     "opentelemetry.sdk.logs._internal:ConcurrentMultiLogRecordProcessor.on_emit",
-    # The same two, before version 1.46.
+    # The two processors above, under their names before version 1.46.
     "opentelemetry.sdk._logs._internal:SynchronousMultiLogRecordProcessor.on_emit",
     "opentelemetry.sdk._logs._internal:ConcurrentMultiLogRecordProcessor.on_emit",
     "prometheus_client.exposition:_use_gateway",
@@ -38,12 +38,12 @@ OPENTELEMETRY_MEASUREMENT = (
 )
 
 _conditions: list[Callable[[], bool]] = []
-"""One for each open `muted_outlets` block. The innermost decides."""
+"""The condition of each open `muted_outlets` block. The innermost decides."""
 
 
 @contextmanager
 def muted_outlets(is_muted: Callable[[], bool] = lambda: True) -> Generator[None]:
-    """Within the block, drop what reaches an outlet while `is_muted()`."""
+    """Drop what reaches an outlet within this block, whenever `is_muted()` is true."""
     _wrap_outlets()
     _conditions.append(is_muted)
     try:

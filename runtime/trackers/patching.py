@@ -12,10 +12,10 @@ from types import ModuleType
 from typing import Any
 
 Wrapper = Callable[..., Any]
-"""It is called with the original function, followed by that function's arguments."""
+"""A function that is called with the original function, followed by that function's arguments."""
 
 _waiting: dict[str, list[tuple[str, Wrapper]]] = {}
-"""By the name of the module."""
+"""The wrappers that wait for a module to be imported, by the module's name."""
 
 
 def wrap(target: str, wrapper: Wrapper) -> None:

@@ -15,7 +15,8 @@ KIB = 1024
 MIB = 1024 * KIB
 DEFAULT_WEB_PORT = 8080
 BODIES_BYTES_MAX = 128 * MIB
-"""For all large bodies together, while they arrive and until their requests are answered."""
+"""The limit for all large bodies together, while they arrive and until their requests are
+answered."""
 SMALL_BODY_BYTES = 64 * KIB
 """Up to this size, a body needs none of that room."""
 
@@ -27,7 +28,8 @@ class WebLimits:
 
     connections_max: int = 10_000
     requests_per_s_max: int = 200
-    """Per caller. A faster page is throttled; a faster HTTP client gets 429."""
+    """The rate limit for each caller. A faster page is throttled, and a faster HTTP client gets
+    429."""
     requests_burst_max: int = 400
     message_bytes_max: int = 1 * MIB
     """A WebSocket message, which may hold many requests."""
@@ -42,27 +44,30 @@ class WebLimits:
     """The cluster keeps a session for an hour."""
     caller_actors_per_hour_max: int = 1_000
     caller_keys_max: int = 10_000
-    """Idempotency keys within an hour, counted by the cluster."""
+    """The most idempotency keys that one caller may use within an hour, as counted by the
+    cluster."""
     anonymous_keys_max: int = 200_000
-    """For all anonymous clients together."""
+    """The most idempotency keys for all anonymous clients together."""
     user_reserve_percent: int = 0
     """The part of each shared limit that guests cannot use."""
     body_bytes_max: int = 2 * MIB
-    """Per HTTP request. With its escapes, JSON can be six times as long as the arguments."""
+    """The size limit of one HTTP request's body. With its escapes, JSON can be six times as long as
+    the arguments."""
     login_s_max: float = 10.0
     """How long the caller function may take."""
     remembered_users_max: int = 100_000
     """Tokens, with `remember_login`. The oldest is forgotten first."""
     remembered_guests_max: int = 10_000
     output_bytes_max: int = 256 * KIB
-    """Queued for one browser, above which it gets no more events and is not read."""
+    """The most output that is queued for one browser. Above this, it gets no more events and is not
+    read."""
     slow_s_max: float = 60.0
     """How long a browser may read nothing, or take to send an HTTP request."""
     silence_s_max: float = 30.0
     """How long a browser may send nothing, not even the answer to a ping."""
     hello_s_max: float = 5.0
     events_kept_max: int = 100_000
-    """Per actor class."""
+    """The most events that are retained for each actor class."""
     events_kept_bytes_max: int = 16 * MIB
     file_bytes_max: int = 64 * MIB
 
@@ -73,9 +78,10 @@ class WebConfig:
 
     app: str
     app_build: str = ""
-    """The names of the build that was imported. Default: those of the files on disk."""
+    """The names of the build that was imported. By default, they are computed from the files on
+    disk."""
     app_directory: Path | None = None
-    """Where it was imported from. Default: the working directory."""
+    """The directory from which the app was imported. The default is the working directory."""
     connect: str = "127.0.0.1:7700"
     host: str = "127.0.0.1"
     port: int = DEFAULT_WEB_PORT
@@ -84,7 +90,7 @@ class WebConfig:
     http_port: int | None = None
     """A second port that serves only the HTTP API."""
     http_fds: tuple[int, ...] = ()
-    """Such sockets on the second port."""
+    """The descriptors of inherited listening sockets for the second port."""
     static: Path | None = None
     single_page: bool = False
     """Answer a navigation to a path without a file with index.html."""
@@ -112,7 +118,7 @@ class WebConfig:
     insecure: bool = False
     """Allow an address that other machines can reach without TLS."""
     credentials: Credentials = field(factory=Credentials)
-    """For the replicas."""
+    """The credentials with which the web server connects to the replicas."""
     limits: WebLimits = field(factory=WebLimits)
 
     def __attrs_post_init__(self) -> None:

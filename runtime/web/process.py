@@ -56,9 +56,9 @@ SESSION = slice(8, 24)
 POLL_MIN_S, POLL_STALE_S, POLL_IDLE_S = 0.004, 0.01, 0.25
 """The poll interval: its minimum, and its maximum with a stale live query and with no live query."""
 POLL_DELAY_S = 0.002
-"""From a reply or an event to the poll. The poll wakes the replica's processes, which on a small
-machine would take the CPU from the proxy or browser that is about to read that reply. uvloop
-may run a timer up to a millisecond early."""
+"""The delay from a reply or an event to the next poll. The poll wakes the replica's processes,
+which on a small machine would take the CPU from the proxy or browser that is about to read that
+reply. uvloop may run a timer up to a millisecond early."""
 PROGRESS_READERS, PROGRESS_PAUSE_S = 100, 0.05
 """How many readers of events hear of progress at a time, and the pause after them."""
 PROGRESS_MIN_S = 0.5
@@ -69,21 +69,23 @@ NOTICES = SlotType.QUEUED, SlotType.BUILD
 
 
 class WebServer:
-    """It listens to the link. Every other part gets only the parts that it needs."""
+    """The web server, which listens to the cluster link and owns all other parts. Each of those
+    gets only the parts that it needs."""
 
     def __init__(self, config: WebConfig, app: App, metrics: ServerMetrics | None = None) -> None:
-        """Raises OperatorError."""
+        """Build the server's parts, or raise OperatorError."""
         self.config = config
         self._metrics = metrics or ServerMetrics()
         self.welcome: frames.Welcome | None = None
-        """From the last connection to the cluster."""
+        """The replica's welcome on the last connection to the cluster."""
         self._writable = asyncio.Event()
         """Set while the cluster accepts more requests."""
         self._writable.set()
         self._build: int | None = None
         """The checksum of the build that was active at the last poll."""
         self._activation_index = 0
-        """That of the last activation that the current connection to the cluster has reported."""
+        """The index of the last activation that the current connection to the cluster has
+        reported."""
         self._poll = asyncio.Event()
         self._delayed_poll: asyncio.TimerHandle | None = None
         self._warnings = Bucket(20, 1)
@@ -146,7 +148,7 @@ class WebServer:
         self._delayed_poll = None
         self.poll_soon()
 
-    # From the cluster
+    # Input from the cluster.
 
     def cluster_connected(self, welcome: frames.Welcome) -> None:
         """Continue everything on the new connection."""
@@ -161,14 +163,15 @@ class WebServer:
         self.welcome, self.calls.frame_bytes_max = welcome, welcome.frame_bytes_max
         self.live.frame_bytes_max = batch_bytes(welcome.frame_bytes_max)
         self.pages.newest_index = self._activation_index = 0
-        self.link.send(frames.follow_activations(), is_answered=False)  # It must precede the poll.
+        # This request must precede the poll.
+        self.link.send(frames.follow_activations(), is_answered=False)
         self.gate.reconnected()
         self._writable.set()
         self.live.restart()
         self.overload.reconnected()
         self.calls.send_all()
         self.feed.reconnected()
-        self.poll_soon()  # Its answer shows that this replica is the leader.
+        self.poll_soon()  # The poll's answer shows that this replica is the leader.
 
     def _pause_events(self, activation: frames.Activation) -> None:
         self._activation_index = activation.index
@@ -181,7 +184,7 @@ class WebServer:
             self.pages.welcome_all()
 
     def cluster_lost(self, reason: str) -> None:
-        """There is no connection to the cluster."""
+        """Tell the pages that the connection to the cluster is lost."""
         self._writable.set()
         self.pages.cluster_lost(reason)
 
@@ -303,7 +306,7 @@ class WebServer:
             self.live.offer_again()
 
     async def _follow_build(self, build: int) -> None:
-        # If an activation has interrupted the last load, its rules are those of another build.
+        # If an activation has interrupted the last load, the loaded rules belong to another build.
         if build == self._build == self.reader_checks.build:
             return
         is_release = self._build is not None

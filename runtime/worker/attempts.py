@@ -22,7 +22,7 @@ class AttemptPhase(Enum):
     """How far an attempt has come."""
 
     CALLING = auto()
-    """Its function runs, within the lease."""
+    """The attempt's function runs, within the lease."""
     OVERDUE = auto()
     """The function has outlived the lease. The attempt counts as failed, but its result is still used."""
     HUNG = auto()
@@ -53,5 +53,5 @@ class LeasedAttempt(Attempt):
 
     @property
     def pending(self) -> PendingEffect:
-        """Its effect, as it was leased."""
+        """The attempt's effect, as it was leased."""
         return self.lease.effect

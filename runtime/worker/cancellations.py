@@ -15,12 +15,12 @@ from ..errors import OperatorError
 
 POLL_S = 0.5
 KEYS_MAX = 500
-"""This many fit in one request."""
+"""The most keys that fit in one request."""
 
 
 @define(eq=False)
 class Cancellations:
-    """The attempts of one worker."""
+    """Tells one worker's attempts about cancellations."""
 
     cluster: ServiceClient
     running: Callable[[], Iterable[Attempt]]

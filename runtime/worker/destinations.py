@@ -1,4 +1,5 @@
-"""The addresses to which a webhook may connect: public ones, and those that the operator allows. No I/O.
+"""The addresses to which a webhook may connect: public ones, and any that the operator allows. No
+I/O.
 
 A customer may have chosen the URL, and a name can resolve to anything. So each client asks after its
 lookup, and connects only to an address that it got back (plain_http.py, fast_http.py). A proxy does its
@@ -14,14 +15,15 @@ from ..errors import OperatorError
 from ..replica.host_address import NAME
 
 WITH_IPV4_INSIDE = (ip_network("::ffff:0:0/96"), ip_network("64:ff9b::/96"))
-"""IPv4-mapped addresses, and those of NAT64. They lead to the IPv4 address in their last 32 bits."""
+"""The IPv4-mapped and NAT64 networks. Their addresses lead to the IPv4 address in their last 32
+bits."""
 ALSO_PRIVATE = (
     ip_network("168.63.129.16/32"),  # Azure's services for a virtual machine
     ip_network("192.0.0.0/24"),  # protocol assignments
     ip_network("2002::/16"),  # 6to4
     ip_network("fec0::/10"),  # site-local
 )
-"""At least some releases of Python call these global."""
+"""Further private networks, which at least some releases of Python call global."""
 PRIVATE_DOMAINS = (".internal", ".local", ".localdomain", ".home.arpa")
 
 
@@ -44,7 +46,8 @@ class Destinations:
                 self._networks.append(_network_of(text))
 
     def among(self, host: str, addresses: list[str]) -> list[str]:
-        """Those of a host's addresses that may be used. Raises PrivateAddressError if none may."""
+        """Return the host's addresses that may be used, or raise PrivateAddressError if none
+        may."""
         if self.allows_name(host):
             return addresses
         if usable := [text for text in addresses if self._includes(text)]:

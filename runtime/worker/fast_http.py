@@ -1,10 +1,10 @@
 """An httpx client that sends plain requests with aiohttp, whose cost does not grow with concurrency.
 
-httpx still reads the environment, chooses the proxy for each URL, and builds the request. Each transport
-that it creates, direct or for one proxy, gets a twin that takes the same route. Whatever is unusual
-stays with httpx's own: a proxy that speaks TLS or SOCKS, and a request that the two might frame or
-judge differently.
-Both are needed: httpx takes over ten times the CPU time at 100 requests at once, and aiohttp has no SOCKS.
+httpx still reads the environment, chooses the proxy for each URL, and builds the request. Each
+transport that it creates, direct or for one proxy, gets an aiohttp counterpart that takes the same
+route. Whatever is unusual stays with httpx's own: a proxy that speaks TLS or SOCKS, and a request
+that the two might frame or judge differently. Both are needed: httpx takes over ten times the CPU
+time at 100 requests at once, and aiohttp has no SOCKS.
 
 Each response is copied into the current transcript (transcripts.py). No error quotes a URL or a header.
 """
@@ -34,7 +34,7 @@ KEEP_ALIVE_S = 5.0
 KEPT_HOSTS_MAX = 100
 """Connections to further hosts within KEEP_ALIVE_S are closed after use, since each is an open file."""
 HEADER_BYTES_MAX = 100 << 10
-"""As in httpx."""
+"""The size limit of a response's headers, which is the same as in httpx."""
 HEADERS_MAX = 256
 METHODS = frozenset(("POST", "PATCH"))
 """aiohttp would repeat any other by itself, if its connection is lost."""
@@ -54,7 +54,8 @@ class _NoCookies(httpx.Cookies):
 
 
 class FastClient(PlainClient):
-    """It must be used by one event loop, and keeps no cookies."""
+    """An httpx client that sends through aiohttp. It must be used by one event loop, and keeps no
+    cookies."""
 
     def __init__(self, destinations: Destinations, **options: Any) -> None:
         require_private_name("aiohttp", aiohttp.TCPConnector, "_resolve_host")
@@ -144,7 +145,8 @@ class _Transport(httpx.AsyncBaseTransport):
 
 
 class _Connector(aiohttp.TCPConnector):
-    """Its connections keep transcripts. One for a proxy has no destinations to keep to."""
+    """An aiohttp connector whose connections keep transcripts. For a proxy, `destinations` is
+    None."""
 
     def __init__(self, tls: ssl.SSLContext, destinations: Destinations | None) -> None:
         super().__init__(limit=0, ssl=tls, keepalive_timeout=KEEP_ALIVE_S)  # pyright: ignore[reportUnknownMemberType]
@@ -174,7 +176,7 @@ class _Protocol(ResponseHandler):
     """A connection, which the event loop reads outside of any task."""
 
     transcript: Transcript | None = None
-    """That of the last request."""
+    """The transcript of the connection's last request."""
 
     def data_received(self, data: bytes) -> None:
         if self.transcript is not None:
@@ -233,7 +235,8 @@ def _translated(error: Exception) -> httpx.TransportError:
     if isinstance(error, aiohttp.ClientHttpProxyError):
         return httpx.ProxyError(f"the proxy answered {error.status}")
     if isinstance(error, aiohttp.ClientConnectorError):
-        return httpx.ConnectError(str(error))  # It names only the host, the port and the cause.
+        # The error's text names only the host, the port and the cause.
+        return httpx.ConnectError(str(error))
     if isinstance(error, aiohttp.ClientConnectionError | OSError):
         return httpx.ReadError("the connection was lost")
     return httpx.RemoteProtocolError(f"the exchange is not valid HTTP ({type(error).__name__})")

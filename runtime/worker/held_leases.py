@@ -29,9 +29,9 @@ RENEW_S = 1.0
 CONNECT_S = 3.0
 """How long a worker that has to exit tries to reach the cluster."""
 CONFIRM_S = 0.5
-"""It exits at most this long after it has sent its attempts back."""
+"""The longest time that a worker takes to exit after it has sent its attempts back."""
 RESTART_NS = SECOND_NS
-"""The cluster holds their effects back for longer than that."""
+"""How long the cluster holds back the effects that were handed back. This exceeds CONFIRM_S."""
 SWITCH_S = 0.0001
 """Threads take turns this often meanwhile, or busy functions would leave too little time for it."""
 HANDED_BACK = "its worker was stopped before the attempt ended"
@@ -51,7 +51,7 @@ class HeldLeases:
     """The leases of one worker."""
 
     current: Callable[[], Iterable[HeldLease]]
-    """Returns those that have not ended, in any thread."""
+    """Returns the leases that have not ended. Any thread may call it."""
 
     async def renew(self, cluster: ServiceClient) -> None:
         """Renew the leases that need it, until the task is cancelled."""

@@ -19,7 +19,8 @@ LOST_LEASES = 10
 LEASE_MIN_S = 1.0
 """A shorter lease counts as this long, since a busy machine can delay any call by as much."""
 HUNG_MAX = 500
-"""Each may hold a socket, and many systems allow a process 1,024 open files."""
+"""The most calls that may hang. Each may hold a socket, and many systems allow a process 1,024 open
+files."""
 
 
 class WorkerHangs(OperatorError):
@@ -40,7 +41,7 @@ class HungCall:
     effect: str
     place: str
     limit: int | None
-    """The `concurrency` of its function."""
+    """The `concurrency` that the call's function declares."""
 
 
 @define(eq=False)
@@ -50,7 +51,7 @@ class HungCalls:
     calls_max: int
     by_task: dict[Task[Any], HungCall] = field(factory=dict[Task[Any], HungCall], init=False)
     limited: Counter[int] = field(factory=Counter[int], init=False)
-    """By message id: the calls that count toward a declared limit."""
+    """How many hung calls count toward a declared limit, by message id."""
     _lost: set[Task[Any]] = field(factory=set[Task[Any]], init=False)
     _cause: str = field(default="", init=False)
 
@@ -63,7 +64,8 @@ class HungCalls:
             self._cause = f"{len(self.by_task)} calls hang, most of them in {place}"
 
     def lose(self, task: Task[Any]) -> None:
-        """It has lasted LOST_LEASES."""
+        """Give up on a call that has lasted LOST_LEASES, and check whether its effects can still
+        run."""
         self._lost.add(task)
         call = self.by_task[task]
         lost = sum(self.by_task[each].message_id == call.message_id for each in self._lost)
@@ -74,7 +76,7 @@ class HungCalls:
             )
 
     def remove(self, task: Task[Any]) -> None:
-        """It has ended after all."""
+        """Forget a hung call that has ended after all."""
         call = self.by_task.pop(task)
         self.limited[call.message_id] -= call.limit is not None
         self._lost.discard(task)

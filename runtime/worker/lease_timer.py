@@ -9,12 +9,13 @@ from attrs import define, field
 from ...actors.effect import Attempt
 
 OVERDUE_S = 0.1
-"""By this long after its lease, a coroutine has been cancelled, and has reported that itself."""
+"""The time after its lease by which a coroutine has been cancelled, and has reported that
+itself."""
 
 
 @define(eq=False)
 class LeaseTimer:
-    """It runs from its creation until `stop`."""
+    """The timer of one attempt's lease. It runs from its creation until `stop`."""
 
     task: asyncio.Task[Any]
     """The task that runs the attempt."""

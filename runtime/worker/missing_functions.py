@@ -1,7 +1,7 @@
 """Warns of effects that no worker takes, and for which this one has no function.
 
 Other workers may have the function, so a class counts only if its queue has not moved between two
-checks. The cluster names the classes, which include those that this worker's code does not know.
+checks. The cluster names the classes, including any that this worker's code does not know.
 """
 
 import asyncio
@@ -21,7 +21,7 @@ NO_CLASS = "and this one's code lacks that class: restart the workers with the a
 
 async def warn_of_missing_functions(worker: Worker) -> None:
     """Check until the task is cancelled."""
-    unmoved: dict[str, int] = {}  # By the key at the head of a queue: how many checks have seen it.
+    unmoved: dict[str, int] = {}  # How many checks have seen each key at the head of a queue.
     while True:
         with suppress(OperatorError):  # The same cause ends the worker, which reports it.
             counts = (await worker.cluster.query(CountEffects())).classes

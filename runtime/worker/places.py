@@ -34,7 +34,7 @@ def stacks_of_threads() -> dict[threading.Thread, Stack]:
 
 
 def stack_of_coroutine(coroutine: Any) -> Stack:
-    """The frames of a suspended coroutine, and of those that it awaits."""
+    """Return the frames of a suspended coroutine, and of the coroutines that it awaits."""
     stack: Stack = []
     while frame := getattr(coroutine, "cr_frame", None):
         stack.append((frame, frame.f_lineno))
@@ -63,7 +63,7 @@ def busiest_stack(functions: Collection[Any]) -> Stack:
 
 
 def _cpu_time_ns(thread: threading.Thread) -> int | None:
-    """None if it has ended."""
+    """Return a thread's CPU time, or None if the thread has ended."""
     try:
         return thread_cpu_time_ns(thread.native_id or 0)
     except OSError:

@@ -23,15 +23,17 @@ from .transcripts import current_transcript
 
 WITHOUT_BODY = frozenset((httpx.codes.NO_CONTENT, httpx.codes.NOT_MODIFIED))
 NEXT_ADDRESS_S = 2.0
-"""If a host has further addresses, one that is silent for this long is passed over."""
+"""How long a silent address is tried before it is passed over, if its host has further
+addresses."""
 LOOKUP_S = 5.0
 """Behind a proxy, a lookup that takes longer counts as failed."""
 CHECKED_S, CHECKED_MAX = 10.0, 1_000
-"""For how long a host that has passed is not looked up again, and for how many hosts."""
+"""How long a host that has passed the check is not looked up again, and how many such hosts are
+remembered."""
 
 
 class PlainClient(httpx.AsyncClient):
-    """It sends every request by itself."""
+    """An httpx client that sends every request itself, without aiohttp."""
 
     def __init__(self, destinations: Destinations, **options: Any) -> None:
         require_private_name("httpx", httpx.AsyncClient, "_init_transport")
@@ -113,7 +115,7 @@ class _ProxyCheck(httpx.AsyncBaseTransport):
 
 
 async def _addresses_of(host: str) -> list[str]:
-    """As far as this machine knows them."""
+    """Return a host's IP addresses, as far as this machine can look them up."""
     if address := evident_address(host):
         return [address]
     loop = asyncio.get_running_loop()

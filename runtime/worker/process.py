@@ -100,26 +100,27 @@ class Worker:
 
     app: App
     functions: Mapping[int, Function]
-    """By the effect's id in `app`. Both change to the ids of the cluster's log."""
+    """The function of each effect, by the effect's id in `app`. Both `app` and this table change to
+    the ids of the cluster's log."""
     cluster: ServiceClient
     concurrency: int
     concurrency_per_host: int | None = None
     trials: Trials = field(factory=Trials)
     sends_webhooks: bool = field(default=False, kw_only=True)
-    """Whether it does so even for a copy of a cluster."""
+    """Whether the worker sends webhooks even for a copy of a cluster."""
     postpone_exit: Callable[[], None] = field(default=lambda: None, init=False)
     """A worker that is stopping calls this every few seconds while its results wait for timers."""
     finished: int = field(default=0, init=False)
     _attempts: dict[asyncio.Task[None], LeasedAttempt] = field(
         factory=dict[asyncio.Task[None], LeasedAttempt], init=False
     )
-    """Each from its lease until its task ends."""
+    """The attempts by task, each from its lease until its task ends."""
     _watching: asyncio.Task[None] = field(init=False)
     _is_leasing: bool = field(default=False, init=False)
     """Whether a request for leases awaits its reply."""
     _is_stopping: bool = field(default=False, init=False)
     _waiting: tuple[ReadyEffects, asyncio.Timeout] | None = field(default=None, init=False)
-    """The effects that it is waiting for, and the means to end that wait."""
+    """The effects that the worker is waiting for, and the means to end that wait."""
     _failure: BaseException | None = field(default=None, init=False)
     """What an attempt has raised that must stop the worker."""
     _hung: HungCalls = field(init=False)
@@ -130,7 +131,8 @@ class Worker:
     _standing: Standing = field(init=False)
     _by_class: dict[type, Function] = field(init=False)
     _options: dict[int, EffectOptions] = field(factory=dict[int, EffectOptions], init=False)
-    """By the ids of the cluster's log, including those that it had earlier."""
+    """The options of each effect, by its id in the cluster's log. The ids that it had earlier stay
+    listed."""
     _error_log: ErrorLog = field(factory=ErrorLog, init=False)
     _unknown: str = field(default="", init=False)
     _passed: tuple[tuple[int, str], ...] = field(default=(), init=False)
@@ -155,13 +157,14 @@ class Worker:
         return max(options_of(cls).lease_s for cls in self._by_class)
 
     def leases(self) -> list[HeldLease]:
-        """The leases of its attempts that have not ended. Any thread may call this."""
+        """Return the leases that have not ended. Any thread may call this."""
         now_s = time.monotonic()
         leases = (attempt.lease for attempt in self._attempts.copy().values())
         return [lease for lease in leases if lease.end_s > now_s]
 
     def unreported_leases(self) -> list[HeldLease]:
-        """Those whose function has not ended. A result that waits at the leader still counts."""
+        """Return the leases whose function has not ended. A result that waits at the leader still
+        counts."""
         attempts = self._attempts.copy().values()
         reported = {each.key for each in attempts if each.phase is AttemptPhase.REPORTING}
         return [lease for lease in self.leases() if lease.effect.key not in reported]
@@ -372,7 +375,8 @@ class Worker:
         return taken
 
     def _end_call(self, attempt: LeasedAttempt) -> None:
-        """Its function has ended. That may make room for effects which the held query leaves out."""
+        """Release the slot of an attempt whose function has ended. That may make room for effects
+        which the held query leaves out."""
         if attempt.phase in WITH_SLOT:
             self._slots.release(attempt.slot)
         else:
@@ -403,7 +407,11 @@ class Worker:
                 self.trials.end(attempt.key)
 
     async def _run_in_second_process(self, pending: PendingEffect) -> None:
-        """After a crash, the lease runs out as usual: the function's own children may still be at work."""
+        """Run an attempt in the second process (trials.py).
+
+        After a crash, the lease runs out as usual, since the function's own children may still be
+        at work.
+        """
         lease_s = self._options[pending.message_id].lease_s
         wait_s = self.app.wait_for_timers_s
         if wait_s is None:
@@ -475,7 +483,11 @@ class Worker:
             self.cluster.report("warning", warning)
 
     async def _report(self, request: FinishEffect | FailEffect, attempt: LeasedAttempt) -> Done:
-        """A function shares its task with the report, which it must not stop by cancelling that."""
+        """Report an attempt's outcome to the cluster.
+
+        The effect's function ran in this same task, and must not be able to stop the report by
+        cancelling the task.
+        """
         task = attempt.task
         while True:
             while task.cancelling():
@@ -613,7 +625,7 @@ class Worker:
         """The last line of the function's own file that the error passed through."""
         code = getattr(self.functions[pending.message_id], "__code__", None)
         stack = traceback.extract_tb(error.__traceback__)
-        if isinstance(error.__cause__, asyncio.CancelledError):  # Its lease has ended.
+        if isinstance(error.__cause__, asyncio.CancelledError):  # The attempt's lease has ended.
             stack += traceback.extract_tb(error.__cause__.__traceback__)
         for frame in reversed(stack):
             if code is not None and frame.filename == code.co_filename:
@@ -622,8 +634,11 @@ class Worker:
 
 
 def _cause_of(error: BaseException) -> BaseException:
-    """A TaskGroup wraps its tasks' errors in a group, whose text names none of them. Of several
-    errors, one that allows a retry decides, and the longest delay is honored."""
+    """Return the error that decides an attempt's fate, from inside any exception groups.
+
+    A TaskGroup wraps its tasks' errors in a group, whose text names none of them. Among several
+    errors, one that allows a retry decides, and the longest delay is honored.
+    """
     if not isinstance(error, BaseExceptionGroup):
         return error
     causes = [*map(_cause_of, cast(BaseExceptionGroup[BaseException], error).exceptions)]
@@ -645,5 +660,5 @@ def _new_task(loop: asyncio.AbstractEventLoop, work: Any, **options: Any) -> asy
             raise RuntimeError(f"a task raised {error!r}") from error
 
     task = asyncio.Task(guarded(), loop=loop, **options)
-    task.add_done_callback(lambda _: work.close())  # It may be cancelled before it has begun.
+    task.add_done_callback(lambda _: work.close())  # The task may be cancelled before it has begun.
     return task

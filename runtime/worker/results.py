@@ -39,7 +39,7 @@ class _Unanswered:
 
     key: str
     renewal_s: float
-    """When its lease needs to be renewed, by the monotonic clock."""
+    """When the result's lease needs to be renewed, by the monotonic clock."""
 
 
 @define(eq=False)
@@ -49,7 +49,8 @@ class Results:
     cluster: ServiceClient
     concurrency: int
     may_wait: bool
-    """Whether the app has timers. Its `wait_for_timers_s` may differ from that of the cluster's."""
+    """Whether the app has timers. The worker's `wait_for_timers_s` may differ from the
+    cluster's."""
     _own_session: ServiceClient | None = field(default=None, init=False)
     _unanswered: set[_Unanswered] = field(factory=set[_Unanswered], init=False)
     _silent_ticks: int = field(default=0, init=False)

@@ -27,7 +27,8 @@ from ...actors.system_messages.system_requests import ReadyGroup
 T = TypeVar("T")
 
 SAME_EFFECT_MAX = 2
-"""Attempts of one effect at a time, so that one whose thread always hangs cannot take all slots."""
+"""The most attempts of one effect at a time, so that an effect whose thread always hangs cannot
+take all slots."""
 SPARE_SHARE = 10
 """A small reserve is one slot in this many."""
 SLOW_S = 1.0
@@ -56,13 +57,13 @@ class Slot(NamedTuple):
     message_id: int
     """0 if the cluster's release does not report it."""
     group: str
-    """Empty if it has none."""
+    """The effect's group, or empty if it has none."""
     receiver: str = ""
     """Empty unless the group is a host, and the cluster's release tells its receivers apart."""
     delay: Delay | None = None
-    """The delay of its receiver's or group's last attempt, when this one began."""
+    """The delay of the last attempt of this receiver or group, when this attempt began."""
     is_first: bool = False
-    """Whether its receiver ran few others, and had no delay of its own."""
+    """Whether the receiver ran few other attempts, and had no delay of its own."""
 
 
 @define(eq=False)
@@ -71,17 +72,17 @@ class Slots:
 
     total: int
     limits: Mapping[int, int]
-    """By message id, for every class that the worker runs."""
+    """The limit of every effect class that the worker runs, by message id."""
     per_host: int | None = None
     """A fixed limit instead of a host's share."""
     hung: Counter[int] = field(factory=Counter[int], kw_only=True)
-    """By message id: the calls that have no slot, but count toward the limit of their class."""
+    """How many calls have no slot but count toward the limit of their class, by message id."""
     used: int = field(default=0, init=False)
     by_key: Counter[str] = field(factory=Counter[str], init=False)
     _by_class: Counter[int] = field(factory=Counter[int], init=False)
     _by_group: Counter[str] = field(factory=Counter[str], init=False)
     _by_receiver: Counter[tuple[str, str]] = field(factory=Counter[tuple[str, str]], init=False)
-    """By group and receiver."""
+    """The slots in use, by group and receiver."""
     _firsts_by_host: Counter[str] = field(factory=Counter[str], init=False)
     _by_delay: Counter[tuple[int, Delay]] = field(factory=Counter[tuple[int, Delay]], init=False)
     _delays: OrderedDict[str, tuple[int, Delay]] = field(
@@ -156,7 +157,7 @@ class Slots:
         return self._by_group[offer.host], self._by_receiver[offer.host, offer.receiver]
 
     def _slot_for(self, key: str, offer: ReadyGroup) -> Slot | None:
-        """None if this effect may not begin."""
+        """Return a slot for this effect, or None if the effect may not begin."""
         id, group, receiver = offer.message_id, offer.host, offer.receiver
         if (free := self._free_for(id)) <= 0:
             return None
@@ -175,7 +176,8 @@ class Slots:
         if self._by_class[id] + self.hung.get(id, 0) >= self.limits[id]:
             return 0
         free, reserve = self.total - self.used, self.total // (2 * len(self.limits))
-        if not reserve:  # There are too many classes, so those that run nothing share a reserve.
+        # There are too many classes, so the classes that run nothing share a reserve.
+        if not reserve:
             return free - self.total // SPARE_SHARE if self._by_class[id] else free
         for other, limit in self.limits.items():
             if other != id and (running := self._by_class[other]) < reserve:

@@ -1,8 +1,8 @@
 """What a worker may do for its cluster, which may have been restored (actors/machine_state/restores.py).
 
-It runs nothing while the cluster's purpose is open. For a copy, it gives functions other keys, so that
-no provider takes production's work for a repeat. It also leaves a copy's webhooks pending, unless it
-was told to send them: their URLs are those of real customers.
+It runs nothing while the cluster's purpose is open. For a copy, it gives functions other keys, so
+that no provider takes production's work for a repeat. It also leaves a copy's webhooks pending,
+unless it was told to send them: their URLs belong to real customers.
 """
 
 from uuid import UUID, uuid5
@@ -23,7 +23,7 @@ class Standing:
 
     cluster: ServiceClient
     sends_webhooks: bool
-    """Whether it does so even for a copy."""
+    """Whether the worker sends webhooks even for a copy of a cluster."""
     is_waiting: bool = field(default=False, init=False)
     copy_id: str = field(default="", init=False)
     _is_final: bool = field(default=False, init=False)

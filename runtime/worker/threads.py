@@ -58,7 +58,7 @@ class Threads:
     )
     _is_waking_loop: bool = field(default=False, init=False)
     _running: dict[int, _Call] = field(factory=dict[int, _Call], init=False)
-    """By the identifier of their thread."""
+    """The running calls, by the identifier of their thread."""
 
     async def call(self, function: Callable[..., object], *arguments: object) -> object:
         """Call a function with the task's context variables, such as the precision of `decimal`."""

@@ -19,7 +19,8 @@ from attrs import define, field, frozen
 BYTES_MAX = 256 << 10
 """The longest head that the libraries accept, and as much of the body as a result holds, fit easily."""
 FINAL_STATUS = re.compile(rb"HTTP/\d(?:\.\d)?[ \t]+([2-9]\d\d)\s", re.IGNORECASE)
-"""It may follow interim responses, or the surplus of the connection's previous response."""
+"""Matches a final status line, which may follow interim responses, or the surplus of the
+connection's previous response."""
 RETRY_AFTER = re.compile(rb"\nRetry-After[ \t]*:[ \t]*([ -~]*?)[ \t]*\r?\n", re.IGNORECASE)
 END_OF_HEAD = re.compile(rb"\n\r?\n")
 
@@ -31,7 +32,7 @@ class Transcript:
     _received: bytes = field(default=b"", init=False)
 
     def add(self, data: bytes) -> None:
-        """These have arrived."""
+        """Append bytes that have arrived, up to the limit."""
         self._received += data[: BYTES_MAX - len(self._received)]
 
     @property
@@ -63,7 +64,7 @@ current_transcript = ContextVar[Transcript | None]("current_transcript", default
 
 @frozen
 class _Replay:
-    """Takes the place of a socket for `http.client`."""
+    """A stand-in for a socket, from which `http.client` reads the received bytes."""
 
     received: bytes
 

@@ -31,7 +31,8 @@ START_S_MAX = 120
 IDLE_S = 10
 """The second process ends after this long without a suspect."""
 RESTART_S = 300
-"""If it has failed to start, the worker tries again after this long."""
+"""How long the worker waits before it tries again to start a second process that has failed to
+start."""
 
 
 class TrialDied(Exception):
@@ -71,11 +72,11 @@ class Trials:
     async def run(self, effect: PendingEffect, lease_s: float, wait_s: float) -> bool:
         """Have the second process make an attempt, and return whether that has delivered a result.
         That result may wait for timers for `wait_s`. Raises TrialDied."""
-        # It gives up a call that hangs by itself, unless that call holds the GIL.
+        # The second process gives up a hung call by itself, unless that call holds the GIL.
         limit_s = (HUNG_LEASES + 2) * max(lease_s, LEASE_MIN_S) + wait_s
         try:
             async with asyncio.timeout(limit_s):
-                with suppress(ConnectionError):  # It has just ended.
+                with suppress(ConnectionError):  # The second process may have just ended.
                     await asyncio.to_thread(self._pipe.send, effect)
                 return await self._answer()
         except TimeoutError:

@@ -61,17 +61,18 @@ class _Probe:
     what: str
     find_cause: Callable[[], _Cause]
     has_room: Callable[[], bool] = lambda: False
-    """Whether it could take more work, so that a late answer only shows a wait for the GIL."""
+    """Whether the probed loop or pool could take more work, so that a late answer only shows a wait
+    for the GIL."""
     silent_ticks: int = 0
     ticks_since_warning: float = inf
 
     @property
     def is_blocked(self) -> bool:
-        """Whether its answer is late."""
+        """Whether the probe's answer is late."""
         return self.silent_ticks >= USUAL_TICKS
 
     async def repeat(self, use: Callable[[], Awaitable[object]]) -> None:
-        """Show that it answers, until the task is cancelled."""
+        """Keep showing that the probed loop or pool answers, until the task is cancelled."""
         while True:
             await use()
             self.silent_ticks = 0
@@ -168,7 +169,8 @@ class Watchdog:
                 break  # A blocked loop cannot probe its threads.
 
     def _cause_in_loop(self) -> _Cause:
-        """Unless the loop is in an effect's function, it is waiting for the GIL."""
+        """Find what blocks the event loop. Unless the loop is in an effect's function, it is
+        waiting for the GIL."""
         main = stack_of_thread(threading.main_thread().ident)
         if not is_in(main, self.functions) and (busiest := busiest_stack(self.functions)):
             return _Cause(busiest, GIL_REMEDY)
@@ -180,8 +182,8 @@ class Watchdog:
 
 
 def install_pool(threads_max: int) -> None:
-    """Give the running loop a pool for `asyncio.to_thread`, whose threads the watchdog can tell from
-    those of other loops."""
+    """Give the running loop a pool for `asyncio.to_thread`, whose threads the watchdog can tell
+    from other loops' threads."""
     pool = ThreadPoolExecutor(threads_max, thread_name_prefix=POOL_NAME)
     asyncio.get_running_loop().set_default_executor(pool)
 

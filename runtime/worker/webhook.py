@@ -38,7 +38,8 @@ JSON_HEADERS = {"Content-Type": "application/json"} | HEADERS
 BODY_BYTES_MAX = 32 << 10
 TRY_AGAIN = frozenset((408, 425, 429))
 BODY_END_S = options_of(Webhook).lease_s - 5
-"""This long after an attempt has begun, it takes the response as it is, to report it within the lease."""
+"""How long after its start an attempt stops reading and takes the response as it is, to report it
+within the lease."""
 AIOHTTP_MIN = (3, 14)
 PAUSE_MIN_S = 1.0
 """A 429 pauses its receiver for at least this long."""
@@ -63,7 +64,7 @@ def new_client(allowed: Iterable[str] = ()) -> httpx.AsyncClient:
         raise OperatorError(
             "The environment names a SOCKS proxy for webhooks: install 'httpx[socks]'."
         ) from None
-    except ValueError, httpx.InvalidURL:  # Its text may quote the proxy's credentials.
+    except ValueError, httpx.InvalidURL:  # The error's text may quote the proxy's credentials.
         raise OperatorError(
             "HTTPS_PROXY, HTTP_PROXY, ALL_PROXY or NO_PROXY is invalid. A proxy for webhooks needs "
             "a URL whose scheme is http, https, socks5 or socks5h."
@@ -71,7 +72,7 @@ def new_client(allowed: Iterable[str] = ()) -> httpx.AsyncClient:
 
 
 def has_aiohttp() -> bool:
-    """Whether it is installed, and new enough."""
+    """Return whether aiohttp is installed, and new enough."""
     try:
         major, minor, *_ = version("aiohttp").split(".")
     except PackageNotFoundError:
@@ -93,13 +94,14 @@ class WebhookSender:
     secrets: Secrets
 
     async def send(self, effect: Webhook, key: str) -> Response:
-        """One attempt. Raises if there has to be another, or PermanentError if none can succeed."""
+        """Make one attempt. Raise if another is needed, or raise PermanentError if none can
+        succeed."""
         body_end_s = asyncio.get_running_loop().time() + BODY_END_S
         try:
             response = await self._exchange(self._request(effect, key), body_end_s)
         except httpx.InvalidURL, httpx.UnsupportedProtocol, UnicodeError:
             raise PermanentError("the URL or a header is invalid") from None
-        except httpx.LocalProtocolError:  # Its text may quote an Authorization header.
+        except httpx.LocalProtocolError:  # The error's text may quote an Authorization header.
             raise PermanentError("the method or a header is invalid") from None
         try:
             self.client.cookies.clear()
@@ -157,7 +159,7 @@ def _parse_url(text: str) -> httpx.URL:
 
 
 async def _body_of(response: httpx.Response, end_s: float) -> bytes:
-    """As much of the body as arrives until this time of the event loop."""
+    """Read as much of the body as arrives until `end_s`, by the event loop's clock."""
     content = b""
     with suppress(httpx.TransportError, OSError):  # That includes TimeoutError.
         async with asyncio.timeout_at(end_s):

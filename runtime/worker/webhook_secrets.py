@@ -1,4 +1,4 @@
-"""The keys that sign a webhook: those of its receiver in a file, or else those in the environment.
+"""The keys that sign a webhook: its receiver's keys in a file, or else the keys in the environment.
 
     # URL prefix                  secrets: two during a rotation
     https://a.example/hooks       whsec_... whsec_...

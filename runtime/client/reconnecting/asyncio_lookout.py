@@ -104,7 +104,7 @@ class Watcher:
                 )
                 return
             except ssl.SSLError:
-                raise  # It says more than another IP address's refusal would.
+                raise  # A TLS error says more than another IP address's refusal would.
             except OSError as failure:
                 error = failure
         raise error

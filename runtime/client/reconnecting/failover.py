@@ -30,7 +30,8 @@ from .reconnect import Addresses
 RETRIES_MAX = 3
 """How often a replica that is not ready is retried before the client tries another one."""
 ELECTION_RETRIES_MAX = 8
-"""With their pauses, these last about 0.15 s and eight round trips, which outlasts most elections."""
+"""How often a replica that is probably being elected is retried. With their pauses, the retries
+last about 0.15 s and eight round trips, which outlasts most elections."""
 
 FORBIDDEN = 17
 """The code of ERROR for a subscription that the token's role does not permit."""
@@ -46,7 +47,7 @@ NO_AUTHORITY = (
 )
 UNTRUSTED = "use the cluster's ca.pem as the authority, and a host name that the certificate lists"
 EXPIRED_CERTIFICATE = 10
-"""OpenSSL's code for it."""
+"""OpenSSL's verification code for a certificate that has expired."""
 
 
 @frozen

@@ -52,12 +52,12 @@ class Scout:
     is_over: bool = field(default=False, init=False)
     """Set by either side; the socket is then closed."""
     is_noted: bool = field(default=False, init=False)
-    """Whether the addresses know that it was greeted, or why not."""
+    """Whether `Addresses` has been told that the scout was greeted, or why it was not."""
     _greeting: Greeting = field(factory=Greeting, init=False)
     _decoder: frames.Decoder = field(factory=frames.Decoder, init=False)
 
     def begin(self, token: str, *, has_tls: bool) -> bytes:
-        """What to send as soon as the socket is connected."""
+        """Return the bytes to send as soon as the socket is connected."""
         untrusted = None if self.is_given or has_tls else self.address
         self._greeting = Greeting(self.cluster_id, token, untrusted, self.trust)
         return self._greeting.begin()
@@ -103,7 +103,7 @@ class Lookout:
     liveness: Liveness
     io: ScoutIO
     roster: frames.Roster | None = field(default=None, init=False)
-    """The last one on the current connection."""
+    """The last roster that arrived on the current connection."""
     is_scouting: bool = field(default=False, init=False)
     """Whether a scout's news would be acted on now, so that `check` should follow it."""
     _has_token: bool = field(default=False, init=False)
@@ -111,7 +111,7 @@ class Lookout:
     """Whether the connection has no TLS, and no replica has ever greeted this client."""
     _replica_id: int = field(default=0, init=False)
     _orphaned_s: float = field(default=inf, init=False)
-    """From when on the current replica has been without a leader for too long."""
+    """The time from which the current replica counts as leaderless for too long."""
     _scouts: dict[Address, Scout] = field(factory=dict[Address, Scout], init=False)
     _second: Scout | None = field(default=None, init=False)
     """The scout to the current address, while the connection is suspect."""
@@ -146,7 +146,7 @@ class Lookout:
         return Greeting(addresses.cluster_id, token, untrusted, addresses.trust)
 
     def greeted(self, welcome: frames.Welcome, now_s: float) -> None:
-        """There is a new connection, to the current address."""
+        """Record that a new connection to the current address has been greeted."""
         assert self.addresses.current is not None
         self._may_need_tls = False
         if welcome.cluster_id != self.addresses.cluster_id:
@@ -164,7 +164,8 @@ class Lookout:
         if roster.leader:
             self._orphaned_s = inf
         elif last is not None and (last.term, last.leader) == (roster.term, self._replica_id):
-            self._orphaned_s = now_s  # It has lost its majority, and will not hear of a successor.
+            # The leader has lost its majority, and will not hear of a successor.
+            self._orphaned_s = now_s
             self.io.wake()
         else:
             self._orphaned_s = min(self._orphaned_s, now_s + self.liveness.doubt_s)
@@ -173,7 +174,8 @@ class Lookout:
     def check(
         self, now_s: float, *, waiting: bool, listening: bool
     ) -> tuple[Departure | None, bool, float]:
-        """As `Liveness.check`, but with the scouts' news."""
+        """Decide whether to leave or to ping, as `Liveness.check` does, but also consult the
+        scouts."""
         addresses, liveness = self.addresses, self.liveness
         is_in_doubt = liveness.is_in_doubt(now_s) or now_s >= self._orphaned_s
         self.is_scouting = is_in_doubt and (waiting or listening)

@@ -6,7 +6,7 @@ once.
 
 A replica that is not the leader may name the leader's address. The client goes there at once, but
 that counts as an attempt, so a cycle of hints is as slow as any other failure. An address that
-timed out is avoided for a while, even if a replica names it. One that belongs to another
+timed out is avoided for a while, even if a replica names it. An address that belongs to another
 cluster, or speaks another version, is never tried again.
 
 When the leader's connection closes, the others campaign in the order of their ids. So the client
@@ -17,7 +17,8 @@ The addresses in a replica's roster may be unreachable from here, as behind NAT.
 *spare*, and join the known ones once a scout has been greeted there (lookout.py). The address of a
 member that has left becomes spare if the client was given it, and is otherwise forgotten.
 
-A member whose address has failed may have moved, so the one that it advertises becomes spare too.
+A member whose address has failed may have moved, so the address that it advertises becomes spare
+too.
 
 The clients own the sockets, and pass the time to each call.
 """
@@ -58,7 +59,7 @@ def parse(addresses: str | Iterable[str | Address]) -> tuple[Address, ...]:
 
 @define
 class _Cold:
-    """For an address that timed out: until when to avoid it, and for how long next time."""
+    """How long to avoid an address that has timed out, now and after its next timeout."""
 
     until_s: float
     next_s: float
@@ -173,7 +174,8 @@ class Addresses:
                 self.known.append(address)
 
     def _forget_former_addresses(self, id: int | None) -> None:
-        """This member has moved. A given address stays, since it may be a proxy's."""
+        """Forget the failed addresses of a member that has moved. An address that the user gave
+        stays, since it may be a proxy's."""
         former = {each for each in self._failed - {*self.given} if self._reached.get(each) == id}
         self.known = [each for each in self.known if each not in former]
 
@@ -205,7 +207,7 @@ class Addresses:
         self._trim()
 
     def address_of(self, id: int) -> Address | None:
-        """Where this member has answered, or else where it says that it serves."""
+        """Return where this member has answered, or else the address that it advertises."""
         answered = [address for address in self.known if self._reached.get(address) == id]
         working = [address for address in answered if address not in self._failed]
         return next(iter(working or answered), self._advertised.get(id))
@@ -225,8 +227,11 @@ class Addresses:
             self.known.remove(address)
 
     def _avoid(self, address: Address, now_s: float) -> None:
-        """While no address works, a timeout says nothing against this one: it may be the leader's
-        as soon as the cluster is back."""
+        """Avoid an address for a while, after it has timed out.
+
+        While no address works, the wait stays short: the address may be the leader's as soon as the
+        cluster is back.
+        """
         is_outage = self._failed.issuperset(self.known)
         cold = self._cold.get(address)
         wait_s = COLD_S[0] if cold is None or is_outage else cold.next_s
@@ -272,7 +277,7 @@ class Addresses:
             self._is_last_round = True
 
     def report(self) -> str:
-        """Each address's last failure, as part of an error message."""
+        """Describe each address's last failure, as part of an error message."""
         reasons = dict.fromkeys(self.known, "") | self.reasons  # Another thread may change them.
         return "; ".join(
             address_text(address) + (f": {reason}" if reason else "")

@@ -40,7 +40,8 @@ class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
 
     def __init__(self, batch: Outcomes, start: Start) -> None:
         self._batch, self._start = batch, start
-        self._list = _collect(batch, start)  # It also warns if the replies are never awaited.
+        # The coroutine also warns if the replies are never awaited.
+        self._list = _collect(batch, start)
         self._stream: AsyncGenerator[Reply | Exception] | None = None
 
     def __aiter__(self) -> AsyncGenerator[Reply | Exception]:
@@ -51,7 +52,7 @@ class Replies(Coroutine[Any, Any, list[Reply | Exception]]):
         return self._stream
 
     async def stop(self) -> list[Reply | Exception]:
-        """After leaving `async for` early: read no more of the input, and return the outcomes of the
+        """Stop reading the input after `async for` was left early, and return the outcomes of the
         commands that were sent but not yielded."""
         if self._stream is None:
             raise RuntimeError("`stop` ends a stream: iterate over the replies first")
@@ -143,7 +144,7 @@ async def _from_iterable(
         if not batch.room:
             await _oldest(batch)
         if added:
-            await asyncio.sleep(0)  # They are sent now, and other tasks can run.
+            await asyncio.sleep(0)  # Let the new commands be sent now, and other tasks run.
         # Once one has timed out, the rest of the input is not made to wait one by one.
         is_late = batch.requests[0].overdue
         yield batch.take()
@@ -153,7 +154,8 @@ async def _from_iterable(
 async def _from_async(
     batch: Batch, pairs: AsyncIterable[Item[Any]], watch: Callable[[list[Request]], None]
 ) -> AsyncGenerator[None]:
-    """A task of its own reads the input, so that replies are not held up while that is idle."""
+    """Feed the batch from an async iterable. A separate task reads it, so that replies are not held
+    up while the input is idle."""
     changed = asyncio.Event()
 
     async def read() -> None:

@@ -33,7 +33,7 @@ def stream_events(
             yield cast(Any, None)  # Consumed below: only a started generator runs its `finally`.
             while True:
                 received = subscriptions.next_events(subscription)
-                if subscriptions.out:  # It has asked for more.
+                if subscriptions.out:  # The subscription has asked for more events.
                     flush_soon()
                     if received:
                         await asyncio.sleep(0)

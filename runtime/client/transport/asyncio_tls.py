@@ -19,7 +19,7 @@ class Encryption:
     host: str
     """The server's certificate must name it."""
     buffer: memoryview = field(factory=lambda: memoryview(bytearray(READ_BYTES)), init=False)
-    """The socket is read into this."""
+    """The buffer into which the socket is read."""
     is_open: bool = field(default=False, init=False)
     """Whether the handshake is complete."""
     _incoming: ssl.MemoryBIO = field(factory=ssl.MemoryBIO, init=False)
@@ -38,7 +38,7 @@ class Encryption:
         self.is_open = True
 
     def take_output(self) -> bytes:
-        """What TLS itself has to send."""
+        """Take the bytes that TLS itself has to send, such as its handshake."""
         return self._outgoing.read()
 
     def encrypt(self, data: bytes) -> bytes:

@@ -30,8 +30,11 @@ Wait = Callable[[bool, float], bool]
 def open_socket(
     address: Address, tls: ssl.SSLContext | None, attempt_s: float, deadline: float
 ) -> socket.socket:
-    """A connected, non-blocking socket. The name lookup gets `attempt_s`, and so does each IP
-    address, since the first may be unreachable. The deadline covers them all, and the handshake."""
+    """Open a connected, non-blocking socket.
+
+    The name lookup and each IP address get `attempt_s` each, since the first address may be
+    unreachable. The deadline covers them all, and the handshake.
+    """
     error = OSError("the name has no address")
     for host in _hosts_of(address, min(attempt_s, _left_s(deadline))):
         try:
@@ -82,7 +85,7 @@ class ScoutThreads:
     token: str = field(repr=False)
 
     def dispatch(self, scout: Scout) -> None:
-        """Start its thread."""
+        """Start the scout's thread."""
         thread = threading.Thread(
             target=self._run, args=[scout], name="leftfold scout", daemon=True
         )

@@ -38,7 +38,7 @@ class Credentials:
 
     @classmethod
     def from_environment(cls) -> Credentials:
-        """Read them from the environment: a token on a command line is visible to every user."""
+        """Read the credentials from the environment, since every user can see a command line."""
         return cls(os.environ.get(AUTHORITY_VARIABLE), os.environ.get(TOKEN_VARIABLE, ""))
 
     def context(self) -> ssl.SSLContext | None:

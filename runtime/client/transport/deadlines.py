@@ -19,7 +19,7 @@ SCAN_GAP_S = 2e-6
 
 SPARE_S = 0.05
 EARLY_S = max(0.002, time.get_clock_info("monotonic").resolution)
-"""How much too soon a loop may run a timer."""
+"""How much too early an event loop may run a timer."""
 
 
 @define(eq=False)

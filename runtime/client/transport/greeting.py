@@ -43,7 +43,7 @@ class Greeting:
     _offered: Secret | None = field(default=None, init=False)
 
     def begin(self) -> bytes:
-        """What to send as soon as the socket is connected."""
+        """Return the bytes to send as soon as the socket is connected."""
         if not self.token:
             return frames.greeting(self.cluster_id, reads_queued=True)
         if self.untrusted is None:

@@ -55,7 +55,8 @@ def look_up(address: Address) -> Lookup:
     key = os.getpid(), address
     if (lookup := _unclaimed.get(key)) is None:
         lookup = Lookup(address)
-        lookup.done.set_running_or_notify_cancel()  # So that a waiter cannot cancel it.
+        # A running future cannot be cancelled by a waiter.
+        lookup.done.set_running_or_notify_cancel()
         threading.Thread(target=lookup.run, name="leftfold name lookup", daemon=True).start()
         _unclaimed[key] = lookup
     return lookup

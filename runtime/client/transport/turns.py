@@ -10,7 +10,7 @@ T = TypeVar("T")
 U = TypeVar("U")
 
 HOLD_S = 0.05
-"""How long a thread blocks before it looks up: at a closed client, or at other threads."""
+"""How long a thread blocks before it checks for a closed client, or for other waiting threads."""
 
 
 def _never() -> bool:
@@ -53,4 +53,4 @@ class Turns:
             try:
                 lock.release()
             except RuntimeError:
-                pass  # It was never held.
+                pass  # The lock was never held.

@@ -11,10 +11,12 @@ from ..request import Request
 
 @define(eq=False)
 class Wakeup:
-    """Like a condition variable, it remembers nothing: the task looks for work before it waits."""
+    """A signal for one task. It remembers nothing, like a condition variable, so the task must look
+    for work before it waits."""
 
     _waiter: Request = field(factory=lambda: Request(0, b"", b""), init=False)
-    """It is never sent. A Future cannot resume its task at once, and a Request can."""
+    """What the task awaits. This request is never sent: it serves because a Request can resume its
+    task at once, which a Future cannot."""
 
     def __attrs_post_init__(self) -> None:
         self._waiter.loop = asyncio.get_running_loop()

@@ -311,7 +311,8 @@ class AdminRequests:
         }
 
     def _name_of(self, offered: Build) -> str:
-        """If only its data files were rolled back or refused, its usual name is the active one's."""
+        """Name an offered build for the operator. If only its data files were rolled back or
+        refused, the name includes them, since its usual name equals the active build's."""
         active = self.upgrades.active
         name = BuildRecord(offered.text, active.rules).data_name
         return name if name in (active.withdrawn, active.refused) else str(offered)

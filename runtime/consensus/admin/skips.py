@@ -70,13 +70,14 @@ class Skips:
     admin_replies: AdminReplies
     report: Callable[[dict[str, Any]], None]
     running: RunningCommand | None
-    """None where no logic process runs, as in tests."""
+    """The logic process's status in shared memory, or None if there is no such process, as in
+    tests."""
     acknowledged: Acknowledged
-    """As it was at the start."""
+    """What this replica had acknowledged when it started."""
     known: dict[Position, int]
     """The skipped commands, each with an index that its SKIP entry does not exceed."""
     are_told: bool = field(default=False, init=False)
-    """Whether logic has been told them, and so may be given entries."""
+    """Whether logic has been told the skips, and so may be given entries."""
     is_stalled: bool = field(default=False, init=False)
     """Whether logic has been in one command for STALLED_NS."""
     _seen: Position | None = field(default=None, init=False)
@@ -128,7 +129,8 @@ class Skips:
             self._seen, self._seen_ns = position, now_ns
         self.is_stalled = now_ns - self._seen_ns >= STALLED_NS
         if self._request is not None:
-            self._continue(self._request, now_ns, propose)  # Its answer leaves before the restart.
+            # The request's answer leaves before the restart.
+            self._continue(self._request, now_ns, propose)
         elif self._restart is not None and self.is_restart_due:
             self.report({"restart": self._restart[1]})
 

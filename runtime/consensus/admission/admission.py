@@ -54,7 +54,8 @@ class Admission:
     """Decides which of the requests that have arrived go on to the log or to logic now."""
 
     costs: RequestCosts | None
-    """None where no logic process runs, as in tests. Then everything is admitted."""
+    """The measured costs of requests. Without a logic process, as in tests, this is None and
+    everything is admitted."""
     feed: LogicFeed
     headroom: Headroom
     send: Producer
@@ -102,7 +103,7 @@ class Admission:
 
     @property
     def waits_for_timers(self) -> bool:
-        """Whether a request of the app that comes now would."""
+        """Whether a request of the app that arrived now would wait for overdue timers."""
         return self.held_from_ns != HOLD_NONE
 
     @property
@@ -126,7 +127,7 @@ class Admission:
         return now_ns + self.ahead.budget_ns < self.ahead.costs.clients_turn_ns
 
     def take_turn(self, now_ns: int, *, is_logic_idle: bool) -> bool:
-        """Whether to serve the queue now."""
+        """Return whether the queue should be served now, and if so, schedule its next turn."""
         if now_ns < self.wake_ns and not is_logic_idle:
             return False
         self.wake_ns = now_ns + min(POLL_NS_MIN + (now_ns - self._began_ns) // 2, POLL_NS_MAX)
@@ -179,8 +180,8 @@ class Admission:
             self.wake_ns, self._timed_entry = 0, None
 
     def refused(self, rest: bytes, now_ns: int) -> None:
-        """All but these requests of the split were refused after all. Refusals take none of logic's
-        time, so more may follow now."""
+        """Record that only the requests in `rest` were admitted, and the others of their split were
+        refused after all. Refusals take none of logic's time, so more requests may follow now."""
         if self.is_queueing:
             self.wake_ns = now_ns
         if self.costs is not None:
@@ -206,7 +207,8 @@ class Admission:
 
     @property
     def _commit_ns(self) -> int:
-        """A median, since one slow sync must not let a flood into the log."""
+        """The time that a commit takes. It is a median, since one slow sync must not let a flood
+        into the log."""
         return max(self._round_trip_ns, median_low(self._commits_ns))
 
     def _time_commit(self, now_ns: int) -> None:
@@ -239,7 +241,7 @@ class Admission:
             assert is_written, "three quarters of the ring are free"
 
     def poll(self, now_ns: int, *, has_work_ahead: bool) -> None:
-        """To be called several times a second."""
+        """Update the signs of overload. Call this several times a second."""
         if not has_work_ahead:  # Logic never gets what a deposed leader has admitted.
             lib.work_ahead_clear(self.ahead)
         if now_ns - self._served_ns >= CALM_NS:

@@ -42,7 +42,10 @@ class Headroom:
     """When the commands admitted so far will have had their share of time."""
 
     def poll(self, now_ns: int, commit_ns: int, *, is_overloaded: bool) -> None:
-        """To be called several times a second. A follower's news is `commit_ns` old."""
+        """Decide whether a lagging follower gets headroom. Call this several times a second.
+
+        What the leader knows about a follower is `commit_ns` old.
+        """
         commits = self._commits
         step_ns = now_ns - commits[-1][0] if commits else 0
         change_ns = -step_ns if self.is_given else round(REFILL_RATE * step_ns)
@@ -62,7 +65,7 @@ class Headroom:
         )
 
     def limit_ns(self, room_ns: int, now_ns: int) -> int:
-        """How much of this room for work may be used now."""
+        """Return how much of `room_ns`, the room for more work, may be used now."""
         return min(room_ns, now_ns - self._free_from_ns) if self.is_given else room_ns
 
     def spend(self, commands_ns: int, now_ns: int) -> None:

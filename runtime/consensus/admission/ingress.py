@@ -1,7 +1,8 @@
 """Takes commands, queries and operators' requests from `ingress`.
 
 A command is taken only while `persist`, `apply` and `send` have room for its entry; otherwise it
-stays in the ring. If it is logic that has no time for it, it waits in the queue of admission.py.
+stays in the ring. If logic has no time for a command, the command waits in the queue of
+admission.py.
 
 While the disk is syncing, commands accumulate in the ring: each entry costs every process a loop
 iteration, and one proposed now would only wait for the disk. So a leader reads the ring, queries
@@ -80,7 +81,7 @@ class Ingress:
         self.admission.fit(quorum_round_trip_ns)
 
     def poll(self, now_ns: int) -> None:
-        """To be called several times a second."""
+        """Update admission's signs of overload. Call this several times a second."""
         self.admission.poll(now_ns, has_work_ahead=self.queries.leads and not self._is_logic_idle)
 
     @property
@@ -90,7 +91,7 @@ class Ingress:
         return feed.applied_index == self.raft.log.last and not has_queries
 
     def is_queue_due(self, now_ns: int) -> bool:
-        """While requests wait for admission: whether to `take` now."""
+        """Return whether to call `take` now for the requests that wait for admission."""
         return self.admission.take_turn(now_ns, is_logic_idle=self._is_logic_idle)
 
     def wanted_bytes(self, now_ns: int, *, takes_all: bool) -> int:
@@ -137,12 +138,12 @@ class Ingress:
         is_stalled: bool = False,
         count_max: int | None = None,
     ) -> IngressSplit | None:
-        """Take what there is room for, of the ring's first `arrived_bytes`; returns None if there is
-        no room at all.
+        """Take as many of the ring's first `arrived_bytes` as there is room for. Return None if
+        there is no room at all.
 
-        Commands that this replica must refuse are refused here, and are not in the result. So are
-        those without room while logic `is_stalled`: an operator's request may wait behind them.
-        `count_max` limits the commands of the entry.
+        Commands that this replica must refuse are refused here, and are not in the result. While
+        logic `is_stalled`, commands that find no room are refused too, since an operator's request
+        may wait behind them. `count_max` limits the commands of the entry.
         """
         self._end_wait()
         queries, limits, admission = self.queries, self.limits, self.admission

@@ -1,14 +1,17 @@
 """Which commands a leader still takes while memory is full (memory_room.py), so that there is a way
 out.
 
-It takes the app's commands that are marked `frees=True`, unless an exporter has to catch up first;
-the cache's deleting commands; and leftfold's own requests: sessions, effects' results, exporters'
-positions, operators' changes, and the empty commands with which clients use up the number of a refused
-one or fetch its stored reply. An imported message counts as its command. The posts of other clusters
-are taken for as long as they add little: two full clusters may each free memory only when the other
-has answered. It refuses the rest.
+The leader takes the app's commands that are marked `frees=True`, unless an exporter has to catch up
+first, and the cache's deleting commands. An imported message counts as its command.
 
-This looks at each command in Python, but only while memory is full.
+It takes leftfold's own requests: sessions, effects' results, exporters' positions and operators'
+changes. It also takes the empty commands with which clients use up the number of a refused command,
+or fetch its stored reply.
+
+It takes the posts of other clusters for as long as they add little, because two full clusters may
+each free memory only when the other has answered.
+
+It refuses the rest. This file looks at each command in Python, but only while memory is full.
 """
 
 from functools import cache

@@ -37,7 +37,7 @@ LATE_SHARE = 0.8
 
 
 class Copy(NamedTuple):
-    """The oldest copy of deleted data in one place."""
+    """The oldest copy of deleted data that one keeper, such as the log or a snapshot, still has."""
 
     time_ns: int
     keeper: Keeper
@@ -55,9 +55,10 @@ class ForgettingSchedule:
     journal_counters: Mapping[str, Any]
     report: Callable[[dict[str, Any]], None]
     wanted_ns: int | None
-    """The period that this replica sets when it leads: 0 for none, None to keep that of the log."""
+    """The period that this replica sets when it leads: 0 for none, or None to keep the log's
+    period."""
     state: Forgetting = field(factory=Forgetting, init=False)
-    """As logic last reported it."""
+    """The state of forgetting, as logic last reported it."""
     _proposed: int = field(default=0, init=False)
     _snapshot_ns: int = field(default=0, init=False)
     """The log time at which the last snapshot was requested."""
@@ -78,7 +79,8 @@ class ForgettingSchedule:
         return min(self.period_ns // MARKS_PER_PERIOD, SWEEP_NS_MAX)
 
     def sweep(self, log_ns: int, propose: Callable[[Sweep], int]) -> None:
-        """On a leader: propose a sweep, if one is due. `propose` returns its index, or 0."""
+        """Propose a sweep, if this leader has one due. `propose` returns the entry's index, or
+        0."""
         state, raft = self.state, self.raft
         period_ns = state.period_ns if self.wanted_ns is None else self.wanted_ns
         if raft.applied_index < min(self._proposed, raft.log.last):
@@ -152,7 +154,7 @@ class ForgettingSchedule:
         )
 
     def status(self) -> dict[str, Any] | None:
-        """For `leftfold status`."""
+        """Describe the oldest copy of deleted data, for `leftfold status`."""
         copy = self.oldest_copy()
         if copy is None:
             return None

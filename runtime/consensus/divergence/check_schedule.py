@@ -22,9 +22,10 @@ DAY_NS = 86_400 * NS_PER_S
 AFTER_RESTART_NS = 60 * NS_PER_S
 PAUSE_NS_MIN, PAUSE_NS_MAX = NS_PER_S, 600 * NS_PER_S
 AGE_SHARE = 4
-"""Between those limits, a pause is 1/N of the time for which the installations have differed."""
+"""A pause is the time for which the installations have differed, divided by this number, and kept
+between PAUSE_NS_MIN and PAUSE_NS_MAX."""
 DIGEST_FACTOR = 5
-"""In any case, it is this many times as long as the last digest took."""
+"""A pause is always at least this many times as long as the last digest took."""
 
 
 @define(eq=False)
@@ -69,11 +70,11 @@ class CheckSchedule:
         return now_ns - self._checked_ns >= max(pause_ns, DIGEST_FACTOR * digest_ns)
 
     def proposed(self, index: int, now_ns: int, serving: Collection[int]) -> None:
-        """This leader has proposed a CHECK, in which these peers take part."""
+        """Record that this leader has proposed a CHECK, in which the `serving` peers take part."""
         self._unchecked.difference_update(serving)
         self.has_restarted = False
         self.digested(index, now_ns)
 
     def digested(self, index: int, now_ns: int) -> None:
-        """This replica has its digest for a CHECK of any leader."""
+        """Record that this replica has computed its digest for a CHECK of any leader."""
         self._checked_index, self._checked_ns = max(self._checked_index, index), now_ns

@@ -22,7 +22,7 @@ class CheckTimer:
     took_ns: int = field(default=0, init=False)
     """How long the leader waited for its last digest."""
     _began_ns: int | None = field(default=None, init=False)
-    """None unless the leader is waiting for its own digest."""
+    """When the leader began to wait for its own digest, or None if it is not waiting."""
     _due_ns: int = field(default=0, init=False)
 
     @property

@@ -25,7 +25,7 @@ RETRY_TICKS = 50
 """Logic answers only after it has applied everything that it was given before, which takes a while
 under full load."""
 ORDINALS_MAX = 65_536
-"""This is more than any entry has."""
+"""A limit on an entry's ordinals, which is more than any entry has."""
 _VALUE = Struct("<I")
 
 
@@ -92,7 +92,7 @@ class FirstDifference:
             return
         ordinals = self._received.setdefault(message.source, _Ordinals())
         if ordinals.ended or _VALUE.size * message.first != len(ordinals.digests):
-            return  # It has arrived before, or an earlier part was lost.
+            return  # This part has arrived before, or an earlier part was lost.
         ordinals.digests += message.digests
         ordinals.knows = message.knows and len(ordinals.digests) <= _VALUE.size * ORDINALS_MAX
         ordinals.ended = message.last or not ordinals.knows
@@ -103,7 +103,7 @@ class FirstDifference:
         self._received.clear()
 
     def _reference(self, verdict: Verdict) -> int:
-        """One replica that counts as right: this one if it does, or else one that answers."""
+        """Choose a replica that counts as right: this one if possible, or else one that answers."""
         raft = self.raft
         return min(
             verdict.digests.keys() - verdict.divergent,

@@ -77,8 +77,8 @@ class DivergenceMonitor:
         )
 
     def compare(self, now_ns: int) -> None:
-        """Compare the replicas, and tell those that differ to stop. Raises OperatorError if this is
-        one of them."""
+        """Compare the replicas, and tell any that differ to stop. Raise OperatorError if this
+        replica differs."""
         notice = self.peers.divergence_notice
         if notice is not None:
             raise self._divergence_error(notice)
@@ -151,7 +151,7 @@ class DivergenceMonitor:
             self.peers.send_own(message)
 
     def stepped_down(self) -> None:
-        """This leader has stepped down. Raises OperatorError if it has diverged."""
+        """Finish a leader's handover, and raise OperatorError if it had diverged."""
         if self.divergent is not None:
             raise self._divergence_error(notice_for(self.raft, self.divergent, self.raft.id))
         self.hand_over_until_ns = 0

@@ -42,15 +42,17 @@ class Mismatch:
 
 @frozen
 class Verdict:
-    """At entry `index` the replicas `divergent` differ from the majority. `digests` is by replica;
-    `expected` is the digest of the majority, or None if there is no majority."""
+    """The finding that the replicas `divergent` differ from the majority at entry `index`.
+
+    `digests` is by replica. `expected` is the majority's digest, or None if there is no majority.
+    """
 
     index: int
     digests: dict[int, int]
     expected: int | None
     divergent: frozenset[int]
     of_state: bool = False
-    """Whether the digests are those of the whole state, and not of the outputs."""
+    """Whether the digests cover the whole state, rather than the outputs."""
     mismatches: dict[int, Mismatch] = field(factory=dict[int, Mismatch])
     """The first difference of each replica that differs, if it is known."""
 
@@ -66,17 +68,18 @@ class OutputChecks:
     sent_through: int = field(default=0, init=False)
     _quiet_polls: int = field(default=0, init=False)
     agreed: dict[int, int] = field(factory=dict[int, int], init=False)
-    """By peer: the last entry up to which its digests equal those of this replica."""
+    """The last entry up to which each peer's digests equal this replica's."""
     differs: dict[int, tuple[int, bytearray]] = field(
         factory=dict[int, tuple[int, bytearray]], init=False
     )
-    """By peer: the first entry at which it is known to differ, and its digests from there on."""
+    """The first entry at which each peer is known to differ, and the peer's digests from there
+    on."""
     waiting: dict[int, list[tuple[int, bytes]]] = field(
         factory=dict[int, list[tuple[int, bytes]]], init=False
     )
-    """By peer: its digests of entries that this replica has not applied yet."""
+    """Each peer's digests of entries that this replica has not applied yet."""
     peers_applied: dict[int, int] = field(factory=dict[int, int], init=False)
-    """By peer: the entry of its newest digest. Only a peer that serves sends any."""
+    """The entry of each peer's newest digest. Only a peer that serves sends digests."""
 
     def applied(self, first: int, digests: bytes) -> None:
         """Add digests of this replica's own logic, from entry `first` on."""

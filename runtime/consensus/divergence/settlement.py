@@ -1,7 +1,7 @@
 """Resolves a divergence caused by one actor's handler, while all replicas keep running.
 
 A handler that depends on a global, a memory address or set order is nondeterministic. Clients saw
-the leader's results, so those take precedence:
+the leader's results, so the leader's take precedence:
 
     difference of outputs ──► first ordinal (first_difference.py) ──► logic names the actor
     difference of states  ──► CHECKs of ever smaller groups       ──► logic names the actor
@@ -13,7 +13,7 @@ One more CHECK then shows whether the actor sent wrong messages to others. Diver
 caused, such as differing sessions, are left to monitor.py. Nothing here needs prompt or reliable
 delivery: if a step is lost, or undone by a new leader, the divergence is detected again. A leader
 repeats a CHECK that a serving replica has skipped (check_timer.py), or a difference would stay
-hidden until the next comparison. It does not repeat those of earlier leaders.
+hidden until the next comparison. It does not repeat the CHECKs of earlier leaders.
 """
 
 from collections import deque
@@ -158,8 +158,11 @@ class Settlement:
         self.schedule.proposed(index, now_ns, self.output_checks.peers_applied)
 
     def _has_table(self, verdict: Verdict, now_ns: int) -> bool:
-        """Whether these states differ in the newest table, which is the only one that logic keeps.
-        If they do not, take the next step towards such a table."""
+        """Return whether the verdict is about the newest table of digests, which is the only one
+        that logic keeps.
+
+        If it is not, take the next step towards such a table.
+        """
         is_table = verdict.index in self._tables
         if self.state_checks.is_outdated(verdict):
             self.state_checks.settle(verdict.index + 1)

@@ -72,7 +72,8 @@ class StateChecks:
         return None
 
     def is_outdated(self, verdict: Verdict) -> bool:
-        """Whether those of its replicas that still answer had equal digests at a later CHECK."""
+        """Return whether a later CHECK found equal digests on all of the verdict's replicas that
+        still answer."""
         peers = [id for id in verdict.digests if id != self.raft.id and may_answer(self.raft, id)]
         return bool(peers) and any(
             all(self.peers.get(index, {}).get(peer) == digest for peer in peers)

@@ -4,9 +4,9 @@ Writes that the journal has not confirmed are in a circular buffer of `struct le
 `struct follower_write`: the bytes handed over, the write's sequence number, and the end of the log
 and the commit index that the write contains.
 
-New entries are consecutive ENTRY slots. Those that logic has applied by the end of a run are rarely
-read again, so they enter Raft's log as one byte string that is unpacked on demand (raft/log.py).
-Creating thousands of small objects at once would stall all clients for milliseconds.
+New entries are consecutive ENTRY slots. Entries that logic has applied by the end of a run are
+rarely read again, so they enter Raft's log as one byte string that is unpacked on demand
+(raft/log.py). Creating thousands of small objects at once would stall all clients for milliseconds.
 """
 
 from collections.abc import Callable

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 QUERIES_BYTES_MAX = 64 * 1024
 """Room for the queries that wait. Python takes over for more."""
 DIGESTS_BYTES_MAX = 64 * 1024
-"""Room for the digests of this replica, and as much again for those of its peers."""
+"""The room for this replica's digests. Its peers' digests get as much again."""
 CARRIED_ENTRIES_MAX = 256
 """The maximum number of entries, and of writes, that may be in flight when a run in C begins."""
 TIME_MAX = COUNT_MAX = (1 << 63) - 1
@@ -406,8 +406,10 @@ class LeaderLoop:
         )
 
     def _return_queries(self) -> list[tuple[int, int, int]]:
-        """Return the queries that wait, which are refused if this leader steps down. The result
-        lists those that Raft has yet to confirm."""
+        """Hand the waiting queries back to Python, which refuses them if this leader steps down.
+
+        Return the reads that Raft has yet to confirm.
+        """
         lead, queries = self._lead, self.consensus.queries
         held = ffi.buffer(self._queries, lead.queries_bytes)
         table = ffi.buffer(lead.reads, lead.read_count * _READ.size)

@@ -16,13 +16,14 @@ from ...replica.config import ELECTION_MS, NS_PER_MS, NS_PER_S, ReplicaConfig
 from ..network import Network
 
 EXCHANGES_NEEDED = 2
-"""An exchange is a round trip and a sync. A transfer of leadership takes two within one timeout."""
+"""How many exchanges must fit into an election timeout. An exchange is a round trip and a sync, and
+a transfer of leadership takes two."""
 EXCHANGES_ALLOWED = 2 * EXCHANGES_NEEDED
-"""This leaves room for a lost packet."""
+"""How many exchanges a derived timeout allows for, which leaves room for a lost packet."""
 STEP_MS = 60
 """The timeout changes in steps, so that jitter rarely sends every client a new roster."""
 DERIVED_MS_MAX = 3_000
-"""One stalled sync must not put off the next election for long."""
+"""The longest derived timeout. One stalled sync must not put off the next election for long."""
 MISFIT_NS = 5 * NS_PER_S
 """A timeout that is too short is reported after this long, since a brief stall looks the same."""
 FAILED_TERMS_MAX = 5

@@ -1,4 +1,5 @@
-"""Returns the lead to where it belongs: to the highest priority, and among equals near to a quorum.
+"""Moves the lead to the voter with the highest priority, and among equals to the one nearest a
+quorum.
 
 Raft elects whoever asks first. So the leader compares itself with the other voters
 (protocol/candidacy.py), and hands over to one that is better placed and could serve at once. A
@@ -29,7 +30,8 @@ FARTHER_NS = 15 * NS_PER_MS
 """A leader hands over if a quorum takes FARTHER_FACTOR times as long to answer it, and this much
 longer. Load alone can explain a smaller difference, and load would follow the leader."""
 STEADY_NS = 5 * NS_PER_S
-"""This covers two of each member's reports."""
+"""How long another voter must stay better placed before a handover. This covers two of each
+member's reports."""
 TENURE_NS = 600 * NS_PER_S
 """Enough for an operator to stop the former leader."""
 PAUSE_NS_MIN = 10 * NS_PER_S
@@ -57,7 +59,8 @@ class Tenure:
     began_ns: int
     is_operators_choice: bool
     is_on_trial: bool
-    """Whether it was chosen as the better placed, and losing the lead now would speak against it."""
+    """Whether this leader was chosen as the better placed, so that losing the lead now would count
+    against it."""
     challenged_ns: int | None = None
     """Since when another voter has been better placed."""
     retry: Backoff = field(factory=Backoff)
@@ -65,7 +68,8 @@ class Tenure:
 
 @define(eq=False)
 class LeaderPlacement:
-    """Both sides: the leader that hands over, and the member that offers to lead."""
+    """The choice of a better leader, for both the leader that hands over and the member that offers
+    to lead."""
 
     raft: Raft
     network: Network
@@ -85,7 +89,7 @@ class LeaderPlacement:
     _is_willing: bool = field(default=False, init=False)
 
     def poll(self, now_ns: int, *, is_ready: bool, has_room: bool) -> None:
-        """Hand over if it is time to. To be called several times a second.
+        """Hand over the lead if it is time to. Call this several times a second.
 
         A replica without room in its memory does not offer to lead, but still hands over.
         """

@@ -27,7 +27,8 @@ from ..member_clocks import duration
 STUCK_NS = 2_000_000_000
 """The least time without progress after which a leader hands over."""
 STUCK_TIMEOUTS = 2
-"""On a slow network, it is this many election timeouts instead."""
+"""The time without progress, in election timeouts, after which a leader on a slow network hands
+over."""
 SLOW_FACTOR = 3
 """Logic that makes progress may be this many times as far behind."""
 STALLED_NS = 5_000_000_000
@@ -47,7 +48,8 @@ class Work(NamedTuple):
     ring_bytes: int
 
     def covers(self, other: Work) -> bool:
-        """Whether this is at least as far in both."""
+        """Return whether this work reaches at least as far as `other`, in both entries and ring
+        bytes."""
         return self.entries >= other.entries and self.ring_bytes >= other.ring_bytes
 
 
@@ -56,7 +58,8 @@ class LogicLag:
     """How long the oldest work has waited for this replica's logic."""
 
     running: RunningCommand | None
-    """None where no logic process runs, as in tests."""
+    """The logic process's status in shared memory, or None if there is no such process, as in
+    tests."""
     lag_ns: int = field(default=0, init=False)
     stalled_ns: int = field(default=0, init=False)
     """How long work has waited without any progress."""
@@ -72,7 +75,8 @@ class LogicLag:
         return self.stalled_ns >= STALLED_NS
 
     def poll(self, now_ns: int, due: Work, done: Work) -> None:
-        """To be called several times a second."""
+        """Measure how far the work that is `done` lags behind the work that is `due`. Call this
+        several times a second."""
         running = self.running and self.running.running()
         is_querying = self.running is not None and self.running.query_number()
         step_ns = 0 if self._polled_ns is None or is_querying else now_ns - self._polled_ns
@@ -100,7 +104,7 @@ class LagHandover:
     raft: Raft
     lag: LogicLag
     applied: Mapping[int, int]
-    """On a leader: the last entry that each follower is known to have applied."""
+    """The last entry that each follower is known to have applied. Only a leader knows this."""
     stuck_ns: int
     report: Callable[[dict[str, Any]], None]
     _commits: deque[tuple[int, int]] = field(factory=deque[tuple[int, int]], init=False)
@@ -114,7 +118,8 @@ class LagHandover:
     _reported_term: int = field(default=0, init=False)
 
     def poll(self, now_ns: int, *, is_serving: bool) -> None:
-        """To be called after each poll of `lag`."""
+        """Hand over the lead if logic lags here and not elsewhere. Call this after each poll of
+        `lag`."""
         raft, lag, commits = self.raft, self.lag, self._commits
         commits.append((now_ns, raft.commit))
         while len(commits) > 1 and commits[1][0] <= now_ns - self.stuck_ns:
@@ -146,7 +151,7 @@ class LagHandover:
 
     @property
     def lagging(self) -> frozenset[int]:
-        """On a leader: the followers that would only hand leadership back."""
+        """The followers that lag too, and would only hand leadership back to this leader."""
         commit = self._commits[0][1] if self._commits else 0
         return frozenset(id for id, applied in self.applied.items() if applied < commit)
 

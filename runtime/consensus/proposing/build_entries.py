@@ -56,7 +56,7 @@ class BuildEntries:
 
     @property
     def floor(self) -> VersionFloor:
-        """Whether the active cluster version may serve."""
+        """The floor that says whether the active cluster version may serve."""
         return self.proposer.floor
 
     def reach_floor(self, now_ns: int) -> bool:

@@ -55,7 +55,7 @@ class Proposer:
         return has_room and self.raft.refusal(body_bytes) is None
 
     def may_propose(self, body_bytes: int) -> bool:
-        """Both of the above."""
+        """Return whether this replica may propose now, and has room for an entry of this size."""
         return self.is_open() and self.has_room_for(body_bytes)
 
     def measure_memory(self, now_ns: int) -> None:

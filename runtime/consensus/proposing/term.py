@@ -56,7 +56,8 @@ class Term:
         now_ns = self.clock.monotonic_ns()
         record = self._build_to_activate()
         parts, _ = self.upgrades.split(record or b"")
-        body = builds.names() if record is None or parts else record  # It cannot be a part.
+        # This entry cannot be a BUILD_PART.
+        body = builds.names() if record is None or parts else record
         last = self.raft.start_term(log_time.at(now_ns), body)
         self.feed.proposed(len(body))
         if record is not None and parts:

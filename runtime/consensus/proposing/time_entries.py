@@ -6,11 +6,12 @@ deadline until logic has applied the previous one. Logic also says how many time
 fire (runtime/logic/timer_pacing.py). Sweeps, entropy and the entry for a full disk fire timers too,
 but are rare, and wait for no other entry.
 
-While requests wait for a backlog of timers, the entries fire only timers, and stop the session clock.
-A lasting backlog (timers_first.py) would then keep every session, lease and will for good. So there the
-clock runs unless a request has waited for long, and some entries are ordinary ones.
+While requests wait for a backlog of timers, the entries fire only timers, and stop the session
+clock. A lasting backlog (timers_first.py) would then keep every session, lease and will for good.
+So in a lasting backlog, the clock runs unless a request has waited for long, and some entries end
+sessions as usual.
 
-While timers wait for memory (../admission/memory_room.py), the entries other than those rare ones are
+While timers wait for memory (../admission/memory_room.py), every entry but the rare kinds above is
 a `MemoryWait`. The deadline then stays due, so they are written at intervals.
 """
 
@@ -82,16 +83,18 @@ class TimeEntries:
     due_ns: int = field(default=NEVER_NS, init=False)
     """When a leader's log time reaches `deadline_ns`, by the monotonic clock."""
     newest: int = field(default=0, init=False)
-    """The entry that logic must apply before the next one for timers: normally the previous one."""
+    """The entry that logic must apply before another is proposed for timers. Normally it is the
+    last timer entry."""
     paces: Paces = field(default=Paces({}, {}), init=False)
-    """For the entries that fire timers."""
+    """The paces that logic has set for the entries that fire timers."""
     proposed: Counter[Reason] = field(factory=Counter[Reason], init=False)
     """How many entries Python has proposed for each reason."""
     _is_clock_stopped: bool = field(default=False, init=False)
     """Whether requests were already waiting for timers when the last entry was proposed."""
     _is_backlog_lasting: bool = field(default=False, init=False)
     _next_ordinary_ns: int = field(default=0, init=False)
-    """In a lasting backlog, the earliest time for an entry that also ends sessions and presences."""
+    """The earliest time at which a lasting backlog gets an entry that also ends sessions and
+    presences."""
     _next_memory_wait_ns: int = field(default=0, init=False)
     """The earliest time for the next `MemoryWait` that only the deadline calls for."""
 

@@ -6,7 +6,7 @@ wait in admission's queue for as long as it holds a timer that was due when they
 
     wait_for_timers_s   the timers that hold requests      for how long
     not set             all but ticks                      until the requests' own deadlines
-    N                   those, and ticks that catch up     N seconds
+    N                   the same, and catch-up ticks       N seconds
     0                   none
 
 Otherwise requests take turns with the backlog. Unless the option is 0, a new leader lets them wait for
@@ -17,8 +17,8 @@ of its first LASTING_NS have fired. Jobs and the session clock then go on (time_
 
 Guarantees: log time never stops, so no request is backdated. While requests wait, the session clock
 does stop, so the wait ends no session and no presence. A leader that cannot write holds nothing.
-Nor does one whose timers wait for memory, since the requests that it still takes may free some.
-`request_follows_timers` (runtime/replica/request_costs.h) says which requests wait, and
+Nor does a leader whose timers wait for memory, since the requests that it still takes may free
+some. `request_follows_timers` (runtime/replica/request_costs.h) says which requests wait, and
 fast_path/leader_loop.c leaves them to Python while a timer is due.
 """
 
@@ -61,9 +61,9 @@ class Phase(Enum):
     IN_ORDER = auto()
     """The timers that hold requests fit into an entry ahead of them."""
     WAITING = auto()
-    """They do not, so requests wait."""
+    """The timers that hold requests do not fit into one entry, so requests wait."""
     OVERTAKING = auto()
-    """That backlog has outlasted `wait_for_timers_s`."""
+    """The backlog of timers has outlasted `wait_for_timers_s`, so requests take turns with it."""
 
 
 @define(eq=False)
@@ -109,7 +109,8 @@ class TimersFirst:
             return HOLD_ALL if self.phase is Phase.LEARNING else HOLD_NONE
         log_time = self.time_entries.log_clock.time
         due_ns = self._first_holding_ns(now_ns) - ROUNDING_NS
-        if log_time is None or due_ns < log_time.base_log_ns:  # It had another pace before.
+        # Log time ran at another pace before its base.
+        if log_time is None or due_ns < log_time.base_log_ns:
             return HOLD_ALL
         return min(log_time.reached_at(due_ns), now_ns)
 
@@ -171,7 +172,7 @@ class TimersFirst:
         return self._backlog_first_index <= self.time_entries.newest <= applied_index
 
     def _first_holding_ns(self, now_ns: int) -> int:
-        """When the first timer that holds requests is due."""
+        """Return when the first timer that holds requests is due."""
         wait_ns, deadlines = self.outlook.wait_ns, self.outlook.deadlines
         if wait_ns == 0:
             return NEVER_NS

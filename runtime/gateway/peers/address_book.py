@@ -19,7 +19,8 @@ class AddressBook:
     own: int
     own_address: str
     hints: dict[int, str] = field(factory=dict[int, str])
-    """Further addresses, by id. They are tried in turn with those of the list."""
+    """Further addresses that the operator has given, by id. They are tried in turn with the
+    membership's."""
     members: Mapping[int, str] = field(factory=dict[int, str], init=False)
     """The list of members, with this replica."""
     others: dict[int, str] = field(factory=dict[int, str], init=False)

@@ -104,7 +104,8 @@ class Hello:
     """The members' keys, as `MemberKeys` encodes them."""
     version: int = PROTOCOL_VERSION
     has_marked_restore: bool = False
-    """Whether its directory was restored, and its log marks that. It is not sent."""
+    """Whether the replica's directory was restored, and its log marks that. This field is not
+    sent."""
 
     def encode(self) -> bytes:
         """Encode HELLO, and the frames that it announces."""

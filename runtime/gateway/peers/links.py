@@ -31,7 +31,7 @@ The contract with consensus, on the other side of the rings:
    two replicas, the one with the higher id dials. If it does not, the other dials back, since it
    may be the only one with the right address. If both dial at once, the higher id wins. A caller
    with a valid HELLO is accepted even if it is not in PEERS, because a lagging replica may be
-   dialed by a leader that it does not know yet. At most STRANGERS_MAX such callers are accepted.
+   dialed by a leader that it does not know yet. At most STRANGERS_MAX of them are accepted.
  * A member may come back at another address: it is linked wherever it calls from, unless a replica
    with its id is alive at another address. Consensus is told the new address, and the leader tells
    all others (runtime/consensus/member_addresses.py). An address may be a name, which is looked up
@@ -150,7 +150,7 @@ class Peers:
     _listening: bool = field(default=False, init=False)
     _links: list[Link] = field(factory=list[Link], init=False)
     _by_peer: dict[tuple[int, int], Link] = field(factory=dict[tuple[int, int], Link], init=False)
-    """By replica and kind: the links that are OPEN or were dialed."""
+    """The links that are OPEN or were dialed, by replica and kind."""
     _reconnects: ReconnectSchedule = field(init=False)
     _dirty: set[Link] = field(factory=set[Link], init=False)
     _paused: set[Link] = field(factory=set[Link], init=False)
@@ -265,7 +265,7 @@ class Peers:
         return sum(self.is_linked(replica) for replica, kind in self._by_peer if kind == RAFT_LINK)
 
     def is_linked(self, replica: int, kind: int = RAFT_LINK) -> bool:
-        """Whether this replica's link of this kind is open."""
+        """Return whether the link of this kind to `replica` is open."""
         link = self._by_peer.get((replica, kind))
         return link is not None and link.state is State.OPEN
 

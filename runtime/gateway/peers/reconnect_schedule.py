@@ -62,7 +62,7 @@ class ReconnectSchedule:
         return retry.attempts
 
     def leave_to_caller(self, key: tuple[int, int], now_ns: int) -> None:
-        """The other side dialed and was rejected; wait for it to dial again."""
+        """Wait for the other side to dial again, after its call was rejected."""
         retry = self._reconnects.get(key)
         if retry is not None and retry.at_ns != NEVER_NS:
             retry.at_ns = now_ns + 2 * self.limits.refused_ns

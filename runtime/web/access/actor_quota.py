@@ -1,10 +1,11 @@
 """Limits how many actors each caller creates.
 
-The actor that a command addresses, its *target*, is looked up and charged before the command is sent.
-The cluster reports what that check cannot see (actors/machine/recording/creation_log.py): the actors
-that handlers create, and new targets that were not found missing. Those are charged afterwards, so a
-burst can overdraw the quota. Until that debt is paid, the caller may send none of the commands that
-have created such actors for it. The same reports name the deleted actors, which count as new again.
+The actor that a command addresses, its *target*, is looked up and charged before the command is
+sent. The cluster reports what that check cannot see (actors/machine/recording/creation_log.py): the
+actors that handlers create, and new targets that were not found missing. These actors are charged
+afterwards, so a burst can overdraw the quota. Until that debt is paid, the caller may send none of
+the commands that have created unchecked actors for it. The same reports name the deleted actors,
+which count as new again.
 
 Guarantee: a caller whom a command's guard refuses cannot tell from the quota whether its target exists.
 """
@@ -43,7 +44,7 @@ class ActorQuota:
     calls: ClusterCalls
     quotas: Quotas
     _known: OrderedDict[int, Address] = field(factory=OrderedDict[int, Address], init=False)
-    """By hash: actors that exist, or that a caller has been charged for."""
+    """The actors that exist, or that a caller has been charged for, by hash."""
     _charged: tuple[Position, Position] | None = field(default=None, init=False)
     """What handlers have created, and the new targets, have been charged up to these positions."""
     _has_news: asyncio.Event = field(factory=asyncio.Event, init=False)
@@ -137,8 +138,8 @@ class ActorQuota:
             self._has_news.set()
 
     async def charge_reported(self, web: Callable[[], Container[int]]) -> None:
-        """Charge for what the `web` commands create, until cancelled. A crowd can keep this busy for
-        any length of time, so it is no part of the poll."""
+        """Charge for the actors that the `web` commands create, until cancelled. Many callers can
+        keep this busy for any length of time, so it is not part of the poll."""
         while True:
             await self._has_news.wait()
             self._has_news.clear()

@@ -18,8 +18,8 @@ class Client:
     request: LoginRequest
     principal: Principal
     account: str
-    """Whose limits it uses; empty if it has no lasting ones."""
+    """The account whose limits this client uses, or empty if it has no lasting limits."""
     quota: Quota
     is_restricted: bool
-    """Whether it is kept out of the reserve for users."""
+    """Whether this client is kept out of the reserve for users."""
     is_page: bool

@@ -93,7 +93,8 @@ class Gate:
     async def log_in(
         self, token: str, request: LoginRequest, guest_id: str, *, is_page: bool
     ) -> Client | None:
-        """Who sends this token; None if it is not accepted. Raises LoginFailed."""
+        """Return the client that this token identifies, or None if the token is not accepted.
+        Raises LoginFailed."""
         principal = await self.logins.check(token, request)
         if principal is None:
             return None
@@ -125,7 +126,8 @@ class Gate:
             await self._became_ready.wait()
 
     async def _prepare(self, request: GateRequest[T], policy: Policy) -> list[int]:
-        """Every other wait. Returns the sizes of the commands that need a place in the guests' window."""
+        """Await everything else that the verdict needs. Return the sizes of the commands that need
+        a place in the guests' window."""
         await request.read(policy)
         client, actor_quota = request.client, self._actor_quota
         unknown: list[Command] = []
@@ -207,13 +209,15 @@ class Gate:
         return None if has_room else NO_ROOM_FOR_GUESTS
 
     def predict(self, client: Client, actor_type: int, message_id: int, event: int = 0) -> Verdict:
-        """For a page that asks whether it may send a command, or with id 0 receive an event."""
+        """Predict whether a page may send a command, or receive `event` if `message_id` is 0."""
         if not message_id:
             if event and (actor_type, event) not in self.policy.needs_key:
-                return Verdict.REFUSED  # Pages get other events of this class, but not that one.
+                # Pages get other events of this actor class, but not this event.
+                return Verdict.REFUSED
             return self.policy.may_receive(client.principal, actor_type, event)
         refusal = self.screen(client, Call(Purpose.COMMAND, message_id))
-        if refusal and refusal.status != OVER_LIMIT:  # A limit passes, and is no matter of access.
+        # A limit is temporary, and is no matter of access.
+        if refusal and refusal.status != OVER_LIMIT:
             return Verdict.REFUSED
         return self.policy.may_call(client.principal, message_id)
 
@@ -244,7 +248,7 @@ class Gate:
         return None if client.quota.take_session(session, self._clock()) else TOO_MANY_PAGES
 
     def judge_lasting_session(self, client: Client) -> Refusal | None:
-        """Only older scripts ask for a session that cannot be evicted."""
+        """Judge a request for a session that cannot be evicted, which only older scripts make."""
         if not client.is_restricted:
             return None
         self._poll_soon()
@@ -283,7 +287,7 @@ class Gate:
             self._wake_waiting()
 
     def open(self) -> None:
-        """All retained events have arrived."""
+        """Open the gate, now that all retained events have arrived."""
         self.is_open = True
         self._wake_waiting()
 

@@ -1,6 +1,6 @@
 """What a protocol gives the gate (gate.py), and the verdicts that it gets back.
 
-The records of each call are Structs, since C constructs those.
+The records of each call are Structs, since msgspec constructs Structs in C.
 """
 
 from abc import ABC, abstractmethod
@@ -60,7 +60,7 @@ class GateRequest(ABC, Generic[T]):
     def __init__(self, client: Client) -> None:
         self.client = client
         self.calls: Sequence[Call] = ()
-        """It is complete after `read`."""
+        """The request's calls. The list is complete after `read`."""
         self.findings: Findings = {}
         """What the gate has learned about the calls' actors, for `Gate.judge`."""
 

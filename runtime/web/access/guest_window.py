@@ -14,9 +14,11 @@ from .client import Client
 
 PLACES_MAX = 1_000
 PLACE_BYTES = 16 * 1024
-"""A command takes one more place for each multiple of this size."""
+"""The size of a place in the window. A command takes one place, and one more for each multiple of
+this size."""
 LOST_AFTER_S = 2.0
-"""A page that has left gets no replies, so places also expire."""
+"""How long an unanswered command keeps its places. They must expire, since a page that has left
+gets no replies."""
 
 
 class Unanswered(NamedTuple):
@@ -28,7 +30,8 @@ class Unanswered(NamedTuple):
 
 @define(eq=False)
 class GuestWindow:
-    """A command keeps its places until the first report after its reply."""
+    """A fixed number of *places* for guests' commands. A command keeps its places until the first
+    report after its reply."""
 
     _taken: int = field(default=0, init=False)
     _by_page: dict[Client, deque[Unanswered]] = field(factory=dict, init=False)

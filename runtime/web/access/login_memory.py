@@ -25,7 +25,7 @@ class Verified(NamedTuple):
 
     principal: Principal
     until_s: float
-    """By the event loop's clock, which is never set back."""
+    """When the login is forgotten, by the event loop's clock, which is never set back."""
 
 
 @define(eq=False, repr=False)

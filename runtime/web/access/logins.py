@@ -116,7 +116,7 @@ class Logins:
     async def check(
         self, token: str, request: LoginRequest, *, may_recall: bool = True
     ) -> Principal | None:
-        """Who sends this token; None if it is not accepted. Raises LoginFailed."""
+        """Return who sends this token, or None if the token is not accepted. Raises LoginFailed."""
         may_write = True
         if tokens := self._file_tokens:
             roles = _roles_of(token, tokens)
@@ -137,8 +137,11 @@ class Logins:
         return principal if may_write else evolve(principal, may_write=False)
 
     async def check_again(self, token: str, request: LoginRequest) -> Principal | None:
-        """Like `check`, for an open connection. If the function queries the cluster, a wait for
-        timers may outlast its time, so it gets a second try after any such wait."""
+        """Check the login of an open connection again, without using a remembered login.
+
+        If the caller function queries the cluster, a wait for timers may outlast its time limit. So
+        it gets a second try after such a wait.
+        """
         clock = asyncio.get_running_loop().time
         began_s = clock()
         try:
@@ -265,7 +268,7 @@ class LoginWatch:
     request: LoginRequest
     principal: Principal
     end: Callable[[str], None]
-    """Called with the reason."""
+    """Ends the connection. It is called with the reason."""
     expiring: Callable[[], None] = lambda: None
     _timers: list[asyncio.TimerHandle] = field(factory=list[asyncio.TimerHandle], init=False)
     _renewal: tuple[float, float] = field(default=(0.0, 0.0), init=False)

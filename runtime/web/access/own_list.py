@@ -1,4 +1,5 @@
-"""The rules of a web server whose App is not that of the replicas, and lists messages in `App(web=[...])`.
+"""The rules of a web server whose App differs from the replicas', and lists messages in
+`App(web=[...])`.
 
 Such a list cannot follow a release. A release that loosens a guard may also have taken the message off
 the list, and the web server cannot tell.
@@ -40,7 +41,8 @@ def with_own_list(
         elif id in event_guards.get(actor_type, ()):
             event_guards[actor_type][id] = _stricter(own_rule, active_rule)
         elif (rule := _stricter(own_rule, active_rule)) is not active_rule:
-            event_guards.setdefault(actor_type, {})[id] = rule  # Its other events stay open.
+            # The actor's other events stay open.
+            event_guards.setdefault(actor_type, {})[id] = rule
     return evolve(
         active,
         calls=calls,

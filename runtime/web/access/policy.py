@@ -1,9 +1,10 @@
 """What a principal may call and receive under one build. The gate (gate.py) asks here.
 
-Guarantees: the rules are those of the cluster's active build, even if this web server cannot import
-it. Equal policies give equal verdicts, so whatever was admitted under one policy must be given up
-exactly when it is replaced by an unequal one. A verdict that depends on the state is left to a replica.
-A build of 0.10.0 or earlier may expose a message without a guard. No page may use that.
+Guarantees: the rules come from the cluster's active build, even if this web server cannot import
+that build. Equal policies give equal verdicts, so whatever was admitted under one policy must be
+given up exactly when it is replaced by an unequal one. A verdict that depends on the state is left
+to a replica. A build of 0.10.0 or earlier may expose a message without a guard. No page may use
+such a message.
 """
 
 from enum import Enum, auto
@@ -58,18 +59,18 @@ class Policy:
     exposure: Exposure = field(eq=False)
     commands: dict[int, Admits]
     queries: dict[int, Admits]
-    """By message id."""
+    """Who may send each query, by message id. `commands` has the same for commands."""
     readers: dict[int, Admits]
-    """By actor type."""
+    """Who may receive the events of each actor type."""
     event_guards: dict[tuple[int, int], Admits]
-    """By actor type and message id, for the events that have their own guard."""
+    """Who may receive each event that has its own guard, by actor type and message id."""
     needs_key: dict[tuple[int, int], bool]
-    """By the actor type and the message id of each event."""
+    """Whether a subscription to each event needs a key, by actor type and message id."""
     leaving: frozenset[int] = field(eq=False)
     """The commands with `leaves=True`, which guests may send despite the users' reserve."""
     stamps: dict[int, int] = field(eq=False)
-    """By message id. A request carries its stamp, so that a replica can refuse what a release has
-    withdrawn meanwhile."""
+    """The stamp of each message, by id. A request carries its stamp, so that a replica can refuse
+    what a release has withdrawn meanwhile."""
 
     @classmethod
     def of(

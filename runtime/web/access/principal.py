@@ -1,7 +1,8 @@
 """Who a connection or a request acts for. Only the login check (logins.py) creates a principal.
 
 A principal alone decides in which session, under whose limits and with which idempotency keys a
-request runs. Guarantee: nothing that a client chooses selects those of another user.
+request runs. Guarantee: nothing that a client chooses selects another user's session, limits or
+keys.
 """
 
 import math
@@ -23,14 +24,15 @@ class Principal:
     """An accepted login."""
 
     caller: str
-    """Empty for a guest, and if callers are not told apart."""
+    """The user's name. It is empty for a guest, and if callers are not told apart."""
     expires_s: float = math.inf
-    """In seconds since 1970."""
+    """When the login expires, in seconds since 1970."""
     guest: Guest | None = None
     may_write: bool = True
 
     def account(self, own: str) -> str:
-        """Whose limits it uses; empty if it has no lasting ones. `own` identifies a guest."""
+        """Return the account whose limits this principal uses, or "" if it has no lasting limits.
+        `own` identifies a guest."""
         return self.caller if self.guest is None else f"\0{self.guest.group or own}"
 
     def address_of(self, session: bytes) -> bytes:
@@ -45,12 +47,13 @@ class Principal:
 
     @property
     def key_space(self) -> bytes:
-        """Separates its idempotency keys from those of others. A guest's address may change between
-        two attempts, so guests without a group share the empty space."""
+        """The prefix that separates this principal's idempotency keys from other principals'. A
+        guest's address may change between two attempts, so guests without a group share the empty
+        prefix."""
         if self.guest is not None and self.guest.group:
             return digest(self.account("").encode(errors="surrogatepass"))
         return self.caller.encode()
 
     def continues(self, earlier: Principal) -> bool:
-        """Whether it differs in its expiry at most."""
+        """Return whether this principal differs from `earlier` in nothing but its expiry."""
         return evolve(self, expires_s=earlier.expires_s) == earlier

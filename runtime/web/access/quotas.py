@@ -23,16 +23,18 @@ class Quota:
     requests: Bucket
     actors: Bucket
     unchecked_actors: Bucket
-    """Those that pages address while the leader cannot say whether they are new."""
+    """The allowance for actors that pages address while the leader cannot say whether they are
+    new."""
     sessions: Bucket
     connections: int = 0
     live_queries: int = 0
     creating_commands: set[int] = field(factory=set[int], init=False)
     """The message ids of the commands whose actors this caller has been charged for afterwards."""
     unpaid_targets: Counter[int] = field(factory=Counter[int], init=False)
-    """By message id: how many commands have passed for free, although their target may be new."""
+    """How many commands of each message id have passed for free, although their target may be
+    new."""
     prepaid_targets: Counter[int] = field(factory=Counter[int], init=False)
-    """By message id: how many targets have been charged, but not yet reported as created."""
+    """How many targets of each message id have been charged, but not yet reported as created."""
     _recent: list[bytes] = field(factory=list[bytes], init=False)
     """A deque would cost each page 500 bytes more."""
 
@@ -47,7 +49,7 @@ class Quota:
 
 
 UNLIMITED = Quota(Bucket(inf, 1), Bucket(inf, 1), Bucket(inf, 1), Bucket(inf, 1))
-"""For HTTP clients that cannot be told apart."""
+"""The quota of HTTP clients that cannot be told apart."""
 
 
 @define(eq=False)

@@ -1,5 +1,5 @@
-"""Tells the operator of refused clients. Strangers choose how many there are, so they get only a small
-part of the output."""
+"""Tells the operator of refused clients. Outsiders decide how many refusals there are, so these get
+only a small part of the output."""
 
 import asyncio
 from collections.abc import Callable

@@ -3,9 +3,9 @@
 Guests can take any number of identities, so no quota per caller bounds them all. Nor does the state
 say whose timer or byte it holds. So only the total counts, which the leader reports at each poll.
 
-Guarantees: a refused command never reaches the log, so no replicated verdict depends on this. One that
-has run still gets its reply. What is sent before the next report runs, and comes out of the reserve;
-guest_window.py bounds that.
+Guarantees: a refused command never reaches the log, so no replicated verdict depends on this. A
+command that has run still gets its reply. What is sent before the next report runs, and comes out
+of the reserve; guest_window.py bounds that.
 """
 
 from collections.abc import Callable
@@ -48,7 +48,8 @@ class UserReserve:
 
     @property
     def refuses_commands(self) -> bool:
-        """Any command might use what is scarce."""
+        """Whether guests' commands are refused. All of them are, since any command might use what
+        is scarce."""
         return bool(self._scarce - {"sessions"})
 
     @property

@@ -1,4 +1,4 @@
-"""The web server's own requests to the cluster, and those of HTTP clients.
+"""The web server's own requests to the cluster, and the requests of HTTP clients.
 
 Each is sent again on every new connection, and after a refusal, until it is answered or its task is
 cancelled; only an HTTP client's request fails if the cluster has no room or no time for it. A command
@@ -44,7 +44,8 @@ its timers."""
 UNKNOWN_VERSION = 0xFFFF
 SHARES = 8
 SHARE_MARK, SHARE_BYTES = b"shr/", 8
-"""Sessions have one share if their ids begin with this mark, and agree in so many bytes (fair_queue.h)."""
+"""Sessions belong to one share if their ids begin with SHARE_MARK and agree in SHARE_BYTES bytes
+(fair_queue.h)."""
 APPLIED = frozenset((Status.OK, Status.REJECTED))
 """After these replies, a session is certain to expect the next number."""
 SESSION_LOST = frozenset((Status.SESSION_EXPIRED, Status.OUT_OF_ORDER))
@@ -79,11 +80,12 @@ class Call(msgspec.Struct, eq=False):
     session: Session | None = None
     """A command's session."""
     may_fail: bool = False
-    """Whether it is a command that ends with NoRoom rather than waiting for room."""
+    """Whether this is a command that ends with NoRoom rather than waiting for room."""
     retry: asyncio.TimerHandle | None = None
     was_resent: bool = False
     no_room: NoRoom | None = None
-    """Set once `frames` are those of its stand-in, an empty command with the same number."""
+    """The error to raise, once `frames` hold the command's stand-in: an empty command with the same
+    number."""
 
 
 @define(eq=False, slots=False)
@@ -96,12 +98,15 @@ class ClusterCalls:
     may_recall: bool = field(default=False, init=False)
     """Whether the leader has reported a queue on this connection."""
     _own_session: bytes = field(factory=lambda: secrets.token_bytes(16), init=False)
-    """For the web server's own queries, which must not wait behind those of its users."""
+    """The session for the web server's own queries, which must not wait behind its users'
+    queries."""
     _query_sessions: list[bytes] = field(init=False)
-    """One for each share. The gateway keeps a route for each session that it has seen."""
+    """The session for the queries of each share. The gateway keeps a route for each session that it
+    has seen."""
     sessions: SessionPool = field(init=False)
     _calls: dict[tuple[bytes, int], Call] = field(factory=dict[tuple[bytes, int], Call], init=False)
-    """By session and query number. A command is listed under 0, like its session's opening."""
+    """The pending calls, by session and query number. A command is listed under 0, like its
+    session's opening."""
     _last_number: int = field(default=0, init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -167,7 +172,8 @@ class ClusterCalls:
         self._check_size(key, len(body))
         used = Session(session or secrets.token_bytes(SESSION_BYTES), caller)
         while (earlier := self._calls.get((used.id, 0))) is not None:
-            await asyncio.wait([earlier.answer])  # It has the same idempotency key.
+            # The earlier command has the same idempotency key.
+            await asyncio.wait([earlier.answer])
             await asyncio.sleep(0)
         frame = frames.command(id, used.id, 1, 1, key, body, version)
         call = Call(1, frame, self._loop.create_future(), time.time(), session=used)
@@ -283,7 +289,7 @@ class ClusterCalls:
         if call.answer.done():
             return
         if call.may_fail and time.time() - call.sent_at_s > RESEND_S_MAX:
-            # Its frames would open the expired session again, and it could run twice.
+            # Resending would open the expired session again, and the command could run twice.
             call.answer.set_exception(TimeoutError())
             return
         call.was_resent = True

@@ -31,7 +31,7 @@ ANSWERS = frozenset((SlotType.REPLY, SlotType.ANSWER))
 OUTPUT_BYTES_MAX = 1024 * 1024
 """Once this much is queued for the leader, the server stops reading from browsers."""
 BATCH_WRITES_MAX = 32
-"""So many requests go out without waiting for the rest, so that the leader can start on them."""
+"""How many requests go out without waiting for the rest, so that the leader can start on them."""
 WITHHELD_REASON = "no replica is serving, and the web server prints why if this lasts"
 
 
@@ -39,7 +39,7 @@ class ClusterListener(Protocol):
     """Receives the connection's frames and state changes."""
 
     def cluster_connected(self, welcome: frames.Welcome) -> None:
-        """There is a new connection: unanswered requests must be resent."""
+        """Resend the unanswered requests, since there is a new connection."""
         ...
 
     def cluster_lost(self, reason: str) -> None:
@@ -51,7 +51,7 @@ class ClusterListener(Protocol):
         ...
 
     def cluster_writable(self, writable: bool) -> None:
-        """Whether more should be sent now."""
+        """Learn whether the connection can take more requests now."""
         ...
 
 
@@ -158,7 +158,7 @@ class ClusterLink:
     is_public: bool = field(default=False, kw_only=True)
     """Whether to withhold the reasons for an outage, which name the replicas' addresses."""
     disconnect_reason: str = field(default="it has not been reached yet", init=False)
-    """For visitors: why there is no connection, or why its replica refuses requests."""
+    """Why there is no connection, or why its replica refuses requests, in words for visitors."""
     cluster: str = field(default="", init=False)
     """The cluster's id; empty until a replica has answered."""
     window: int = field(default=0, init=False)
@@ -227,7 +227,7 @@ class ClusterLink:
         return WITHHELD_REASON if self.is_public else reason
 
     def received(self, connection: _Connection, batch: list[tuple[int, bytes]]) -> None:
-        """Handle a connection's frames, and pass on those that are for the listener."""
+        """Handle a connection's frames, and pass on the ones that are for the listener."""
         now_s = asyncio.get_running_loop().time()
         self._liveness.heard(now_s)
         forwarded: list[tuple[int, bytes]] = []
@@ -244,7 +244,7 @@ class ClusterLink:
                 forwarded.append((kind, frame))
                 continue
             match kind:
-                case SlotType.EVENT:  # It comes first, since it is the most frequent.
+                case SlotType.EVENT:  # Events come first, since they are the most frequent.
                     forwarded.append((kind, frame))
                 case SlotType.WELCOME | SlotType.ERROR | SlotType.ROSTER:
                     (decoded,) = frames.Decoder().receive(frame)
@@ -279,7 +279,9 @@ class ClusterLink:
         self._outage.end()
 
     def _note_queued(self, frame: bytes) -> None:
-        """On another connection, the requests would wait again, and could no longer be recalled."""
+        """Count a notice of waiting for timers as an answer, so that the link stays with this
+        replica. On another connection, the requests would wait again, and could no longer be
+        recalled."""
         notice = frames.decode(frame)
         assert isinstance(notice, frames.Queued)
         if notice.is_for_timers:

@@ -39,14 +39,14 @@ class Session:
 
 @define(eq=False)
 class SessionPool:
-    """Each session that is taken is either given back or closed."""
+    """A pool of sessions. Each session that is taken is either given back or closed."""
 
     send: Callable[[bytes], None]
     _idle: dict[tuple[bytes, bytes], list[Session]] = field(factory=dict, init=False)
-    """By caller and prefix."""
+    """The idle sessions, by caller and prefix."""
     _idle_count: int = field(default=0, init=False)
     _idle_since_s: float = field(default=0.0, init=False)
-    """By the wall clock. No session has been idle for longer."""
+    """The wall-clock time at or after which every idle session was given back."""
     _timer: asyncio.TimerHandle | None = field(default=None, init=False)
 
     def take(self, caller: bytes, prefix: bytes) -> Session:

@@ -75,7 +75,7 @@ class EventFeed:
             self.caught_up()
 
     def reconnected(self) -> None:
-        """There is a new connection to the cluster."""
+        """Pause after a new connection to the cluster, which may have missed an activation."""
         self._retained_left = 0
         self.pause()
 

@@ -4,10 +4,13 @@ The web server subscribes once, however many browsers there are. It retains what
 retains, so a browser that reconnects gets what it has missed from here. Every browser reads at its own
 position and pace, and nothing is queued for it. A private event goes only to the callers that it names.
 
-If the actor's class has named them, a replica also checks the reader now (reader_checks.py), unless the
-reader was subscribed when the event was emitted. It always checks if the event stores no callers.
-Such an event must also come from the actor that has its key now, and not from a deleted one. If the
-check gives no verdict, a reader whom the event names is told of a gap. Any other might be a stranger.
+Some events also need a replica to check that the reader is in the audience now (reader_checks.py).
+If the actor's class named the event's callers, the check applies unless the reader was subscribed
+when the event was emitted. If the event stores no callers, the check always applies, and the event
+must come from the actor that has its key now, not from a deleted one.
+
+If the check gives no verdict, a reader whom the event names is told of a gap. Other readers are
+told nothing, since they might be outsiders.
 
 An event is identified by its position in the log, and here by its serial number, which has no gaps.
 """
@@ -70,7 +73,7 @@ class Scan:
     has_current_audience: bool = field(init=False)
     _all: tuple[bytes, int, int] = field(init=False)
     _callers: dict[bytes, frozenset[bytes]] = field(init=False)
-    """By audience."""
+    """The callers in each audience, by the audience's bytes."""
 
     def __attrs_post_init__(self) -> None:
         self._all = (
@@ -83,7 +86,8 @@ class Scan:
         self.has_current_audience = CURRENT_AUDIENCE in audiences
 
     def to_check(self, caller: bytes, history_end: int) -> dict[int, Origin]:
-        """By serial number, the origins of the events that a caller gets only after a check."""
+        """Return the origins of the events that a caller gets only after a check, by serial
+        number."""
         return {
             serial: origin
             for serial, _, origin, _, audience in self.events
@@ -101,7 +105,8 @@ class Scan:
     def read_checked(
         self, caller: bytes, checked: dict[int, Origin], verdicts: Verdicts
     ) -> tuple[bytes, int, int]:
-        """Like `read`, but a checked event passes only if its origin admits the caller."""
+        """Read events as `read` does, but let a checked event pass only if its origin admits the
+        caller."""
         visible: list[bytes] = []
         for serial, position, origin, frame, audience in self.events:
             if serial in checked:
@@ -151,16 +156,16 @@ class EventStream:
     end: int = field(default=0, init=False)
     """The serial number of the next event."""
     catch_up: CatchUp = field(factory=CatchUp, init=False)
-    """For the readers who have subscribed since the last `note_contact`."""
+    """The catch-up of the readers who have subscribed since the last `note_contact`."""
     with_own_guard: set[int] = field(factory=set[int], init=False)
-    """The ids of the events whose guard is not that of their class."""
+    """The ids of the events whose guard differs from their class's."""
     has_current_audience: bool = field(default=False, init=False)
     """Whether any event has stored no callers."""
     number: int = 0
     """The number of the subscription in the cluster."""
     live: bool = False
     wake: dict[Topic, dict[Any, Callable[[], Any]]] = field(factory=dict[Topic, dict[Any, Any]])
-    """By topic, the readers and the functions that wake them."""
+    """The readers of each topic, and the functions that wake them."""
     announced: int = field(default=0, init=False)
     """The readers have been woken for all events before this serial number."""
     _events: list[tuple[Position, int, Origin, bytes, bytes]] = field(
@@ -171,11 +176,11 @@ class EventStream:
     _touched: set[Topic] = field(factory=set[Topic], init=False)
     _unannounced: int = field(default=0, init=False)
     _unannounced_bytes: int = field(default=0, init=False)
-    """The events since all readers were last woken."""
+    """The size of the events that have arrived since all readers were last woken."""
     _scans: dict[tuple[Topic, int, int], Scan] = field(factory=dict, init=False)
-    """By the arguments of `scan`, until the events change."""
+    """The cached scans, by the arguments of `scan`. They are valid until the events change."""
 
-    # From the cluster
+    # Input from the cluster.
 
     def take(self, event: frames.EventFrame, frame: bytes) -> None:
         """Retain an event, unless it is a duplicate."""
@@ -227,7 +232,8 @@ class EventStream:
             self._touched.update(self.wake)
 
     def forget(self) -> None:
-        """It is another cluster: its positions mean something else."""
+        """Forget all events after a move to another cluster, whose positions mean something
+        else."""
         self._start_after(BEFORE_ALL)
 
     def _start_after(self, floor: Position) -> None:
@@ -265,9 +271,11 @@ class EventStream:
     def serial_of_last(
         self, count: int, topic: Topic, caller: bytes = b"", first_event: Position | None = None
     ) -> int:
-        """The serial number from which to read the last `count` events of a topic. Those that store
-        no callers count from `first_event` on. Only a member has one, since their positions would show
-        that the actor exists."""
+        """Return the serial number from which to read the last `count` events of a topic.
+
+        Events that store no callers count only from `first_event` on. Only a member of the audience
+        is given a `first_event`, since the events' positions would show that the actor exists.
+        """
         at = len(self._events)
         while at and count:
             at -= 1
@@ -328,7 +336,8 @@ class Cursor:
     or the answer to a query, may have been ahead of this stream."""
     caller: bytes = b""
     checks: ReaderChecks | None = None
-    """Without them, the reader gets no event that needs a check."""
+    """The checks of this reader's access. Without them, the reader gets no event that needs a
+    check."""
     _history_end: int = field(init=False)
     """The end of the stream when the reader subscribed."""
     _first_owed: int = field(init=False)
@@ -342,8 +351,8 @@ class Cursor:
     _reported: Position = field(default=BEFORE_ALL, init=False)
     _wake: Callable[[], Any] | None = field(default=None, init=False)
     _is_idle: bool = field(default=False, init=False)
-    """Whether it has read to the end, and has not been woken since. Then the events that were
-    announced meanwhile belong to other topics, and need no scan."""
+    """Whether the cursor has read to the end, and has not been woken since. Then the events that
+    were announced meanwhile belong to other topics, and need no scan."""
 
     def __attrs_post_init__(self) -> None:
         self._history_end, self._catch_up = self.stream.end, self.stream.catch_up
@@ -363,7 +372,7 @@ class Cursor:
 
     @property
     def has_more(self) -> bool:
-        """Whether there are events that it can scan now."""
+        """Whether there are events that the cursor can scan now."""
         return self.serial < self.stream.end and not self._is_checking
 
     @property
@@ -375,7 +384,8 @@ class Cursor:
         """Whether the reader misses events here, which are no longer retained, or have no verdict.
         Call it before `read`."""
         stream, after = self.stream, self._after
-        if self._is_checking or self._checked:  # Those events come before any that have expired.
+        # The events under check come before any that have expired.
+        if self._is_checking or self._checked:
             has_gap, self._has_doubtful = self._has_doubtful, False
             return has_gap
         if after is None:

@@ -19,7 +19,7 @@ from ...protocol.client_frames import Position
 from ..cluster.cluster_calls import RETRY_S, ClusterCalls
 
 ACTORS_MAX = 128
-"""In one query, since the replica runs a function of the app for each."""
+"""The most actors in one query, since the replica runs a function of the app for each."""
 WRAPPER_BYTES = 128
 ITEM_BYTES = 16
 """The most that a query's encoding adds to all of its actors, and to each key, sender or caller."""
@@ -34,16 +34,18 @@ Readers = dict[Actor, set[str]]
 
 @define
 class Verdicts:
-    """What the cluster says about one caller. The other origins do not admit it."""
+    """What the cluster says about one caller. An origin that is not listed does not admit the
+    caller."""
 
     admitting: dict[Origin, Position | None] = field(factory=dict[Origin, Position | None])
-    """Each has its actor's first event that stores no callers."""
+    """The origins that admit the caller, each with its actor's first event that stores no
+    callers."""
     doubtful: set[Origin] = field(factory=set[Origin])
-    """Those whose audience has given no verdict."""
+    """The origins whose audience has given no verdict."""
 
 
 VerdictsByReader = dict[tuple[GuardName, str], Verdicts]
-"""By guard and caller."""
+"""The verdicts for each guard and caller."""
 
 
 class PolicyOutdated(Exception):
@@ -57,7 +59,7 @@ class Question(NamedTuple):
     guard: GuardName
     origins: set[Origin]
     answer: Callable[[Verdicts], None]
-    """It may also get the verdicts on other questions of that caller."""
+    """Receives the verdicts, which may include those for the same caller's other questions."""
 
 
 @define(eq=False)

@@ -26,7 +26,7 @@ from .waiting_room import WaitingRoom
 T = TypeVar("T")
 DENSE_VALUES = 2_000
 VALUES_MAX = MESSAGE_BYTES_MAX
-"""Each takes at least one byte of the message."""
+"""The most values that a message can hold, since each takes at least one byte."""
 SWITCH_S = 0.0002
 """The event loop waits this long for the interpreter after each system call. The default is 5 ms."""
 
@@ -71,7 +71,8 @@ def are_dense(bodies: Iterable[bytes]) -> bool:
 
 
 def _count_values(body: bytes) -> int:
-    """Each value follows a comma, or is the first in its array or object."""
+    """Count the values in JSON text. Each follows a comma, or is the first in its array or
+    object."""
     unescaped = body.replace(b"\\\\", b"").replace(b'\\"', b"")
     outside_strings = b'"'.join(unescaped.split(b'"')[::2])
     count = outside_strings.count
@@ -80,7 +81,8 @@ def _count_values(body: bytes) -> int:
 
 @define(eq=False)
 class DenseBodies:
-    """The line for the thread. A page has at most one place in it, and HTTP limits `http_count`."""
+    """The queue for the thread that reads dense bodies. A page has at most one body in it, and HTTP
+    limits `http_count`."""
 
     http_count: int = field(default=0, init=False)
     _http_bytes: int = field(default=0, init=False)
@@ -110,7 +112,9 @@ class DenseBodies:
         try:
             return await asyncio.shield(reading)  # The thread goes on if the client hangs up.
         finally:
-            del reading  # Its exception refers to this frame, and that cycle would keep the values.
+            # The future's exception refers to this frame, and that cycle would keep the values
+            # alive.
+            del reading
 
     def _end_turn(self, reading: asyncio.Future[T]) -> None:
         self._room.finish(None)

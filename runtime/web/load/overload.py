@@ -5,11 +5,13 @@ long as it takes, and is told that it is behind. An HTTP request that would wait
 but only if the overload is *sustained*: the leader keeps working, and requests still arrive at least as fast
 as they end. So a single burst, and the backlog of a single pause, are served in full.
 
-A wait for timers is such a pause, but it may outlast an HTTP request's time. Those requests then all wait at
-the leader, and are recalled just before their time is up, so that they are known not to have run.
+A wait for timers is such a pause, but it may outlast an HTTP request's time. HTTP requests then all
+wait at the leader, and are recalled just before their time is up, so that they are known not to
+have run.
 
-Turning a crowd away can saturate the web server itself. Its event loop then lags, so it keeps more requests
-in flight, or the leader would run out of work, and lets fewer wait, or they would be served too late.
+Turning many requests away can saturate the web server itself. Its event loop then lags, so it keeps
+more requests in flight, or the leader would run out of work, and lets fewer wait, or they would be
+served too late.
 
 With cheap handlers, the web server reaches its capacity before the leader does. The excess then piles up as
 connections that it has not accepted, and it is *swamped*. That is a sustained overload too.
@@ -45,20 +47,22 @@ CALM_S = 1.0
 PERIOD_S, SUSTAINED_PERIODS = 0.35, 2
 """An overload is sustained after so many periods in a row in which the backlog has not shrunk."""
 SHRINKING_SHARE = 0.95
-"""It shrinks if the arrivals are below this share of the requests that end."""
+"""The backlog counts as shrinking if the arrivals are below this share of the requests that end."""
 BACKLOG_MIN = 100
-"""Fewer unaccepted connections are no crowd: they also gather while the process waits for a core."""
+"""The fewest unaccepted connections that count as a backlog. Fewer also gather while the process
+waits for a core."""
 LAGS_PER_TRIP = 3
 """A request in flight waits for the event loop to send it, to read its answer, and to pass that on."""
 LAG_TICKS, LAG_S_MAX = 5, 0.25
 """The loop's lag is the mean delay of this many ticks, up to this limit."""
 SATURATED_LAG_S = 0.05
 CEILING_S, CEILING_MIN = 0.4, 100
-"""Once the web server itself is the bottleneck, it keeps as many requests in flight as it can serve in
-this time, or in a round trip if the lag makes that longer. With fewer, a large crowd would leave it
-time for nothing but refusals."""
+"""Once the web server itself is the bottleneck, it keeps as many requests in flight as it can serve
+in this time, or in a round trip if the lag makes that longer. With fewer, a flood of requests would
+leave it time for nothing but refusals."""
 CEILING_STEP = 4
-"""How many more it tries in each tick in which it is not saturated."""
+"""How many more requests the web server lets into flight in each tick in which it is not
+saturated."""
 EARLIER_S, EARLIER_ANSWERS_MAX = 10, 20_000
 """The best second of so many before an overload is the first estimate of capacity. The rate under
 a limit cannot: a low ceiling would cause a low rate, which would keep the ceiling low."""
@@ -91,12 +95,12 @@ class BacklogWatch:
 
     on_swamped: Callable[[], None]
     _length: int = field(default=0, init=False)
-    """At the start of this period."""
+    """The backlog's length at the start of this period."""
     _began_s: float = field(default=0.0, init=False)
     _overloaded_periods: int = field(default=0, init=False)
 
     def observe(self, length: int, now_s: float) -> None:
-        """This many connections are left after a batch has been accepted."""
+        """Record that `length` connections still wait after a batch has been accepted."""
         if min(length, self._length) >= BACKLOG_MIN and now_s < self._began_s + PERIOD_S:
             return
         has_lasted = BACKLOG_MIN <= self._length <= length
@@ -108,12 +112,13 @@ class BacklogWatch:
 
 @define(eq=False, slots=False)
 class Overload:
-    """It has nothing to do until the leader sends a notice, or the web server is swamped."""
+    """The web server's response to overload. It has nothing to do until the leader sends a notice,
+    or the web server is swamped."""
 
     calls: ClusterCalls
     live: LiveQueries
     browsers: Mapping[bytes, BrowserConnection]
-    """By session in the cluster."""
+    """The pages' connections, by their session in the cluster."""
     pages: WaitingRoom = field(factory=WaitingRoom, init=False)
     http: WaitingRoom = field(factory=WaitingRoom, init=False)
     _noticed_s: float = field(default=-inf, init=False)
@@ -253,7 +258,8 @@ class Overload:
             self.calls.recall_older(ANSWER_S_MAX - RECALL_S)
         elif self._is_sustained:
             self.http.turn_away(now_s - WAIT_S_MAX)
-            if self.http.in_flight > 2 * self.http.in_flight_max:  # They came before the limit.
+            # These requests came before the limit was set.
+            if self.http.in_flight > 2 * self.http.in_flight_max:
                 self.calls.recall_older(RECALL_AFTER_S)
         is_waiting = self.pages.waiting or self.http.waiting or self._late_s
         if is_waiting or now_s < max(self._noticed_s, self._waited_s) + CALM_S:
@@ -265,7 +271,8 @@ class Overload:
         self._outdated.clear()
 
     def _adjust_ceiling(self, now_s: float) -> None:
-        """If the leader has time to spare, more requests in flight would only slow the event loop."""
+        """Adjust the limit on HTTP requests in flight. If the leader has time to spare, more of
+        them would only slow the event loop."""
         if not self._is_sustained or now_s < self._noticed_s + CALM_S:
             self.http.ceiling = inf
         elif self._is_saturated:

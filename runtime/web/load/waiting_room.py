@@ -1,8 +1,8 @@
 """Where users' requests wait, unsent, while the leader has more than it can do. No I/O.
 
-The leader gives each session an equal share, and a web server has one for each page. If it
-passed all requests on, a crowd would shut out every other client. So once the leader reports
-a queue, only as many requests are in flight as it has lately answered in a fraction of a second.
+The leader gives each session an equal share, and a web server has one for each page. If it passed
+all requests on, its many pages would shut out every other client. So once the leader reports a
+queue, only as many requests are in flight as it has lately answered in a fraction of a second.
 
 Guarantees: users take turns, and each user's requests start in order. A request leaves the room once:
 it starts, is withdrawn, or is turned away.
@@ -35,17 +35,18 @@ class Ticket:
 
 @define(eq=False)
 class WaitingRoom:
-    """Each ticket that has started is in flight until `finish` counts it."""
+    """A fair queue of requests. Each ticket that has started is in flight until `finish` counts
+    it."""
 
     is_limited: bool = False
     ceiling: float = inf
-    """The most in flight while it is limited, however fast the leader answers."""
+    """The most requests in flight while the room is limited, however fast the leader answers."""
     waiting: int = field(default=0, init=False)
     in_flight: int = field(default=0, init=False)
     _lines: OrderedDict[Hashable, OrderedDict[Ticket, None]] = field(
         factory=OrderedDict[Hashable, OrderedDict[Ticket, None]], init=False
     )
-    """By user, in the order of their turns."""
+    """Each user's waiting tickets, in the order of the users' turns."""
     _answers_s: deque[float] = field(factory=deque[float], init=False)
     """When the recent requests were answered. Only `limit` forgets them, so while the leader reports no
     queue, the number in flight doubles with each round trip."""
@@ -55,7 +56,7 @@ class WaitingRoom:
 
     @property
     def in_flight_max(self) -> int:
-        """It applies only while the room `is_limited`."""
+        """The most requests in flight. The limit applies only while the room `is_limited`."""
         return int(min(IN_FLIGHT_MIN + len(self._answers_s), self.ceiling))
 
     def is_crowded_for(self, user: Hashable, *, is_hurried: bool = False) -> bool:
@@ -89,7 +90,8 @@ class WaitingRoom:
                 self._expected[sender] = count - 1
 
     def forget_expected(self) -> None:
-        """Call this often: some requests never arrive, such as those of a foreign origin."""
+        """Forget the requests that were expected. Call this often, since some never arrive, such as
+        a foreign origin's."""
         self._expected.clear()
         self._expected_count = 0
 
@@ -155,7 +157,8 @@ class WaitingRoom:
             self._start_next()
 
     def pass_turn(self) -> None:
-        """For a ticket's `start` that has nothing to send. The next ticket starts when it returns."""
+        """Give up a turn, from a ticket's `start` that has nothing to send. The next ticket starts
+        when `start` returns."""
         self.in_flight -= 1
 
     def turn_away(self, before_s: float) -> None:

@@ -4,9 +4,9 @@ It judges nothing itself. Frames go through page_calls.py, and subscriptions thr
 page_subscriptions.py, which both ask the gate.
 
 Guarantees: a message that /leftfold.js would never send closes the connection, with the reason. A
-browser that sends too fast is throttled. One that reads too slowly gets no more events until it has
-caught up, and is not read meanwhile; events are not queued for it (event_stream.py), and the cluster's
-window bounds its replies.
+browser that sends too fast is throttled. A browser that reads too slowly gets no more events until
+it has caught up, and is not read meanwhile; events are not queued for it (event_stream.py), and the
+cluster's window bounds its replies.
 """
 
 import asyncio
@@ -72,7 +72,8 @@ BYTES_PER_TURN = 8 * 1024
 SCANNED_PER_REQUEST = 2_000
 """A subscription that goes back this many events counts as one more request."""
 SESSION_CHANGES_PER_HOUR_MAX = 10
-"""For one connection, since a stranger may have no other quota. A page needs two or three."""
+"""The limit on one connection's changes of session, since an anonymous client may have no other
+quota. A page needs two or three."""
 
 
 class BrowserConnection:
@@ -241,7 +242,7 @@ class BrowserConnection:
             self.spans.close()
         self._pages.closed(self)
 
-    # From the browser
+    # Input from the browser.
 
     async def _receive(self) -> str | bytes | None:
         message = await self.socket.receive()

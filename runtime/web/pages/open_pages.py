@@ -33,7 +33,7 @@ UNREADABLE = b"the web server cannot decode the reply: restart it with the activ
 
 @define(eq=False)
 class OpenPages:
-    """Each connection is here from `greeted` to `closed`."""
+    """The open pages. Each connection is listed from `greeted` to `closed`."""
 
     gate: Gate
     link: ClusterLink
@@ -44,16 +44,16 @@ class OpenPages:
     silence: SilenceWatch
     metrics: ServerMetrics
     by_address: dict[bytes, BrowserConnection]
-    """By session in the cluster."""
+    """The pages' connections, by their session in the cluster."""
     build: int | None = field(default=None, init=False)
     """The checksum that pages are told."""
     newest_index: int = field(default=0, init=False)
-    """The newest log index that the current connection to the cluster has reported. By it, a page
-    tells its own replies from those that a duplicate of its tab has left in the session."""
+    """The newest log index that the current connection to the cluster has reported. A page uses it
+    to tell its own replies from replies that a duplicate of its tab has left in the session."""
     syncing: set[BrowserConnection] = field(factory=set, init=False)
-    """Those that wait for their live queries to reach an index."""
+    """The pages that wait for their live queries to reach an index."""
     _by_visitor: dict[tuple[bytes, bytes], BrowserConnection] = field(factory=dict, init=False)
-    """By caller and visitor."""
+    """The pages' connections, by caller and visitor."""
     _has_leader: bool = field(default=False, init=False)
     """Whether a request was answered on this connection. A follower accepts the connection too,
     so pages are not welcomed before that."""
@@ -128,15 +128,15 @@ class OpenPages:
         self.welcome_all()
 
     def cluster_lost(self, reason: str) -> None:
-        """Pages hear of it once for each outage."""
+        """Tell the pages that the cluster is lost, once for each outage."""
         if self._has_leader:
             self._has_leader = False
             for page in self.all():
                 page.send_text(Lost(reason, page.caller.decode()))
 
     def take_report(self, index: int, changes: Changes | None) -> None:
-        """Give the gate the answer to a poll. If it now refuses guests, those whose requests an
-        overload holds back are told at once, and reconnect."""
+        """Give the gate the answer to a poll. If the gate now refuses guests, any guest whose
+        requests an overload holds back is told at once, and reconnects."""
         had_room = not self.gate.refuses_guests
         self.gate.take_report(index, changes)
         if had_room and self.gate.refuses_guests:

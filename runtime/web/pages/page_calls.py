@@ -59,14 +59,14 @@ PURPOSES: dict[int, Purpose] = {
     **dict.fromkeys((WILL, PRESENT), Purpose.WILL),
     CANCEL_WILL: Purpose.CANCEL_WILL,
 }
-"""By the kind of frame. The other kinds call no method of the app."""
+"""The purpose of each kind of frame. The other kinds call no method of the app."""
 SESSIONLESS = SlotType.PING, LIVE, PATCHED
 """The frames that do not reach the cluster in the page's session."""
 
 
 @define(eq=False)
 class PageCalls:
-    """All pages share it."""
+    """The path from pages through the gate to the cluster. All pages share one instance."""
 
     gate: Gate
     link: ClusterLink
@@ -80,7 +80,7 @@ class PageCalls:
     async def take(self, page: BrowserConnection, batch: list[Frame], may_be_dense: bool) -> None:
         """Returns once the frames are sent or held back, and there is room for more."""
         request = FrameBatch(self, page, batch, may_be_dense)
-        if request.has_only_pings:  # They are answered during an outage too.
+        if request.has_only_pings:  # Pings are answered during an outage too.
             request.send()
         else:
             await self.gate.admit(request)
@@ -181,8 +181,11 @@ class PageCalls:
     def _refuse(
         self, page: BrowserConnection, frame: Frame, refusal: Refusal, details: bytes = b""
     ) -> bytes:
-        """A session's numbers have no gaps, so an empty command takes the place of a refused one. If
-        another web server has passed the real one on before, the cluster repeats its reply."""
+        """Refuse a frame, and return the bytes that go to the cluster instead, if any.
+
+        A session's numbers have no gaps, so an empty command replaces a refused one. If another web
+        server has already passed the real command on, the cluster repeats its reply.
+        """
         if PURPOSES[frame.kind] is Purpose.QUERY:
             page.refuse_query(frame, refusal, details)
             return b""
@@ -220,7 +223,7 @@ class FrameBatch(GateRequest[None]):
 
     @property
     def has_only_pings(self) -> bool:
-        """Whether it needs no verdict."""
+        """Whether the batch holds nothing but pings, and so needs no verdict."""
         return not self.calls and all(frame.kind == SlotType.PING for frame, _ in self._frames)
 
     async def read(self, policy: Policy) -> None:
@@ -233,12 +236,13 @@ class FrameBatch(GateRequest[None]):
             self._checked = await self._parts.dense_bodies.read(self._check_all, caller)
 
     def _check_all(self) -> dict[Frame, Checked]:
-        """It uses the build that is served when its turn has come."""
+        """Check the costly frames, against the build that is served when the batch's turn has
+        come."""
         return checked_frames(self._costly(), self._parts.frame_bytes_max(self._page))
 
     def _costly(self) -> list[tuple[Route, Frame]]:
-        """The requests whose check may visit each value. A limit may pass before their verdict, so only
-        those that the policy refuses are left out."""
+        """Return the requests whose check may visit each value. A limit may be lifted before their
+        verdict, so only requests that the policy refuses are left out."""
         policy, principal = self._parts.gate.policy, self.client.principal
         costly: list[tuple[Route, Frame]] = []
         for frame, call in self._frames:

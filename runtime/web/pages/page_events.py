@@ -38,10 +38,10 @@ class PageEvents:
     socket: WebSocket
     send_text: Callable[[Any], None]
     flush_soon: Callable[[], None]
-    """Has `send` called."""
+    """Schedules a call of `send`."""
     checks: ReaderChecks
     cursors: dict[int, Cursor] = field(factory=dict[int, Cursor], init=False)
-    """By the page's number."""
+    """The cursor of each subscription, by the number that the page gave it."""
     _is_progress_due: bool = field(default=False, init=False)
 
     @property
@@ -52,7 +52,7 @@ class PageEvents:
     async def first_event(
         self, message: Subscribe, stream: EventStream, key: bytes | None, caller: bytes
     ) -> Position | None:
-        """Where the events of the key's current actor begin, if `subscribe` needs that."""
+        """Find where the events of the key's current actor begin, if `subscribe` needs that."""
         wants_last = message.after is None and message.last > 0
         if not (wants_last and stream.has_current_audience and caller and key is not None):
             return None

@@ -1,8 +1,8 @@
 """One page's commands and queries on their way to the cluster.
 
-They pass straight through, unless the leader is overloaded. Then they take turns with those of other
-users (waiting_room.py). They keep their order and are never turned away, since a page has no deadline.
-The page is still read meanwhile, so that its pings are answered.
+They pass straight through, unless the leader is overloaded. Then they take turns with other users'
+requests (waiting_room.py). They keep their order and are never turned away, since a page has no
+deadline. The page is still read meanwhile, so that its pings are answered.
 
 A request that is held back has not been judged yet. That happens when it leaves the queue.
 """
@@ -31,12 +31,13 @@ class Held(NamedTuple):
 
 @define(eq=False)
 class PageRequests:
-    """The frames that are held back, and how many of those that had a turn are unanswered."""
+    """One page's frames that are held back, and the count of its sent requests that are
+    unanswered."""
 
     room: WaitingRoom
     send: Callable[[bytes], None]
     _held: deque[Held] | None = field(default=None, init=False)
-    """None until it is needed, since most pages never wait."""
+    """The frames that are held back. It is None until it is needed, since most pages never wait."""
     _held_bytes: int = field(default=0, init=False)
     _in_flight: int = field(default=0, init=False)
     _unanswered_since_s: float = field(default=0.0, init=False)
@@ -76,8 +77,9 @@ class PageRequests:
             self.room.finish(now_s)
 
     def write_off(self, before_s: float) -> None:
-        """Free the page's places if it has had no answer since before this time. Some requests never
-        get one, such as those right behind a CLOSE, and they must not block the other pages."""
+        """Free the page's places in the waiting room if it has had no answer since before this
+        time. Some requests never get one, such as a request right behind a CLOSE, and they must not
+        block the other pages."""
         if self._unanswered_since_s < before_s:
             self._free_places()
 
@@ -87,8 +89,8 @@ class PageRequests:
             self.room.withdraw(self._take_oldest().ticket)
 
     def leave(self) -> None:
-        """No more answers will come. What is held back is sent, as it would have been without an
-        overload: a user may click, and then close the tab."""
+        """Leave the waiting room, since no more answers will come. What is held back is sent, as it
+        would have been without an overload: a user may click, and then close the tab."""
         while self._held:
             ticket, _, judge = self._take_oldest()
             self.room.withdraw(ticket)

@@ -15,17 +15,17 @@ from ...client import tracing
 from ..messages.exposure import Exposure
 
 SPANS_MAX = 4_096
-"""While this many are open, further requests get none."""
+"""The most open spans of one page. Further requests get none."""
 STATUS_NAMES = {int(status): status.name for status in (*HTTPStatus, *Status)}
 """The web server's own refusals have the statuses of HTTP."""
 
 
 @define(eq=False)
 class PageSpans:
-    """A connection has one only if tracing is on."""
+    """One page's open spans. A connection has them only if tracing is on."""
 
     _open: dict[tuple[int, int], Any] = field(factory=dict[tuple[int, int], Any], init=False)
-    """By the kind and number of the reply."""
+    """The open spans, by the kind and number of the reply that ends each."""
 
     def begin(self, exposure: Exposure, kind: int, message_id: int, number: int) -> None:
         """The page has sent this frame."""
@@ -41,7 +41,7 @@ class PageSpans:
             )
 
     def end(self, sent: Iterable[bytes]) -> None:
-        """These frames are going to the page."""
+        """End the spans of the replies among these frames, which are going to the page."""
         for frame in sent:
             if (kind := HEADER.unpack_from(frame)[1]) not in (SlotType.REPLY, SlotType.ANSWER):
                 continue

@@ -69,7 +69,7 @@ class PageSubscriptions:
     events: PageEvents
     answers: LiveAnswers
     live: set[int] = field(factory=set[int], init=False)
-    """The numbers of its live queries."""
+    """The numbers of the page's live queries."""
 
     def limit(self, number: int) -> Refusal | None:
         """Why the page may not subscribe to more, if it may not. Raises Violation."""

@@ -15,19 +15,19 @@ from ..wire.browser_protocol import Frame
 from ..wire.outcomes import OUTCOMES
 
 UNANSWERED_MAX = 4_096
-"""While this many are open, further requests are not measured. A page's window is no larger."""
+"""The most open requests that are measured. A page's window is no larger."""
 ANSWER_KINDS: dict[int, int] = {SlotType.COMMAND: SlotType.REPLY, SlotType.QUERY: SlotType.ANSWER}
 KIND_AT = 4
 """The offset of a frame's kind, whose upper byte is always 0."""
 NUMBER_AND_STATUS = Struct("<24xQ12xH")
-"""Of a REPLY or an ANSWER."""
+"""The request number and the status in a REPLY or an ANSWER."""
 ANSWERS = frozenset(ANSWER_KINDS.values())
 REFUSED = SlotType.REFUSED
 
 
 @define(eq=False)
 class PageTimes:
-    """Each connection has one."""
+    """The counts and times of one page's requests."""
 
     metrics: ServerMetrics
     _read_ns: dict[tuple[int, int], int] = field(factory=dict[tuple[int, int], int], init=False)
@@ -41,7 +41,7 @@ class PageTimes:
                 self._read_ns.setdefault((kind, frame.number), read_ns)
 
     def end(self, sent: Iterable[bytes]) -> None:
-        """These frames are going to the page."""
+        """Record the answers among these frames, which are going to the page."""
         for frame in sent:
             kind = frame[KIND_AT]
             if kind in ANSWERS:
@@ -58,6 +58,6 @@ class PageTimes:
             self.metrics.answered("refused", read_ns)
 
     def abandon(self) -> None:
-        """The connection or its session has ended."""
+        """Count the open requests as abandoned, because the connection or its session has ended."""
         self.metrics.abandoned(len(self._read_ns))
         self._read_ns.clear()

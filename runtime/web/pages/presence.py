@@ -2,8 +2,8 @@
 
 While the cluster holds no wills, only owners who have set one here are reported. A user who
 disconnects has left between one grace period and one and a third later, unless any web server has
-seen them again. So has everyone if this machine or the leader's is paused for that long, and pages
-then enter again.
+seen them again. If this machine or the leader's is paused for that long, everyone counts as having
+left, and pages then enter again.
 """
 
 import asyncio
@@ -28,7 +28,8 @@ WRAPPER_BYTES = 128
 
 
 def owner_of(caller: bytes, visitor: bytes) -> bytes:
-    """Whose wills a connected page postpones: its caller's, or without a caller its own."""
+    """Return whose wills a connected page postpones: its caller's, or its own if it has no
+    caller."""
     name = b"caller " + caller if caller else b"session " + visitor
     return blake2b(name, digest_size=OWNER_BYTES).digest()
 
@@ -52,7 +53,7 @@ class Presence:
     on_lapse: Callable[[], None] = lambda: None
     """Called when reports resume after a pause in which wills may have run."""
     has_wills: bool = False
-    """Whether the cluster had any when it last answered."""
+    """Whether the cluster had any wills when it last answered."""
     _confirmed_s: float = field(default=inf, init=False)
     _connected: Counter[bytes] = field(factory=Counter[bytes], init=False)
     _testators: set[bytes] = field(factory=set[bytes], init=False)
@@ -104,7 +105,8 @@ class Presence:
         self.has_wills = has_wills
 
     def all_enter_again(self) -> None:
-        """All pages have been told to, which makes up for any pause so far."""
+        """Record that all pages have been told to enter again, which makes up for any pause so
+        far."""
         self._confirmed_s = time.time()
 
     async def report_connected(self) -> None:

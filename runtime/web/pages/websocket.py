@@ -83,7 +83,8 @@ class WebSocket:
     """Set while the browser has too much unread output."""
     _corked: bytes | None = field(default=None, init=False)
     _silent_checks: int | None = field(default=None, init=False)
-    """None unless the web server is waiting for a message."""
+    """How many checks have found the browser silent, or None unless the web server is waiting for a
+    message."""
 
     @classmethod
     async def accept(cls, request: Request, limits: WebLimits) -> WebSocket:
@@ -129,7 +130,8 @@ class WebSocket:
             self.transport.abort()
 
     def _is_uploading(self) -> bool:
-        """On a slow link, one message may take longer than the limit."""
+        """Return whether data is still arriving. On a slow link, one message may take longer than
+        the limit on silence."""
         connection: socket.socket = self.transport.get_extra_info("socket")
         info = connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, LAST_DATA_MS.size)
         (since_ms,) = LAST_DATA_MS.unpack(info)

@@ -83,8 +83,8 @@ class Hello(msgspec.Struct, tag="hello", forbid_unknown_fields=True):
 
 
 class UseSession(msgspec.Struct, tag="session", forbid_unknown_fields=True):
-    """The frames that follow are in this session, and requests of the former one get no more answers.
-    The web server sends it back after the last of those."""
+    """The frames that follow are in this session, and requests of the former one get no more
+    answers. The web server sends it back after the former session's last answer."""
 
     id: str
 
@@ -111,7 +111,7 @@ class Access(msgspec.Struct, tag="access", forbid_unknown_fields=True):
     key: str
     message: Id
     event: Id = 0
-    """With message 0: the event, which may have its own guard."""
+    """The event that is asked about if `message` is 0. An event may have its own guard."""
 
 
 class Stop(msgspec.Struct, tag="stop", forbid_unknown_fields=True):
@@ -204,7 +204,7 @@ class Lost(msgspec.Struct, tag="lost"):
 
     why: str
     caller: str
-    """So that the page knows whose commands it keeps meanwhile."""
+    """The page's caller, so that the page knows whose commands it keeps meanwhile."""
 
 
 class Subscribed(msgspec.Struct, tag="subscribed"):

@@ -37,14 +37,14 @@ class Request(msgspec.Struct, eq=False):
     body: bytes = b""
     """Only a POST keeps its body: no other route reads one, and a stream would hold it for hours."""
     problem: Problem | None = None
-    """Why it could not be read. Such a request reaches no route."""
+    """Why the request could not be read. A request with a problem reaches no route."""
     awaits_continue: bool = False
-    """Whether it has arrived without the "100 Continue" that it asked for."""
+    """Whether the request has arrived without the "100 Continue" that it asked for."""
     read_ns: int = 0
-    """When its end was read, by the monotonic clock."""
+    """When the request's end was read, by the monotonic clock."""
 
     def __repr__(self) -> str:
-        """Any part of it may hold a credential."""
+        """Show nothing of the request, since any part of it may hold a credential."""
         return "<Request>"
 
     def header_list(self, name: str) -> str:
@@ -53,7 +53,8 @@ class Request(msgspec.Struct, eq=False):
 
     @property
     def cookies(self) -> dict[str, str]:
-        """By name. `SimpleCookie.load` would drop them all if one held JSON or a space."""
+        """The request's cookies, by name. `SimpleCookie.load` would drop them all if one held JSON
+        or a space."""
         cookies: dict[str, str] = {}
         if "Cookie" not in self.headers:
             return cookies
@@ -84,7 +85,8 @@ class Response(msgspec.Struct, eq=False):
     cache_control: str = "no-store"
 
     def head(self) -> bytes:
-        """The status line and the headers, without those that depend on the connection."""
+        """Encode the status line and the headers, except for headers that depend on the
+        connection."""
         head = _usual_head(self.status, self.content_type, self.cache_control, int(time.time()))
         return head + header_lines(self.headers) if self.headers else head
 

@@ -33,4 +33,4 @@ OUTCOMES: dict[int, Outcome] = {
     **dict.fromkeys(REJECTIONS, "rejected"),
     **dict.fromkeys(REFUSALS, "refused"),
 }
-"""By status. Any other is a failure."""
+"""The outcome of each status. Any other status is a failure."""
