@@ -102,7 +102,10 @@ def api_page() -> str:
 
 
 def stub() -> str:
-    """Unlike the package, it has no `__getattr__`, which would let any misspelled name pass."""
+    """Return the text of the stub for `leftfold`.
+
+    Unlike the package, the stub has no `__getattr__`, which would let any misspelled name pass.
+    """
     lines = ["# Generated from names.py by `make docs`.", ""]
     names = sorted(names_of("leftfold"))
     for name in names:
@@ -195,7 +198,7 @@ def _constructor(cls: type) -> str:
 
 
 def _client_member_blocks() -> Iterator[str]:
-    """One listing for both clients."""
+    """Yield one listing of the members of both clients."""
     yield CLIENT_INTRODUCTION
     for_asyncio, blocking = _member_blocks(Client), _member_blocks(BlockingClient)
     for name, block in (blocking | for_asyncio).items():
@@ -249,7 +252,8 @@ def _member_blocks(cls: type) -> dict[str, str]:
 
 
 def _own_metaclass(cls: type) -> list[type]:
-    """Unless it is inherited. Users call its methods on the class, as in `Account.count()`."""
+    """Return the class's metaclass in a list, unless it is inherited. Users call its methods on the
+    class, as in `Account.count()`."""
     return [] if type(cls) in map(type, cls.__bases__) else [type(cls)]
 
 
@@ -323,7 +327,8 @@ def _signature(definitions: list[Function], *, is_method: bool = False) -> str:
 
 
 def _is_decorator_with_options(definitions: list[Function]) -> bool:
-    """Whether it works with and without parentheses. Nobody passes its first parameter."""
+    """Return whether these overloads define a decorator that works with and without parentheses.
+    Nobody passes such a decorator's first parameter."""
     arguments = definitions[-1].args
     takes_only_options = len(arguments.posonlyargs) == 1 and not arguments.args
     return len(definitions) > 1 and takes_only_options and bool(arguments.defaults)

@@ -208,7 +208,8 @@ GROUPS = {"bench": "benches", "log": "logs", "schema": "schemas"}
 for _rank, (_task, _commands) in enumerate(TASKS.items()):
     _group = Group(_task, sort_key=_rank)
     for _position, (_name, _help) in enumerate(_commands.items()):
-        if not _runs_here(_name):  # Its module may not be importable, but the help lists it.
+        # The command's module may not be importable here, but the help still lists the command.
+        if not _runs_here(_name):
             cli.command(App(name=_name, help=_help, group=_group, sort_key=_position))
             continue
         _module = _module_of(_name)
@@ -262,7 +263,8 @@ def call(arguments: Sequence[str]) -> int:
 
 @contextlib.contextmanager
 def _temporary_credentials() -> Generator[None]:
-    """The next command must not inherit those of replicas/own_credentials.py."""
+    """Remove the credentials that replicas/own_credentials.py sets within this block, so that the
+    next command does not inherit them."""
     unset = {"LEFTFOLD_TLS_AUTHORITY", "LEFTFOLD_TOKEN"} - os.environ.keys()
     try:
         yield
@@ -305,7 +307,7 @@ def _report_error(message: str, code: int) -> int:
 
 
 def _linux_message(command: str) -> str:
-    """How to run a command that this system cannot."""
+    """Say how to run a command that needs Linux from this system."""
     wsl = "in WSL (`wsl --install`) or " if sys.platform == "win32" else ""
     then = "" if command == "dev" else f", then `docker compose exec dev leftfold {command}`"
     return (

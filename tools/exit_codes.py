@@ -6,15 +6,17 @@ A command exits with 0 only if its result is exact and complete, or the user has
 from ..runtime.errors import OperatorError
 
 EXIT_OPERATOR = 1
-"""Also if a result was shown, but may be wrong or lacks something."""
+"""The exit code of a failure that an operator must fix. It is also used if a result was shown, but
+may be wrong or incomplete."""
 EXIT_USAGE = 2
 EXIT_SEARCH_FAILED = 2
-"""As in grep, since 1 means that a search has found nothing."""
+"""The exit code of a search that has failed. As in grep, it is 2, since 1 means that a search has
+found nothing."""
 EXIT_INTERRUPTED = 130
 
 
 def require_whole_list(*, is_cut_short: bool, limit: int | None) -> None:
-    """Call it after printing a list. Raises OperatorError if that ended at the default limit."""
+    """Raise OperatorError if a list that was just printed has ended at the default limit."""
     if is_cut_short and limit is None:
         raise OperatorError("The list is cut short: say with --limit how many you want.")
 

@@ -57,7 +57,8 @@ COMMON_OPTIONS = {
     ),
     "--json": "Print one JSON object.",
 }
-"""A command describes one of these itself only if its help says something else."""
+"""The options that many commands share. A command describes one itself only if its help says
+something else."""
 SHARED_OPTIONS = {
     "up": ("run", "--forget-after --accept-build"),
     "join": (
@@ -82,7 +83,8 @@ SHARED_OPTIONS = {
     "snapshot": ("skip", "--connect"),
     "fix": ("web", "--tls-key --insecure-i-know"),
 }
-"""For each command, another one, and the options that the page describes only there."""
+"""Maps a command to another command, and to the shared options that the page describes only under
+the other."""
 SAID_IN_INTRODUCTION = re.compile(
     r";\s+0\s+picks\s+a\s+free\s+one"
     r"|\s+Default:\s+the\s+project's\."

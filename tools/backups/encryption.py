@@ -22,7 +22,7 @@ from .remembered_keys import split_keys
 SUFFIX = ".age"
 MAGICS = (b"age-encryption.org/", b"-----BEGIN AGE ENCRYPTED FILE-----")
 RSA_4096_CHARACTERS = 716
-"""The length of such a public key in base64."""
+"""The length of a 4096-bit RSA public key in base64."""
 PIECE_BYTES, TAG_BYTES, NONCE_BYTES = 64 * 1024, 16, 16
 
 

@@ -137,12 +137,13 @@ class _Listing:
 
     def _take_effect(self, event: EffectEvent) -> None:
         effect, key = event.effect, event.effect.effect_key
-        if event.stage == "start" and key in self._unfinished:  # That one has ended in a gap.
+        # The earlier effect with this key has ended in a gap.
+        if event.stage == "start" and key in self._unfinished:
             self._write_effect(self._unfinished.pop(key))
         first = self._unfinished.setdefault(key, event)
         if effect.outcome != "unknown":
             first.effect.outcome, first.effect.result = effect.outcome, effect.result
-            if first.stage == "change":  # Its end is of more interest than its lease.
+            if first.stage == "change":  # The effect's end is of more interest than its lease.
                 first.effect.position, first.effect.time_ns = effect.position, effect.time_ns
         if event.stage == "end":
             self._write_effect(self._unfinished.pop(key))

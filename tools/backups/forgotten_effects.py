@@ -28,15 +28,16 @@ class Followed:
 
     timer: Timer
     app: App
-    """The build that it was seen under, since a later one may lack its classes."""
+    """The build under which the effect was seen, since a later build may lack its classes."""
     is_inherited: bool
-    """Whether it was pending before the first entry."""
+    """Whether the effect was pending before the first entry."""
     has_changed: bool = False
 
 
 @define(eq=False)
 class EffectTrail:
-    """Each method returns the lines for one thing that has happened in the last entry."""
+    """Follows the effects of a replay. Each method returns the lines for one thing that has
+    happened in the last entry."""
 
     machine: Machine
     _followed: dict[str, Followed] = field(factory=dict[str, Followed], init=False)
@@ -88,7 +89,10 @@ class EffectTrail:
             yield _event("end", followed, at, "removed")
 
     def compare(self, touched: Iterable[str], at: Moment) -> Iterator[EffectEvent]:
-        """Call it last. `touched` are the keys that the entry has named; it finds any others."""
+        """Compare the followed effects with the machine's, after all else in an entry.
+
+        `touched` has the keys that the entry has named. This method finds any other changes.
+        """
         running, self._running = self._running, []
         for key in (*touched, *running):
             yield from self._compare_one(key, at)
@@ -107,7 +111,7 @@ class EffectTrail:
             self._ignored.add(key)
             return
         first, now = decode_effect(followed.timer.body), decode_effect(timers.by_id[id].body)
-        if now.phase is FINISHED:  # Its actor is quarantined.
+        if now.phase is FINISHED:  # The effect's actor is quarantined.
             self._ignored.add(key)
             result = self._result_of(timers.by_id[id], now)
             yield _event("end", self._followed.pop(key), at, "completed", result)

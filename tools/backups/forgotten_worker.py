@@ -70,7 +70,7 @@ class Commit:
 
     started: list[Timer] = field(factory=list[Timer])
     deleted: list[Timer] = field(factory=list[Timer])
-    """The effects that its deleted actors had before it."""
+    """The effects that the step's deleted actors had before the step."""
 
 
 @define(eq=False)
@@ -79,7 +79,7 @@ class OutsideWork(Steps):
 
     _trail: EffectTrail = field(init=False)
     _commits: dict[int, Commit] = field(factory=lambda: defaultdict(Commit), init=False)
-    """By ordinal."""
+    """What each step of the entry has done, by ordinal."""
     _abandoned: dict[int, str] = field(factory=dict[int, str], init=False)
     """The keys of the effects that this entry has given up, by ordinal."""
     _touched: list[str] = field(factory=list[str], init=False)
@@ -227,7 +227,7 @@ class OutsideWork(Steps):
             )
 
     def _answered(self, step: Step, key: str, outcome: Outcome, at: Moment) -> EffectEvent:
-        self._touched.append(key)  # It stays if its method has failed.
+        self._touched.append(key)  # The effect stays if its method has failed.
         subject = self._subject(step, at)
         return self._trail.answered(
             Effect(**subject, effect_key=key, outcome=outcome, result=step.result)

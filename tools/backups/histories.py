@@ -28,7 +28,7 @@ class Lineage:
     history: HistoryId | None = None
 
     def may_share_history(self, other: Lineage) -> bool:
-        """False if the two logs are known to be of different histories."""
+        """Return False if the two logs are known to belong to different histories."""
         if self.history and other.history:
             return self.history == other.history
         if self.history:

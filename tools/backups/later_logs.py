@@ -160,7 +160,7 @@ class LaterLogs:
 def _is_of_another_history(log: History, lineage: Lineage) -> bool:
     try:
         return not lineage.may_share_history(lineage_of(log))
-    except OperatorError:  # Its replay fails too, and leaves a gap.
+    except OperatorError:  # This log's replay fails too, and leaves a gap.
         return False
 
 

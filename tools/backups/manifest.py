@@ -54,7 +54,7 @@ class Manifest:
     """The first index that it can be restored to."""
     last: int
     snapshot: int
-    """The index of its newest snapshot, or 0 if it has none and holds the whole log."""
+    """The index of the backup's newest snapshot, or 0 if it has none and holds the whole log."""
     created_ns: int
     members: tuple[Member, ...] = ()
 

@@ -35,7 +35,8 @@ ENCRYPTED_NAME = "backup.tar.age"
 
 
 def logs_at(location: str) -> list[str]:
-    """The location itself, unless it is the directory of `leftfold up`: then those of its replicas."""
+    """Return the logs at a location: the location itself, or the replicas' directories if it
+    belongs to `leftfold up`."""
     if not os.path.exists(os.path.join(location, CLUSTER_NAME)):
         return [location]
     replicas = Layout.load(Path(location)).replicas.values()
@@ -66,7 +67,7 @@ def open_log(
 
 
 def is_series(location: str) -> bool:
-    """Whether it is a bucket, or a folder with backups of a series."""
+    """Return whether a location is a bucket, or a folder with the backups of a series."""
     if "://" in location:
         return True
     try:

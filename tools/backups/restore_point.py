@@ -1,7 +1,7 @@
 """Finds the entry that `leftfold restore --to` means, in the backup or else in a later log.
 
 A restore never stops short of that point: if no log is known to reach it, it fails, and names the
-latest point that one does reach.
+latest point that some log does reach.
 """
 
 from datetime import datetime

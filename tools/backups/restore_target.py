@@ -1,8 +1,8 @@
 """The directory that a restore fills. It holds a replica only once the restore is complete.
 
-A new directory is written under another name, and then renamed. One that exists is never replaced,
-since it may be a mounted volume, a link, or the property of the service's user. It is filled from a
-scratch directory inside it, and gets its identity last.
+A new directory is written under another name, and then renamed. An existing directory is never
+replaced, since it may be a mounted volume, a link, or the property of the service's user. It is
+filled from a scratch directory inside it, and gets its identity last.
 """
 
 import os
@@ -27,7 +27,7 @@ SCRATCH = "leftfold-restore"
 
 
 def require_empty(directory: Path) -> None:
-    """Raise OperatorError if it holds anything but what a killed restore has left."""
+    """Raise OperatorError if the directory holds anything but what a killed restore has left."""
     try:
         if directory.is_dir():
             remove_abandoned_siblings(directory / SCRATCH, "*")

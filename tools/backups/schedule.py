@@ -5,8 +5,8 @@ period has begun and the store has none for that period. Followers go first, in 
 leader last, so with a shared store it only acts if no follower did. There is no lock, so replicas
 that start together may each take one. A replica that is not serving takes none, nor does a follower
 whose disk is full, since its stale state would take the place of a newer backup. Backups that reach
-their maximum age are removed in any case. Only those of the replica's own history count; it warns of
-any others as soon as it serves.
+their maximum age are removed in any case. Only backups of the replica's own history count, and the
+replica warns of any others as soon as it serves.
 """
 
 import time
@@ -89,7 +89,7 @@ class Schedule:
         """Say when the next backup is due, given the replica's present role. Call `start` first."""
         try:
             health = health_of(self.directory)
-        except OperatorError:  # It has never run; `poll` reports that if it lasts.
+        except OperatorError:  # The replica has never run. `poll` reports that if it lasts.
             health = None
         if health is None or not health.is_serving:
             return "The replica is not serving: backups begin once it is."

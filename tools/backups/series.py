@@ -56,7 +56,7 @@ class StoredBackup:
 
     @property
     def name(self) -> str:
-        """The name of its file."""
+        """The name of the backup's file."""
         taken, begins = (
             f"{at.astimezone(UTC):%Y%m%dT%H%M%S.%f}"[:-3] for at in (self.taken, self.begins)
         )
@@ -189,7 +189,7 @@ class Retention:
 
     @property
     def margin_s(self) -> float:
-        """How long before its maximum age a backup is removed, so that checks at intervals are in
+        """How long before its maximum age a backup is removed, so that periodic checks are in
         time."""
         return min(MARGIN_S_MAX, (self.max_age_s or 0) / 10)
 
@@ -247,7 +247,7 @@ def choose(backups: Sequence[StoredBackup], moment: int | datetime | None) -> St
 def substitutes_for(
     chosen: StoredBackup, backups: Sequence[StoredBackup], moment: int | datetime | None
 ) -> list[StoredBackup]:
-    """The other backups that restore to the same point as the one that `choose` gave, newest first."""
+    """Return the other backups that restore to the same point as `chosen`, newest first."""
 
     def holds_the_point(backup: StoredBackup) -> bool:
         if isinstance(moment, datetime):

@@ -45,7 +45,7 @@ REMEDIES = {
     "InvalidObjectState": "The backup has been archived: have the service restore that object first.",
     "AccessDenied": f"The keys need permission to list, read, write and delete there. {KEYS_REMEDY}",
 }
-"""By the service's error code."""
+"""The advice for each of the service's error codes."""
 
 
 class Owner(NamedTuple):
@@ -56,7 +56,8 @@ class Owner(NamedTuple):
 
 
 def owner_to_serve(directory: Path) -> Owner | None:
-    """For root, the user of the replica in this directory, who could not read root's backups."""
+    """Return the user who should own the backups of the replica in this directory, if root takes
+    them. That user could not read root's files."""
     with suppress(OSError):  # Reading the replica will say what is wrong.
         info = directory.stat()
         if os.geteuid() == 0 and info.st_uid != 0:
@@ -169,10 +170,11 @@ class Folder:
         return True
 
     def remove_unfinished(self, before_s: float) -> None:
-        """By age, since the writer's machine may never come back, or never write again."""
+        """Remove unfinished backups by their age, since their writer's machine may never come back,
+        or never write again."""
         with self._errors():
             for path in self.path.glob(f".*.[0-9]*.{WRITING}"):
-                with suppress(FileNotFoundError):  # Its writer has just finished.
+                with suppress(FileNotFoundError):  # The backup's writer may have just finished.
                     if path.stat().st_mtime < before_s:
                         shutil.rmtree(path)
 

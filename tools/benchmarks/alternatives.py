@@ -44,7 +44,7 @@ from .rivals.bank_interface import Bank
 TASKS = (1, 64, 1000)
 PIPELINE = 10_000
 PAYEES = 20
-"""In a pipeline each payer makes this many transfers in a row, since `ask_many` takes one caller."""
+"""How many transfers each payer makes in a row in a pipeline, since `ask_many` takes one caller."""
 WARM_UP_S = 0.3
 DEADLINE_S = 120
 RIVALS = {"postgresql": postgresql_bank}
@@ -114,7 +114,7 @@ def run(
     only: Annotated[Sequence[str], Flag("these systems", choices=SYSTEMS)] = (),
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """For each system, the results of each run by the number of tasks."""
+    """Run the benchmark, and return each system's results by run and by the number of tasks."""
     wanted = [system for system in SYSTEMS if system in only or not only]
     absent = {
         name: reason for name in wanted if name in RIVALS and (reason := RIVALS[name].missing())

@@ -106,7 +106,8 @@ def _client(replica: Child, accounts: int, seconds: float) -> Generator[Callable
             before_ns = cpu_of(logic) or 0
             print(load, file=process.stdin, flush=True)
             results = receive()
-            if results and not load.startswith("events"):  # Those runs also produce the events.
+            # A load of events also spends logic's time on producing them, so it gets no figure.
+            if results and not load.startswith("events"):
                 results["logic_us"] = ((cpu_of(logic) or 0) - before_ns) / results["calls"] / 1e3
             return results
 
@@ -129,7 +130,7 @@ def run(
     message_classes: Annotated[bool, Flag("message classes instead of plain ones")] = False,
     both_styles: Annotated[bool, Flag("compare plain classes with message classes")] = False,
 ) -> dict[str, Any]:
-    """For each load and release, the results of each run."""
+    """Run the benchmark, and return the results of each run by load and release."""
     check_baseline(baseline)
     if message_classes and (plain or both_styles):
         raise OperatorError("--message-classes excludes --plain and --both-styles: drop one.")
@@ -146,7 +147,7 @@ def run(
             for name, replica in releases.items()
         }
         for count, load in enumerate(runs * list(rows), 1):
-            # The one that goes second finds warmer caches, so they take turns at it.
+            # The release that goes second finds warmer caches, so the releases take turns at it.
             is_odd_run = (count - 1) // len(rows) % 2 == 1
             for name in reversed(clients) if is_odd_run else clients:
                 rows[load].setdefault(name, []).append(clients[name](load))

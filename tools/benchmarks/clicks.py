@@ -72,7 +72,7 @@ class Node:
                 process.kill()
 
     def times_ms(self, system: str, port: int, players: int, clicks: int) -> list[float]:
-        """For each click in a new room, how long it took to the last player; sorted."""
+        """Return the sorted times that the clicks in a new room took to reach the last player."""
         with self.running(PLAYERS, system, port, players, clicks) as line:
             return sorted(json.loads(line))
 

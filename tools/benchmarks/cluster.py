@@ -280,7 +280,7 @@ def keep_loading(layout: Layout, first: bool, until_s: float, counted: Any) -> N
     while time.monotonic() < until_s:
         leader, rate = layout.replicas.get(leader_of(layout)), None
         if leader is not None:
-            with suppress(OperatorError, OSError):  # It has just stepped down.
+            with suppress(OperatorError, OSError):  # The leader may have just stepped down.
                 send = partial(load.throughput, leader.host, leader.port, prepared=True)
                 rate = send(commands=CALM_COMMANDS, sessions=SESSIONS // 2)
         if rate is None or rate["refused"]:

@@ -46,7 +46,8 @@ from .rivals import postgresql_bank
 POSTGRESQL = "postgresql"
 WAYS = (*venues.CLIENT_CALLS, *venues.WEB_BUYERS, POSTGRESQL)
 MIXED_COSTS = (*[0.1] * 19, 18.1)
-"""One call in twenty is 181 times as expensive as the others. The mean is 1."""
+"""The relative costs of mixed calls. One in twenty is 181 times as expensive as the others, and the
+mean is 1."""
 OFFERED_SHARE_MIN = 0.9
 LABELS = {POSTGRESQL: "PostgreSQL", "http": "leftfold, HTTP"}
 COLUMNS = {
@@ -92,7 +93,7 @@ class Setup:
 
 
 async def _rows(setup: Setup, peaks: Peaks, directory: Path | None) -> AsyncIterator[Row]:
-    """One system serves peak after peak. It is replaced only if it does not recover."""
+    """Measure one system through peak after peak. It is replaced only if it does not recover."""
     factors = MIXED_COSTS if peaks.mixed and setup.via not in venues.BOOK_CALLS else (1,)
     costs_us = [max(1, round(1e3 * peaks.cost_ms * factor)) for factor in factors]
     cases = list(itertools.product(peaks.retries, peaks.loads))

@@ -43,7 +43,7 @@ LOADS = Path(__file__).parent / "load"
 SETTINGS = '[web]\ncaller = "login:who"\nrate = 1_000_000\n'
 WARM_UP_S = 2
 CONNECT_S = 3
-"""Each measurement begins after this time, so that it leaves out the first TLS handshakes."""
+"""The delay before each measurement, which leaves out the first TLS handshakes."""
 COLUMNS = {"commands_per_s": "commands/s", "cpu_us": "all servers' µs per command"}
 
 
@@ -64,7 +64,7 @@ class Front:
     servers: list[Server]
 
     def cpu_ns(self) -> int:
-        """What they have used so far."""
+        """Return the CPU time that the servers have used so far."""
         return sum(tree_cpu_ns(each.process.pid) for each in self.servers)
 
 
@@ -90,7 +90,8 @@ def write_project(stack: ExitStack, project: Path, users: int) -> list[str]:
 
 
 def _start_starlette(stack: ExitStack, deployment: LocalDeployment, port: int) -> list[Server]:
-    """One process on each host. uvicorn uses uvloop and httptools, which `leftfold web` needs too."""
+    """Start one Starlette process on each host. uvicorn uses uvloop and httptools, which
+    `leftfold web` needs too."""
     folder, hosts = deployment.certificates, deployment.hosts
     replicas = ",".join(f"{host}:{deployment.ports[CLIENT_PORT]}" for host in hosts)
     token = (folder / "gateway.token").read_text().strip()
@@ -143,7 +144,7 @@ def measure(front: Front, tokens: list[str], connections: int, seconds: int) -> 
 
 
 def warm_up(front: Front, tokens: list[str]) -> None:
-    """Have it fetch the provider's key, verify the tokens and create the actors."""
+    """Have the front fetch the provider's key, verify the tokens and create the actors."""
     with http_load(front.url, COMMAND, tokens, 1, WARM_UP_S):
         pass
 

@@ -138,7 +138,7 @@ class _System:
         return {"idle_percent": (tree_cpu_ns(self.worker.process.pid) - before_ns) / seconds / 1e7}
 
     async def delays(self, count: int) -> dict[str, float]:
-        """From the reply until the function starts."""
+        """Measure the delay from a command's reply until its task's function starts."""
         rng, replies_ns = Random(1), dict[int, int]()
         for _ in range(count):
             await asyncio.sleep(rng.expovariate(1 / PAUSE_S))
@@ -190,7 +190,7 @@ def run(
     only: Annotated[Sequence[str], Flag("these systems", choices=SYSTEMS)] = (),
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """For each system, the figures of each run."""
+    """Run the benchmark, and return each system's figures for each run."""
     if min(singles, backlog, idle_s, runs) <= 0:
         raise OperatorError("--singles, --backlog, --idle-s and --runs must be above 0.")
     wanted = only or SYSTEMS

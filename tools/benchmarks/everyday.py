@@ -31,7 +31,7 @@ from ...runtime.errors import OperatorError
 from .load.driver import ENTRY_COMMANDS, Driver, Request, compare
 from .load.everyday_app import Customer, Delivery, app
 from .measure.report import Flag, check_baseline, machine, program
-lazy from .load.app_loads import APPS  # A baseline imports this module too, and may lack that one.
+lazy from .load.app_loads import APPS  # A baseline imports this module too, and may lack app_loads.
 
 CUSTOMERS = 1_000
 PRICE = Decimal("19.95")
@@ -58,7 +58,7 @@ WORKER = Path(__file__).parent / "load" / "everyday_worker.py"
 
 
 class TimerDriver(Driver):
-    """Also fires the timers that an entry has made due, and counts their time."""
+    """A driver that also fires the timers that an entry has made due, and counts their time."""
 
     def apply(self, requests: Iterable[Request]) -> float:
         """Apply one entry and its timers; returns the nanoseconds per command."""

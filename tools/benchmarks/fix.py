@@ -111,7 +111,8 @@ def run(
     runs: int = 3,
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """For each acceptor and run, the round trips and the rate; and leftfold's CPU time per order."""
+    """Run the benchmark. Return the round trips and the rate of each acceptor in each run, and
+    leftfold's CPU time per order."""
     with contextlib.ExitStack() as stack:
         temporary = tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory)
         scratch = Path(stack.enter_context(temporary))

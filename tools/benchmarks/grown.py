@@ -80,7 +80,8 @@ def cluster_waits(
 def session_waits(count: int) -> dict[str, int]:
     """The CPU milliseconds of a sweep, and of the longest entry that removes expired sessions."""
     fold = Folded(ledger, strict=False)
-    with warnings.catch_warnings(action="ignore"):  # That they approach their limit.
+    # Ignore the warning that the sessions approach their limit.
+    with warnings.catch_warnings(action="ignore"):
         for number in range(min(count, Limits().sessions_max - 1)):
             fold.ask("a", Deposit("a", 1), caller=str(number))
             fold.log.clear()

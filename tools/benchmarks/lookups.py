@@ -24,7 +24,8 @@ from .mixes.loans import KINDS, NO_LOOKUP, Desk, Loan, Status, tags_of
 from .mixes.machine_side import MachineSide
 
 LOANS_MIN, LOANS_MAX = 2_000, 100_000
-"""Enough for one branch, and as many as a lookup may scan."""
+"""The range of the number of loans: enough for one branch, and at most as many as a lookup may
+scan."""
 BATCH = 1_000
 CHECKED_CALLS = 10
 INDEXES = "member", "book", "branch", "status", "due", "branch, due"
@@ -40,7 +41,7 @@ class Values(NamedTuple):
 
 
 class Contest:
-    """The same loans in a state machine and in SQLite."""
+    """A comparison of lookups over identical loans, in a state machine and in SQLite."""
 
     def __init__(self, database: sqlite3.Connection, loans: int) -> None:
         self._database, self._loans = database, loans
@@ -107,10 +108,11 @@ def run(
     loans: Annotated[int, Flag("actors, and rows")] = LOANS_MAX,
     rounds: Annotated[int, Flag("turns for each kind of lookup")] = 9,
 ) -> dict[str, Any]:
-    """For each kind of lookup: the CPU time of a call on each side, and their ratio."""
+    """Run the benchmark, and return the CPU time of each kind of lookup on each side, and their
+    ratio."""
     if rounds < 1 or not LOANS_MIN <= loans <= LOANS_MAX:
         raise OperatorError(f"--rounds is at least 1, and --loans is {LOANS_MIN} to {LOANS_MAX}.")
-    gc.disable()  # As in a replica.
+    gc.disable()  # A replica disables the collector too.
     try:
         with closing(sqlite3.connect(":memory:")) as database:
             contest = Contest(database, loans)

@@ -133,7 +133,8 @@ def _snapshot(replica: Child) -> dict[str, float]:
     with AdminClient((HOST, replica.port)) as client:
         wait_out_snapshot(client)
         with BlockingClient(HOST, replica.port, deadline_s=PATIENCE_S) as writer:
-            writer.ask(APP.open_accounts(0, 0))  # Without a new entry, that one would be reused.
+            # Without a new entry, the previous snapshot would be reused.
+            writer.ask(APP.open_accounts(0, 0))
         taken = take_snapshot(client, replica.directory)
     fork_ns = Counters.read(replica.directory / "counters")["logic"].histograms["fork_ns"].max
     return {

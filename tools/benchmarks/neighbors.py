@@ -196,7 +196,8 @@ class _Site:
         }
 
     async def webhooks(self, count: int) -> dict[str, float]:
-        """Until the provider has the last one."""
+        """Measure how long it takes until the provider has received the last of `count`
+        webhooks."""
         calls, pid = self.provider.calls, self.workers[0].process.pid
         await self.send("notify", self.url, WARM_UP)
         await self.until(lambda: len(calls) >= WARM_UP)

@@ -59,7 +59,7 @@ class Case:
     names_caller: bool = False
     """Whether the call has `caller=`, rather than the session."""
     is_enclosed: bool = False
-    """Whether a web server sends it with an idempotency key, or as a live query."""
+    """Whether a web server sends the call with an idempotency key, or as a live query."""
     creates: bool = False
     """Whether each message goes to a new actor."""
     status: Status = Status.OK

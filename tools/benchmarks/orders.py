@@ -156,7 +156,7 @@ def run(
     only: Annotated[Sequence[str], Flag("these systems", choices=SYSTEMS)] = (),
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """For each system, the results of each run by the number of tasks."""
+    """Run the benchmark, and return each system's results by run and by the number of tasks."""
     starts = {"leftfold": _leftfold, "postgresql": postgresql_warehouse.running}
     wanted, remedy = only or SYSTEMS, postgresql_bank.missing()
     absent = {"postgresql": remedy} if remedy and "postgresql" in wanted else {}

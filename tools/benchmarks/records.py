@@ -142,5 +142,5 @@ def show(results: dict[str, Any]) -> None:
 main = program(run, show)
 
 if __name__ == "__main__":
-    gc.disable()  # As in the logic process.
+    gc.disable()  # The logic process disables the collector too.
     main()

@@ -35,7 +35,7 @@ POOLS = (16, 64)
 TURN_S = 0.2
 
 type Turns = dict[str, list[Results]]
-"""By system."""
+"""The results of each system's turns."""
 
 
 @frozen
@@ -101,7 +101,7 @@ def run(
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
     directory: Directory = None,
 ) -> dict[str, Any]:
-    """All turns by load and system, and the waits after the kills."""
+    """Run the benchmark, and return all turns by load and system, and the waits after the kills."""
     check_baseline(baseline)
     report: dict[str, Any] = {"machine": machine(), "absent": postgresql_bank.missing()}
     with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:

@@ -48,10 +48,11 @@ RIVALS = {
     "PostgreSQL, statements from Python": postgresql_tpcc.Statements,
 }
 TERMINALS_MAX = 90
-"""By default, PostgreSQL takes 100 connections."""
+"""The most terminals, since PostgreSQL takes 100 connections by default."""
 COMPARED_TRANSACTIONS = 300
 DRAWN_TRANSACTIONS = 50_000
-"""They are drawn in advance and then repeated, since drawing one takes as long as sending it."""
+"""How many transactions are drawn in advance. They are then repeated, since drawing one takes as
+long as sending it."""
 WAIT_S_MAX = 120
 
 Terminal = Callable[[Transaction], Awaitable[object]]
@@ -99,7 +100,8 @@ class Contest:
         self.terminals[OURS] = [terminal] * self.terminals_count
 
     async def start_postgresql(self) -> None:
-        """Both kinds of terminal use the same database and connections."""
+        """Start and load PostgreSQL. Both kinds of terminal use the same database and
+        connections."""
         enter = self.stack.enter_async_context
         url, self.database = await enter(postgresql_bank.empty_database(self.directory))
         self.sizes_bytes["PostgreSQL"] = await postgresql_tpcc.load(

@@ -92,7 +92,7 @@ def run(
     per_day: Annotated[int, Flag("orders, tickets or bets, and so the calls in an entry")] = 100,
     baseline: Annotated[Path | None, Flag("an unpacked release to compare with")] = None,
 ) -> dict[str, Any]:
-    """For each app: the calls of each step, and their CPU time on each side."""
+    """Run the benchmark, and return each app's calls by step, with their CPU time on each side."""
     check_baseline(baseline)
     if weeks < 1 or not 1 <= per_day <= PER_DAY_MAX:
         raise OperatorError(f"--weeks is at least 1, and --per-day is 1 to {PER_DAY_MAX}.")

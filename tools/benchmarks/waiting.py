@@ -86,7 +86,7 @@ class _Run:
     groups: int
     effects_per_group: int
     waits: list[_Wait] = field(factory=list[_Wait], init=False)
-    """In the current step."""
+    """The waits that were measured in the current step."""
     _client: BlockingClient = field(init=False)
     _logic_pid: int = field(init=False)
     _first_keys: list[str] = field(factory=list[str], init=False)
@@ -122,7 +122,7 @@ class _Run:
             time.sleep(PROBE_S)
 
     def start(self) -> None:
-        """Each tenant is a group."""
+        """Start all the effects, with one group for each tenant."""
         mail = APP.Tenant.mail(self.effects_per_group)
         for tenants in _batches(range(self.groups), max(1, BATCH // self.effects_per_group)):
             replies = self._timed(self._client.ask_many, [(str(each), mail) for each in tenants])
@@ -154,7 +154,7 @@ class _Run:
         self._probe_until(lambda mails: not mails.pauses and mails.groups == self.groups)
 
     def work(self) -> None:
-        """One mail of every tenth group."""
+        """Lease and finish one mail of every tenth group."""
         ready = requests.ReadyEffects([self._mails().message_id], 1, [], with_suspects=True)
         for _ in range(0, self.groups // 10, requests.OFFERED_MAX):
             offer = self._timed(self._client.query, NO_KEY, ready)
@@ -164,7 +164,7 @@ class _Run:
             self._timed(self._client.query, NO_KEY, requests.ListEffects())
 
     def release(self) -> None:
-        """All mails have the same region."""
+        """Release a build that groups the mails by region, which puts them all into one group."""
         self._client.close()
         self.replica.stop()
         self.start_replica("region")

@@ -72,7 +72,7 @@ def _absent() -> dict[str, str]:
 
 
 def _start_rival(stack: ExitStack, factory: str, store_port: int) -> int:
-    """Returns its port."""
+    """Start a rival front under uvicorn, and return its port."""
     [port] = free_ports("127.0.0.1", 1)
     command = ["/usr/bin/env", f"STORE=127.0.0.1:{store_port}", sys.executable, "-m", "uvicorn"]
     command += ["--factory", f"{__package__}.rivals.asgi_fronts:{factory}", "--port", str(port)]
@@ -113,7 +113,7 @@ def _measure(name: str, front: Front, load: Load) -> dict[str, float]:
     commands_per_s = http_rate(front.port, COMMAND, load.users, load.connections, load.seconds)
     store_ns = tree_cpu_ns(front.store_pid) - before_ns
     commands = max(1, int(commands_per_s * load.seconds))
-    users = min(load.users, max(1, commands // 2))  # Only those whose actors exist by now.
+    users = min(load.users, max(1, commands // 2))  # Use only the users whose actors exist by now.
     return {
         "commands_per_s": commands_per_s,
         "queries_per_s": http_rate(front.port, QUERY, users, load.connections, load.seconds),

@@ -31,7 +31,7 @@ TIME_UNITS_NS = {"ns": 1, "us": 1_000, "ms": 1_000_000, "s": SECOND_NS, "excel":
 EXCEL_1970 = 25_569
 """The spreadsheet serial number of January 1, 1970."""
 PRICE_UNITS = {"e4": 1, "cents": 100, "usd": 10_000, "eur": 10_000, "gbp": 10_000, "chf": 10_000}
-"""In 1/10,000 of the currency."""
+"""Each unit of price, in 1/10,000 of the currency."""
 
 
 def side(text: str) -> Side:
@@ -122,7 +122,7 @@ def time_ns(
 
 def _unit_by_size(value: Decimal, text: str, column: str) -> int:
     for unit in TIME_UNITS_NS.values():
-        # From 2001 to 2128.
+        # These times lie between the years 2001 and 2128.
         if unit != DAY_NS and 10**18 <= value * unit < 5 * 10**18:
             return unit
     raise CellError(

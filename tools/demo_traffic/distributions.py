@@ -24,7 +24,7 @@ PROBABILITIES = (
     *(number / 20 for number in range(20)),
     *(0.97, 0.98, 0.99, 0.995, 0.998, 0.999, 1.0),
 )
-# Sizes that are rarer than the most frequent ones count as the nearest of those.
+# A size that is not among the most frequent counts as the nearest frequent size.
 SIZES_MAX = 24
 
 # The values at PROBABILITIES, interpolated linearly in between.
@@ -35,9 +35,9 @@ Quantiles = tuple[int, ...]
 class Shape:
     """The distributions of one order flow."""
 
-    # From the first to the last action.
+    # The time from the first to the last action.
     span_ns: int
-    # Between one new order and the next.
+    # The time between one new order and the next.
     gap_ns: Quantiles
     # New orders by symbol, most frequent first.
     symbols: tuple[int, ...]
@@ -50,7 +50,7 @@ class Shape:
     distance_ticks: Quantiles
     # Between the two best prices when an order arrives.
     spread_ticks: Quantiles
-    # From arrival to the cancel, of orders that were cancelled.
+    # The time from an order's arrival to its cancel, for the orders that were cancelled.
     lifetime_ns: Quantiles
     # Per new order: cancels of what is left, reductions, and orders that trade at once.
     cancel_share: float

@@ -40,4 +40,4 @@ async def make_market(client: Client, symbol: str, rng: random.Random) -> None:
             try:
                 await client.ask(symbol, Cancel(resting.popleft()))
             except Rejected:
-                pass  # It has traded.
+                pass  # The order has already traded.

@@ -38,7 +38,7 @@ class OrderFile:
 
     path: Path
     notes: list[str] = attrs.field(factory=list[str], init=False)
-    """After the first pass: what the file contains besides orders."""
+    """What the file contains besides orders. This is known after the first pass."""
 
     def actions(self, advance: Callable[[int], None] | None = None) -> Iterator[Action]:
         """The actions in file order. `advance` is called with the number of bytes read."""

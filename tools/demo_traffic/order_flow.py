@@ -86,7 +86,7 @@ class Listing:
     """One symbol that is traded."""
 
     symbol: str
-    # The price of its first order, and of the next one when the book is empty.
+    # The price of the symbol's first order, and of the next order when the book is empty.
     price: int
     book: Book = attrs.field(factory=Book)
 

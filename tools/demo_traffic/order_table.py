@@ -251,7 +251,7 @@ class RowReader:
             self.find_price_unit(values["price"])
 
     def find_price_unit(self, values: list[str]) -> None:
-        """If any price has decimals, all prices in the file are in currency units."""
+        """Find the unit of the prices. If any price has decimals, all are in currency units."""
         fractions = [
             text for text in values if "." in text or "," in text if self._fraction(text) != "none"
         ]

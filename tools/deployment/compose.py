@@ -10,7 +10,8 @@ from .routes import ROUTES_PORT, routes_values, uvicorn_arguments
 from .services import WEB
 
 WEB_CERTIFICATE = "web"
-"""With .pem and .key: links to a replica's own files, since all replicas share one config file."""
+"""The name, before .pem and .key, of the links to a replica's own files. All replicas share one
+config file, so they need a common name."""
 DOCKER_NETWORKS = ("172.16.0.0/12", "192.168.0.0/16")
 """Docker's default pools. A proxy on the host connects from the gateway of one of their networks."""
 
@@ -76,7 +77,7 @@ def _replica(deployment: Deployment, host: str, folder: Path) -> str:
         }
     if host in deployment.spare_hosts:
         options["profiles"] = ["spare"]
-    if deployment.services:  # For a proxy on the same machine.
+    if deployment.services:  # Publish the ports, for a proxy on the same machine.
         options["ports"] = [
             f"127.0.0.1:{service.port + number}:{service.port}" for service in deployment.services
         ]

@@ -30,11 +30,11 @@ class Target(NamedTuple):
     triple: str
     conda: str
     suffix: str
-    """How the file of an extension module ends there."""
+    """The suffix of an extension module's file on this platform."""
 
     @property
     def is_linux(self) -> bool:
-        """Whether it can run a replica."""
+        """Whether this platform can run a replica."""
         return self.tag.startswith("linux")
 
 
@@ -90,8 +90,11 @@ def headers_of(python: Path) -> Path:
 
 
 def fetch_headers(target: Target, folder: Path) -> Path | None:
-    """Like `fetch_python`, for a check that links nothing. Only pyconfig.h differs by platform, so
-    it may come from an older Python, while conda-forge lacks this one there."""
+    """Fetch Python's headers for a check that links nothing, as `fetch_python` does.
+
+    Only pyconfig.h differs by platform, so it may come from an older Python while conda-forge lacks
+    the current one for that platform.
+    """
     python = fetch_python(target, folder, version=f"<={PYTHON}.999")
     if python is not None:
         own, others = sysconfig.get_path("include"), shutil.ignore_patterns("pyconfig.h")
@@ -130,7 +133,7 @@ def compiles(target: Target, tools: Path, python: Path) -> bool:
     }
     folders = [ROOT / name for name in modules["leftfold.actors._native"]]
     includes = {f"-I{header.parent}" for folder in folders for header in folder.rglob("*.h")}
-    includes.add(f"-I{ROOT / 'shm'}")  # For invariant.h.
+    includes.add(f"-I{ROOT / 'shm'}")  # The folder shm has invariant.h.
     command = [*compiler(target, tools, python), *includes]
     command += [
         "-std=gnu11",

@@ -72,7 +72,7 @@ class Deployment:
     wheels: str = field(default=WHEELS, kw_only=True)
     """The folder of the project from which an image installs leftfold."""
     data_files: tuple[str, ...] = field(default=(), kw_only=True)
-    """Those of the app, which an image needs besides its code."""
+    """The app's data files, which an image needs besides its code."""
 
     def __attrs_post_init__(self) -> None:
         if not re.fullmatch(r"[\w.]+:\w+", self.app):

@@ -106,7 +106,8 @@ def _pip(*arguments: str) -> None:
 
 
 def _sync(tools: Path, *options: str) -> None:
-    """leftfold and its extras are installed already, from the wheels."""
+    """Install the project's dependencies with uv. leftfold and its extras are installed already,
+    from the wheels."""
     _run(
         *(str(tools / "bin/uv"), "sync", "--frozen", "--all-packages", "--no-default-groups"),
         *("--inexact", "--no-install-package", "leftfold", "--python", sys.executable),

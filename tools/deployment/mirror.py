@@ -31,7 +31,7 @@ def mirror_settings(table: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def mirror_advice(platform: str, name: str, to: object) -> str:
-    """What the operator still has to do."""
+    """Say what the operator still has to do for the mirrors."""
     place = ENVIRONMENTS[platform].format(name=name, to=to)
     return (
         f"Check `to` under [mirror], and put PGPASSWORD or the variables that it names in {place}."

@@ -5,7 +5,7 @@ from .files import Deployment
 ROUTES_PORT = 9000
 GRACE_S = 30
 STOP_S = GRACE_S + 10
-"""How long after SIGTERM the platform kills it."""
+"""How long after SIGTERM the platform kills uvicorn."""
 KEEP_ALIVE_S = 650
 """Longer than proxies keep a connection, or they could send a request while it is being closed."""
 

@@ -1,7 +1,7 @@
 """The servers that a deployed replica runs beside itself, such as the web server.
 
-A project has one if its leftfold.toml has that section. The deployment keeps the section's settings,
-except those that say where to listen and connect on the developer's machine, and secrets.
+A project has one if its leftfold.toml has that section. The deployment keeps the section's
+settings, except for secrets, and for where to listen and connect on the developer's machine.
 """
 
 import json
@@ -28,7 +28,7 @@ class Service:
     name: str
     port: int
     extra: str
-    """What it needs from pip, as in leftfold[web]; may be empty."""
+    """The extra that the server needs from pip, as in leftfold[web]. It may be empty."""
     advice: str
     """Comments on what the operator still has to decide."""
     settings: Mapping[str, Any] = field(factory=dict[str, Any])
@@ -42,14 +42,17 @@ class Service:
         certificate: str = "",
         in_container: bool = False,
     ) -> str:
-        """Its part of the deployment's leftfold.toml. `secrets`: the folder of the token file.
-        `certificate`: the path of the machine's certificate and key, without .pem and .key."""
+        """Return this server's section of the deployment's leftfold.toml.
+
+        `secrets` is the folder of the token file. `certificate` is the path of the machine's
+        certificate and key, without .pem and .key.
+        """
         own = self._own(app_directory, writable, secrets)
         listening = self._listening(certificate, in_container)
         return "\n".join([f"\n[{self.name}]", *listening, *own, ""])
 
     def adding(self, name: str, values: Sequence[str]) -> Service:
-        """The same service, with more values in the list of this setting."""
+        """Return a copy of this service, with more values in the list of one setting."""
         if not values:
             return self
         merged = list(dict.fromkeys([*self._listed(name), *values]))
@@ -67,7 +70,7 @@ class Service:
 
     @property
     def processes(self) -> int:
-        """How many of them share the port."""
+        """How many processes share the server's port."""
         return self.settings.get("processes", 1)
 
     @property

@@ -3,10 +3,11 @@
     python3 -m tools.deployment.wheels FOLDER
 
 They are built from the source archive, for the version of Python that runs this program; auditwheel
-tags those for Linux with the oldest glibc that they run on. Those for other platforms are
+tags the Linux wheels with the oldest glibc that they run on. The wheels for other platforms are
 cross-compiled (cross.py). Dependencies are downloaded for Linux only. This machine's wheel is then
 installed from the folder alone, and runs the README's bank. Anything that cannot be built or tested
-is reported. This program uses only the standard library, since it runs before leftfold is installed.
+is reported. This program uses only the standard library, since it runs before leftfold is
+installed.
 """
 
 import json

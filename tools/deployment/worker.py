@@ -28,7 +28,7 @@ class WorkerService:
 
     @property
     def stop_s(self) -> int:
-        """How long after SIGTERM the platform kills it."""
+        """How long after SIGTERM the platform kills the worker."""
         return self.grace_s + EXIT_S
 
 

@@ -26,7 +26,7 @@ BATCH_BYTES = 1 << 19
 """A batch is full once its entries and their outputs have this size. The memory of a larger one
 would go back to the kernel after each batch, and fetching it again costs more than filling it."""
 BATCH_OTHERS = 4_096
-"""Or with this many `Other` steps, since timers have no slots."""
+"""A batch is also full with this many `Other` steps, since timers have no slots."""
 VERSION_SHIFT = 16
 """The `kind` of a message is its id, with its version above these bits."""
 
@@ -48,7 +48,7 @@ class Commands(NamedTuple):
 
 
 class Events(NamedTuple):
-    """Events, including those that carry posts. slot_columns.c fills the lists."""
+    """The events of a batch, including events that carry posts. slot_columns.c fills the lists."""
 
     log_index: list[int]
     time_ns: list[int]
@@ -70,7 +70,7 @@ class Other(NamedTuple):
     """A step that does not fit into `Commands`."""
 
     after: int
-    """How many of those precede it."""
+    """How many of the batch's `commands` precede this step."""
     entry: EntryHeader
     step: Step
 
@@ -86,7 +86,8 @@ class StepBatch:
         return len(self.commands.kind) + len(self.others)
 
     def merged(self, of_commands: Iterable[Any], of_others: Iterable[Any]) -> list[Any]:
-        """One column for all steps, from the values for each of the two sorts."""
+        """Merge the values for the commands and for the other steps into one column, in log
+        order."""
         column, rest, taken = list[Any](), iter(of_commands), 0
         for other, value in zip(self.others, of_others, strict=True):
             if other.after > taken:
@@ -97,7 +98,7 @@ class StepBatch:
         return column
 
     def by_route(self, app: App, read: Callable[[Route], T]) -> list[T]:
-        """For each of `commands`, a value that depends only on its handler."""
+        """Return a value for each of `commands`, which depends only on the command's handler."""
         return by_value(self.commands.kind, lambda kind: read(app.commands[id_of(kind)]))
 
     def key_texts(self, app: App) -> list[str]:
@@ -122,7 +123,7 @@ def key_texts(actor: ActorType, keys: Sequence[bytes]) -> Iterable[str]:
 
 
 def by_value(values: Sequence[Any], convert: Callable[[Any], T]) -> list[T]:
-    """Like `map`, with one call for each distinct value."""
+    """Convert each value, with only one call of `convert` for each distinct value."""
     converted = {value: convert(value) for value in set(values)}
     if len(converted) == 1:
         return [*converted.values()] * len(values)

@@ -157,7 +157,7 @@ class Builds:
                 yield app
 
     def newest_first(self) -> Iterator[BuildRecord]:
-        """All builds that the log names, and the one with which a replay begins."""
+        """Yield all builds that the log names, and the build with which a replay begins."""
         named = {record.names: record for _, record in reversed(self.activations)}
         yield from (named | {self.start.names: self.start}).values()
 
@@ -221,8 +221,8 @@ def builds_of(
 def builds_for_replay(
     history: History, sources: Path = Path("."), *, local_name: str | None = None
 ) -> Builds:
-    """Like `builds_of`, but without `find_activations`. A machine needs no more, since it learns of
-    each build from the entry that activates it."""
+    """Select the builds as `builds_of` does, but without `find_activations`. A machine needs no
+    more, since it learns of each build from the entry that activates it."""
     before, _ = _before(history)
     with_sources = (record for record in _recorded(history) if record.sources)
     first = next(chain(with_sources, _recorded(history)), None)
@@ -286,7 +286,8 @@ def _parts_before(history: History, index: int) -> bytes | None:
 
 
 def _parts_in_snapshot(history: History, index: int) -> bytes | None:
-    """None if there is no intact snapshot of this entry."""
+    """Return the parts of a build's sources in this entry's snapshot, or None if there is no intact
+    snapshot."""
     if index not in history.snapshots:
         return None
     with suppress(OperatorError):
@@ -343,7 +344,7 @@ def with_repeated_upgrades(
     """
     try:
         history = open_history(directory)
-    except OperatorError:  # The replica will say so.
+    except OperatorError:  # The replica will report the problem itself.
         return skips
     last = history.last if is_alone else history.log_index.commit
     new = set(skips) - set(history.skips)
@@ -367,7 +368,7 @@ def _before(history: History) -> tuple[Build, snapshot_format.Builds]:
             content = snapshot_content(file, history.identity, index)
             kind, _, payload = next(snapshot_format.split(content))
             build = Build.read(read_header(file.stable_path).build)
-        except OperatorError:  # It is damaged; a replay uses the next one.
+        except OperatorError:  # The snapshot is damaged, so a replay uses the next one.
             continue
         is_build = kind == snapshot_format.Kind.BUILD
         return build, snapshot_format.decode_builds(payload) if is_build else no_builds

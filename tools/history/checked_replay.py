@@ -1,4 +1,4 @@
-"""A machine that replays a log, and knows whether its results are those that clients received.
+"""A machine that replays a log, and knows whether its results match what clients received.
 
 The check is the one that a replica makes when it starts (runtime/logic/replay_digests.py), and has
 the same blind spots. An entry's digest is recorded by a later entry, and under load only some
@@ -36,7 +36,8 @@ class CutEntry(EntryHeader):
 
 
 class Replay(Machine):
-    """Entries that are applied through `replay` are checked; those through `apply_entry` are not."""
+    """A machine that checks the entries applied through `replay`. It does not check entries applied
+    through `apply_entry`."""
 
     shows_logs: ClassVar[bool] = False
     _history: History
@@ -46,13 +47,14 @@ class Replay(Machine):
     _before_cut: str | None
 
     def apply_entry(self, index: int, time_ns: int, kind: int, body: Any) -> bytes:
-        """As in `Machine`, without repeating what handlers have logged or traced."""
+        """Apply an entry as `Machine` does, but without repeating what handlers have logged or
+        traced."""
         logs = nullcontext() if Replay.shows_logs else muted()
         with logs, muted_outlets(lambda: not Replay.shows_logs):
             return super().apply_entry(index, time_ns, kind, body)
 
     def follow(self, history: History) -> None:
-        """This is the log that continues the machine's state. Call it before the first entry."""
+        """Set the log that continues the machine's state. Call this before the first entry."""
         self._history, self._digests = history, ReplayDigests(history.acknowledged)
         self._checked, self._before_cut = self.state.index, None
         self._digests.restart(self.state.index)
@@ -61,7 +63,7 @@ class Replay(Machine):
             self._digests.skip(*position)
 
     def extend(self, history: History) -> None:
-        """The same log has been opened again, and may have grown."""
+        """Continue with the same log after it has been opened again, and may have grown."""
         self._history, self._digests.acknowledged = history, history.acknowledged
 
     def take_check_of(self, other: Replay) -> None:
@@ -83,8 +85,8 @@ class Replay(Machine):
         return outputs
 
     def difference(self) -> str:
-        """Where the results so far differ from those that clients received, and which libraries
-        have changed; empty if no recorded digest contradicts them."""
+        """Say where the results so far differ from what clients received, and which libraries have
+        changed. Return "" if no recorded digest contradicts the results."""
         if self._before_cut is not None:
             return self._before_cut
         return self._difference_through(self.state.index)
@@ -110,7 +112,8 @@ class Replay(Machine):
         return diagnosed(self._digests, self, changes).message
 
     def _resume(self) -> None:
-        """Some entries were applied unchecked, so their digests are unknown."""
+        """Resume checking after entries that were applied unchecked, and whose digests are
+        unknown."""
         self._checked = self.state.index
         if not self._digests.verdict.is_wrong:
             self._digests.restart(self._checked)

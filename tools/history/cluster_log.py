@@ -1,4 +1,5 @@
-"""Which replica's log a tool reads when it is given no directory, or that of `leftfold up`."""
+"""Which replica's log a tool reads when it is given no directory, or the directory of
+`leftfold up`."""
 
 from datetime import datetime
 from pathlib import Path
@@ -23,7 +24,8 @@ def replica_in(directory: Path) -> Path:
 
 
 def choose_replica(directory: Path | None) -> Path:
-    """Like `replica_in`, by default for the project's cluster. It names its choice on stderr."""
+    """Choose a replica as `replica_in` does, by default in the project's cluster, and name the
+    choice on stderr."""
     target = find_cluster(directory)
     replica = replica_in(target.directory)
     target.announce(replica)

@@ -30,11 +30,11 @@ class Progress:
     committed: int = 0
     """An entry that the replica may not have yet."""
     doubt: str = ""
-    """Why the cluster may have acknowledged more than that."""
+    """Why the cluster may have acknowledged entries beyond `committed`."""
 
 
 def progress_of(directory: Path) -> Progress | None:
-    """None if the replica is stopped."""
+    """Return how far a replica's cluster has committed, or None if the replica is stopped."""
     if not is_running(directory):
         return None
     health, address = health_of(directory), address_of(directory)

@@ -59,8 +59,10 @@ KINDS = ("command", *SESSION_KINDS.values(), *NAMES.values())
 
 
 def decoders_of(history: History, name: str | None, first: int, last: int) -> Builds | None:
-    """For the entries from `first` to `last`: the app of this name, or the builds that the log names;
-    None, with a note on stderr, if their code is not available.
+    """Return the code that decodes the entries from `first` to `last`: the app of this name, or the
+    builds that the log names.
+
+    If that code is not available, print a note on stderr and return None.
     """
     try:
         builds = builds_of(history, name)
@@ -188,7 +190,7 @@ def who_and_why(attribution: Attribution) -> Line:
 
 
 def corrected_values(request: Correct) -> Line:
-    """The new values by their places. None also stands for a removal."""
+    """Return a correction's new values by their paths. None also stands for a removal."""
     return {
         places.path_text(change.path): change.value and places.plain(change.value)
         for change in request.changes

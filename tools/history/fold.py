@@ -35,7 +35,7 @@ CHANGING_RESULTS = ("PYTHONOPTIMIZE", "PYTHONWARNINGS", "PYTHONINTMAXSTRDIGITS",
 
 
 def environment_of(identity: Identity) -> dict[str, str]:
-    """This process's environment, adjusted to match that of the replica's processes."""
+    """Return this process's environment, adjusted to match the replica's processes."""
     inherited = {name: value for name, value in os.environ.items() if name not in CHANGING_RESULTS}
     return inherited | {
         "PYTHONHASHSEED": str(identity.hash_seed),
@@ -121,7 +121,7 @@ def new_machine(
         raise OperatorError(_nothing_before(history))
     limits = Limits(**history.identity.limits)
     state = empty(limits)
-    if load is None and app is not app.written:  # It has the ids of the log's own builds.
+    if load is None and app is not app.written:  # This app has the ids of the log's own builds.
         state.ids = dict(app.ids)
     machine = Replay(
         app,

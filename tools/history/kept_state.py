@@ -30,17 +30,18 @@ def choose_log(directory: Path | None, before: str | None) -> Path:
 
 
 def local_replicas(directory: Path | None) -> list[Path]:
-    """The replica that --dir means, or all those of `leftfold up`. Raises OperatorError."""
+    """Return the replica that --dir means, or all replicas of `leftfold up`. Raises
+    OperatorError."""
     target = find_cluster(directory)
     target.announce(target.directory)
     if (target.directory / CLUSTER_NAME).exists():
         return [each.directory for each in Layout.load(target.directory).replicas.values()]
-    load_identity(target.directory)  # It says so if there is no replica.
+    load_identity(target.directory)  # This raises if there is no replica.
     return [target.directory]
 
 
 def find_kept(replicas: list[Path], name: str) -> list[tuple[Path, KeptState]]:
-    """Each of these replicas that keeps the state before this release. Raises OperatorError."""
+    """Find the replicas that keep the state from before this release, or raise OperatorError."""
     copies = [(replica, kept) for replica in replicas for kept in kept_states(replica)]
     builds = {kept.release.index: kept.release.build for _, kept in copies}
     indexes = _matching(builds, name)

@@ -1,7 +1,8 @@
 """The work that commands leave for later: the effects and timers that they start or cancel.
 
 It is in neither their outputs nor their actors, so a comparison of two builds would miss that one
-charges a card a different amount. Ids are left out, since they depend on the cluster version.
+of them charges a card a different amount. Ids are left out, since they depend on the cluster
+version.
 """
 
 import marshal
@@ -30,7 +31,7 @@ from .decoding import Line, actor_name
 from .outputs import renamed_output
 
 MARSHAL_VERSION = 2
-"""The last one whose bytes do not depend on reference counts."""
+"""The last version of marshal's format whose bytes do not depend on reference counts."""
 TIMERS = (Timer, SetTimer)
 
 
@@ -44,13 +45,14 @@ class LaterWork(Witness):
     _seen: list[tuple[int, Timer | SetTimer, bool]] = field(
         factory=list[tuple[int, Timer | SetTimer, bool]], init=False
     )
-    """Each timer with the ordinal of its command, and whether that cancelled it."""
+    """Each timer with the ordinal of its command, and whether that command cancelled it."""
 
     def __attrs_post_init__(self) -> None:
         self.machine.report_to(self)
 
     def committing(self, position: Position, outputs: Sequence[Output]) -> None:
-        """No message is decoded yet, since that would run the app's code inside the machine."""
+        """Note the timers and effects that a command starts or cancels. No message is decoded yet,
+        since that would run the app's code inside the machine."""
         state = self.machine.state
         started: dict[int | str, Timer | SetTimer] = {}
         cancelled: dict[int, Timer | SetTimer] = {}
@@ -91,7 +93,7 @@ class LaterWork(Witness):
         return marshal.dumps(work, MARSHAL_VERSION) if work else b""
 
     def forget(self) -> None:
-        """In place of `take`, if nobody needs the last entry's work."""
+        """Discard the last entry's work. Call this instead of `take` if nobody needs it."""
         self._seen.clear()
 
     def digest(self, crc: int) -> int:

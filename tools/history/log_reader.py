@@ -62,7 +62,7 @@ class History:
     log_index: LogIndex = field(factory=LogIndex, init=False)
     segments: dict[int, OpenFile] = field(factory=dict[int, OpenFile], init=False)
     snapshots: dict[int, OpenFile] = field(factory=dict[int, OpenFile], init=False)
-    """By index, oldest first; only those from which the log continues without a gap."""
+    """The snapshots from which the log continues without a gap, by index, oldest first."""
     headers: dict[int, SegmentHeader] = field(factory=dict[int, SegmentHeader], init=False)
     extents: dict[int, Extent] = field(factory=dict[int, Extent], init=False)
     build_indexes: set[int] = field(factory=set[int], init=False)
@@ -72,13 +72,15 @@ class History:
     has_warned: bool = field(default=False, init=False)
     """Whether the user has been told that a replay of this log differs."""
     end: int | None = field(default=None, init=False)
-    """In a kept state, the entry before the release. Its segments hold a few later ones."""
+    """The entry before the release, if this is a kept state. Its segments hold a few later
+    entries."""
     reach: int | None = field(default=None, init=False)
-    """With this, `open_history` opens the same older files again; None if it looked for none."""
+    """The value with which `open_history` opens the same older files again, or None if it looked
+    for none."""
     is_whole: bool = field(default=False, init=False)
     """Whether all older files were opened, or as many as are intact."""
     is_damaged: bool = field(default=False, init=False)
-    """Whether the log begins later than it should, because one of those files is damaged."""
+    """Whether the log begins later than it should, because one of the older files is damaged."""
 
     @property
     def first(self) -> int:
@@ -223,7 +225,8 @@ def open_history(directory: Path, *reach: int | datetime | None) -> History:
 def _read_with_older(
     directory: Path, identity: Identity, older: dict[int, OpenFile], own: dict[int, OpenFile]
 ) -> History:
-    """If one of the older segments is damaged, the log begins after it."""
+    """Read the log along with its older segments. If one of those is damaged, the log begins after
+    it."""
     older = {id: file for id, file in older.items() if id < min(own, default=0)}
     is_damaged = False
     while True:
@@ -312,7 +315,8 @@ def _index_segment(history: History, header: SegmentHeader, sealed: int | None) 
 
 
 def _read_last_segment(file: OpenFile) -> memoryview:
-    """It is mostly zeros, for which this takes no memory. Raises OperatorError."""
+    """Read the last segment, or raise OperatorError. Most of it is zeros, which take no memory
+    here."""
     try:
         content, error = read_segment(file.stable_path, Disk())
         if error is not None:

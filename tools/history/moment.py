@@ -37,7 +37,8 @@ def parse_moment(text: str) -> int | datetime:
 
 
 def _date_and_time(text: str) -> datetime:
-    """It may end with UTC or this machine's zone, as the times that the tools print do."""
+    """Parse a date and a time. The text may end with UTC or this machine's zone, as the times that
+    the tools print do."""
     match = re.fullmatch(r"(.*:[\d.]+) ([A-Z]{3,5})", text)
     if match is None:
         return datetime.fromisoformat(text).astimezone()

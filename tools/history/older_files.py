@@ -34,11 +34,11 @@ class OlderFiles:
     reach: int | None = None
     """The first entry that they can replay."""
     is_whole: bool = False
-    """Whether there are none before them."""
+    """Whether no older files exist before these."""
 
 
 def list_history(directory: Path, identity: Identity) -> HistoryFiles:
-    """What the history holds now. Raises OperatorError."""
+    """List the files that the history holds now. Raises OperatorError."""
     return _consistently(lambda: read_history_files(directory, identity))
 
 

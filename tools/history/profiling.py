@@ -46,7 +46,8 @@ class Scan:
     examined: int = 0
 
     def in_call_of(self, total_s: float) -> Scan:
-        """This scan, with a remedy only if it can matter in a call that took so long."""
+        """Return this scan, with its remedy only if the scan can matter in a call that took
+        `total_s`."""
         if total_s <= self.examined * TIME_PER_EXAMINED_MAX_S:
             return self
         return evolve(self, advice="too few to explain the time")
@@ -134,7 +135,7 @@ class CommandProfile:
         return sorted(scans, key=lambda scan: -scan.examined)
 
     def show(self) -> None:
-        """Print it below the lines of `leftfold replay`."""
+        """Print the profile below the lines of `leftfold replay`."""
         profile = self.as_json()
         print(f"profile         {profile['total_s'] * 1e3:,.1f} ms, with the profiler's overhead")
         for scan in self._largest_scans(profile["total_s"]):

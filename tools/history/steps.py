@@ -82,9 +82,9 @@ class Step:
 
     via: Via
     route: Route | None = None
-    """None if no handler of the app takes the message."""
+    """The message's route, or None if no handler of the app takes the message."""
     name: str = ""
-    """Of the message; empty if the log does not tell."""
+    """The message's name, or empty if the log does not tell."""
     message_id: int = 0
     version: int = 0
     key: bytes = b""
@@ -108,14 +108,16 @@ class Step:
 
     @property
     def actor(self) -> str | None:
-        """The name of its actor's type: empty for a function, and None if it is not known."""
+        """The name of the step's actor type. It is empty for a function, and None if it is not
+        known."""
         if self.via == Via.INTERNAL:
             return "leftfold"
         return None if self.route is None else actor_name(self.route.actor)
 
     @property
     def key_text(self) -> str:
-        """Its actor's key. Bytes, and what is no key of that actor type, are in hexadecimal."""
+        """The key of the step's actor. Bytes, and anything that is not a valid key of that actor
+        type, are in hexadecimal."""
         if self.route is not None and self.route.actor.key is not bytes:
             try:
                 return str(decode_key(self.route.actor.key, self.key))
@@ -125,11 +127,12 @@ class Step:
 
     @property
     def is_correction(self) -> bool:
-        """Whether `leftfold set` made it. Its body is then a map of places and their new values."""
+        """Whether `leftfold set` made this step. Its body then maps paths to their new values."""
         return self.via == Via.OPERATOR and self.name == CORRECTION and not self.message_id
 
     def fields(self, app: App) -> Line | None:
-        """Its message as plain values, after upcasting; None if it cannot be decoded."""
+        """Return the step's message as plain values, after upcasting, or None if it cannot be
+        decoded."""
         with suppress(Exception):  # A validator may raise anything. The status has the reason.
             if self.via == Via.INTERNAL:
                 return to_plain(DECODERS[self.version](self.body))
@@ -146,9 +149,9 @@ class Steps(Witness):
 
     machine: Machine
     _seen: dict[int, Step] = field(factory=dict[int, Step], init=False)
-    """By ordinal, what the machine has reported during this entry."""
+    """What the machine has reported during this entry, by ordinal."""
     _refusals: dict[int, tuple[str, str]] = field(factory=dict[int, tuple[str, str]], init=False)
-    """By ordinal, why an importer's message reached no handler."""
+    """Why an importer's message reached no handler, by ordinal."""
     _callers: dict[bytes, str | None] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -162,7 +165,8 @@ class Steps(Witness):
     def collect(
         self, batch: StepBatch, entry: EntryHeader, body: memoryview, egress: bytes
     ) -> None:
-        """Like `of`, but add them to a batch, which takes most commands without a `Step`."""
+        """Add an entry's steps to a batch, which takes most commands without making a `Step` as
+        `of` does."""
         commands = batch.commands
         for step in self._steps(entry, body, egress, commands):
             batch.others.append(Other(len(commands.kind), entry, step))
@@ -192,7 +196,8 @@ class Steps(Witness):
         cause: object,
         answer: tuple[int, int, bytes],
     ) -> None:
-        """Only the system request that held it tells how a command other than a will arrived."""
+        """Note a command that did not come directly from a client. Unless it is a will, only the
+        system request that held it tells how it arrived."""
         step = self._see(position, _command(self.machine.app, Via.ON_LEAVE, command))
         if isinstance(cause, OnBehalf):
             step.caller = cause.caller or None
@@ -219,7 +224,8 @@ class Steps(Witness):
     def result(
         self, position: Position, actor_type: int, key: bytes, message: object, result: object
     ) -> None:
-        """Both are converted now, because the method may keep and change them."""
+        """Note the delivery of a result. The message and the result are converted now, because the
+        method may keep and change them."""
         app = self.machine.app
         id, body = app.encode(message)
         via = Via.RETURNED_POST if isinstance(result, Returned) else Via.EFFECT
@@ -230,7 +236,7 @@ class Steps(Witness):
         self._see(position, Step(via, route, name, id, version, key, body, result=shown))
 
     def migrated(self, position: Position, routes: Sequence[Route]) -> None:
-        """They are one step."""
+        """Note the migrations of a release, as a single step."""
         last, name = routes[-1], ", ".join(route.method.name for route in routes)
         body = self.machine.app.encode(last.message())[1]
         self._see(position, Step(Via.MIGRATION, last, name, last.message_id, body=body))
@@ -281,7 +287,7 @@ class Steps(Witness):
             ordinal, following, at = following, following + 1, at + (length + 7 & ~7)
             if kind != command_type and kind not in ANSWERED:
                 continue
-            while egress[reply_at + 4] != reply_type:  # Its events come first.
+            while egress[reply_at + 4] != reply_type:  # A command's events come before its reply.
                 reply_at += HEADER.unpack_from(egress, reply_at)[0] + 7 & ~7
             length, _, reply_id, _, _, first_index, first, status, reply_version = read_reply(
                 egress, reply_at
@@ -415,7 +421,7 @@ def _command(app: App, via: Via, command: EncodedCommand) -> Step:
     route, name, body = app.commands.get(command.message_id), "", command.body
     if route is not None:
         name = route.message.__name__
-    elif not command.message_id:  # It came by a name that this log does not know.
+    elif not command.message_id:  # The command came by a name that this log does not know.
         encoded, _, body = body.partition(b"\0")
         name = encoded.decode(errors="replace")
     return Step(via, route, name, command.message_id, command.version, command.key, body)

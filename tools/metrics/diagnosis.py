@@ -15,7 +15,8 @@ UNSEEN = "Time in clients, the network and unread sockets is not included."
 LATENCIES = {"commands": "latency_ns", "queries": "query_latency_ns"}
 SATURATED_SHARE = 0.8
 WAIT_PER_RUN_MAX = 9
-"""If logic waits for a core this much longer than it runs, its methods are not to blame."""
+"""The ratio of logic's wait for a core to its run time, above which its methods are not to
+blame."""
 NOTABLE_PERCENT = 10
 """Whatever takes less of the window is not worth a remark."""
 STARVED_PERCENT = 30
@@ -34,7 +35,7 @@ def longest_request_ns(window: Window) -> int:
 
 
 def longest_seen_ns(window: Window) -> int:
-    """As `longest_request_ns`, but also as the replica's web server and FIX acceptor saw it."""
+    """Return the longest request, as seen by the replica or by its web server and FIX acceptor."""
     in_servers = (window.histogram(name, REQUEST_NS).max for name in window.after.servers)
     return max([longest_request_ns(window), *in_servers])
 

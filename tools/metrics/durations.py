@@ -3,7 +3,7 @@
 from rich.text import Text
 
 NOTICEABLE_NS, SLOW_NS = 10_000_000, 100_000_000
-"""From these on, all displays show a duration in yellow, and in red."""
+"""The durations from which all displays use yellow, and red."""
 
 
 def format_ns(value: float) -> str:

@@ -31,7 +31,7 @@ BUNDLED_APPS = f"{PACKAGES / 'actors' / 'examples'}/"
 LIBRARY_FOLDERS = ("<", "~", sysconfig.get_path("stdlib"), sysconfig.get_path("purelib"))
 APP, LIBRARY, LEFTFOLD = "app", "library", "leftfold"
 
-sampling: Any = import_module("profiling.sampling.sample")  # It has no type annotations.
+sampling: Any = import_module("profiling.sampling.sample")  # This module has no type annotations.
 
 
 class Frame(NamedTuple):
@@ -94,7 +94,7 @@ def _sample(pid: int, collector: Any) -> Flame:
 def tree_of(counts: Mapping[Stack, int]) -> dict[str, Any]:
     """Build a tree from the number of samples of each stack.
 
-    A node has a name, an owner, children, and a value: its own samples plus those of its descendants.
+    A node has a name, an owner, children, and a value: its own samples plus its descendants'.
     """
     root: dict[str, Any] = {"name": "all", "value": 0, "children": {}}
     for stack, count in counts.items():

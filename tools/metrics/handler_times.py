@@ -28,16 +28,16 @@ class HandlerTime:
     handler: str
     calls: int
     each_ns: float | None
-    """None: no call was timed yet."""
+    """The time of one call, or None if no call was timed yet."""
     share: float
     """The fraction of the window, or of logic's busy time if there is no window."""
     calls_per_s: float | None
     max_ns: int = 0
     """The longest call since the replica started."""
     slow_calls: int = 0
-    """How many passed the threshold of the slow log."""
+    """How many calls passed the threshold of the slow log."""
     is_live: bool = False
-    """Whether most of its time was for live queries."""
+    """Whether most of this handler's time was for live queries."""
     is_activity: bool = False
     answer_bytes: int = 0
     """The mean size of a query's answers."""
@@ -45,7 +45,7 @@ class HandlerTime:
 
     @property
     def label(self) -> str:
-        """Its name in a display."""
+        """The name under which a display shows this row."""
         name = self.message if self.handler == "-" else self.handler
         return f"({name})" if self.is_activity else name + " (live)" * self.is_live
 
@@ -63,7 +63,7 @@ class HandlerNames:
         return cls(msgspec.convert(names, dict[int, list[HandlerName]], str_keys=True))
 
     def methods(self) -> list[str]:
-        """All methods, including those for queries."""
+        """Return the names of all methods, including queries."""
         return [name.method for names in self.by_id.values() for name in names]
 
     def writers(self) -> list[str]:
@@ -85,7 +85,8 @@ class HandlerNames:
 
 
 def measure_logic(window: Window) -> list[HandlerTime]:
-    """All that logic has done, sorted by total time, longest first. The rest was idle."""
+    """Measure all that logic has done in a window, longest total first. Logic was idle for the
+    rest."""
     names = HandlerNames.of(window.after.status)
     rows = _rows_in(window)
     idle_ns = rows.pop(Activity.IDLE.id, TimeRow()).spent_ns
@@ -113,7 +114,8 @@ def measure_logic(window: Window) -> list[HandlerTime]:
 
 
 def measure_handlers(window: Window) -> list[HandlerTime]:
-    """As `measure_logic`, but only the app's methods. Without a window, their shares add up to 1."""
+    """Measure only the app's methods, as `measure_logic` does. Without a window, their shares add
+    up to 1."""
     times = [time for time in measure_logic(window) if not time.is_activity]
     whole = 1.0 if window.seconds else sum(time.share for time in times) or 1.0
     return [evolve(time, share=time.share / whole) for time in times]
@@ -137,7 +139,8 @@ def _rows_in(window: Window) -> dict[int, TimeRow]:
 
 
 def _with_running_call(reading: Reading) -> dict[int, TimeRow]:
-    """So a stall shows while it lasts, and not all at once when it ends."""
+    """Return the rows with the time of the running call added, so that a stall shows while it
+    lasts, and not all at once when it ends."""
     rows = time_rows(reading)
     for id, row in rows.items():
         if row.running_since_ns and LOGIC in reading.cpu_ns:
@@ -161,7 +164,7 @@ def time_rows(reading: Reading) -> dict[int, TimeRow]:
 
 
 def handler_counts(reading: Reading) -> dict[int, TimeRow]:
-    """As `time_rows`, but only the app's methods."""
+    """Return the rows of `time_rows` that belong to the app's methods."""
     return {id: row for id, row in time_rows(reading).items() if id not in ACTIVITY_NAMES}
 
 

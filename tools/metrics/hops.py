@@ -54,7 +54,8 @@ class Trails:
     directory: Path
     rows: dict[str, list[Row]]
     sequenced_ns: dict[int, int]
-    """By index, for the last entries with commands that it sequenced as leader."""
+    """When each of the last entries with commands was sequenced by this replica as leader, by
+    index."""
 
     def row_of(self, ring: str, index: int) -> Row | None:
         """The batch that carried the entry through a ring, if it is known."""

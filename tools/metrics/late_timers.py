@@ -27,7 +27,7 @@ class LateTimers:
     busiest_method: str | None = None
     """The timer method that took the most time in the window; None if none ran."""
     busiest_share: float = 0.0
-    """Its fraction of the window."""
+    """The fraction of the window that the busiest method took."""
     requests_wait: bool = False
     requests_queued: int = 0
     wait_has_run_out: bool = False
@@ -61,7 +61,8 @@ class LateTimers:
             yield "wait_for_timers_s has run out: requests overtake timers until those have caught up"
 
     def _cause(self) -> str:
-        """If no timer has run, as without a quorum, cheaper ones would not help."""
+        """Name the busiest timer method and a remedy. Say nothing if no timer has run, as without a
+        quorum, since cheaper timers would not help."""
         if self.busiest_method is None:
             return ""
         busiest = f"{self.busiest_method}, with {100 * self.busiest_share:.0f} % of logic's time"

@@ -31,7 +31,7 @@ class Curve:
         return self.values[min(len(self.values) - 1, int(len(self.values) * percent / 100))]
 
     def percentiles(self) -> dict[str, float]:
-        """Its percentiles in microseconds."""
+        """Return the curve's percentiles in microseconds."""
         percents = shown_percents(len(self.values))
         return {
             "count": len(self.values),

@@ -41,7 +41,7 @@ from .handler_times import HandlerNames, busy_ns, handler_counts, time_rows
 from .sample import Reading, take_reading
 
 NS_BITS = range(10, 35)
-"""From a microsecond to seventeen seconds."""
+"""The powers of two that bound the buckets, from a microsecond to seventeen seconds."""
 BYTES_BITS = range(6, 28)
 
 HELP = {
@@ -202,7 +202,7 @@ GAUGES = {
     *("oldest_snapshot_index", "log_begin_ms", "kept_bytes", "kept_begin_ms"),
     *("history_bytes", "history_begin_ms"),
 }
-"""The counters that are really gauges, as are those that end in _used_bytes."""
+"""The counters that are really gauges. Names that end in _used_bytes are gauges too."""
 ALIASES = {
     (GATEWAY, "bytes_in"): "leftfold_gateway_received_bytes",
     (GATEWAY, "bytes_out"): "leftfold_gateway_sent_bytes",
@@ -333,7 +333,8 @@ def _backups(directory: Path) -> Iterator[Metric]:
 
 
 def _servers(reading: Reading) -> Metric:
-    """No samples unless the replica is ready, since only then does it start its servers."""
+    """Report which servers listen. There are no samples unless the replica is ready, since only
+    then does it start its servers."""
     up = GaugeMetricFamily(
         "leftfold_server_up",
         "Whether the replica's web server or FIX acceptor listens.",
@@ -346,7 +347,8 @@ def _servers(reading: Reading) -> Metric:
 
 
 def _server_processes(reading: Reading) -> Iterator[Metric]:
-    """No samples unless the replica has a web server or a FIX acceptor."""
+    """Yield the metrics of the replica's web server and FIX acceptor, with no samples if it has
+    neither."""
     restarts = CounterMetricFamily(
         "leftfold_server_restarts",
         "How often a web process or the FIX acceptor was replaced since the replica started.",
@@ -384,7 +386,7 @@ def _fix(directory: Path) -> Iterator[Metric]:
 
 
 def _mirrors(directory: Path) -> Iterator[Metric]:
-    """No samples unless a mirror runs beside the replica."""
+    """Yield the metrics of the mirrors beside the replica, with no samples if there are none."""
     lag = GaugeMetricFamily(
         "leftfold_mirror_lag_seconds",
         "How far a mirror's tables are behind the cluster. It keeps growing if the mirror dies.",
@@ -402,7 +404,8 @@ def _mirrors(directory: Path) -> Iterator[Metric]:
 
 
 def _oldest_copies(reading: Reading) -> Iterator[Metric]:
-    """No samples without --forget-after or --max-age."""
+    """Yield the ages of the oldest copies of deleted data, with no samples unless --forget-after or
+    --max-age is set."""
     age = GaugeMetricFamily(
         "leftfold_oldest_copy_age_seconds",
         "Age of the oldest copy of deleted data, by where it is stored.",
@@ -453,7 +456,8 @@ def _rings(reading: Reading) -> Iterator[Metric]:
 
 
 def _doorbells(reading: Reading) -> Iterator[Metric]:
-    """Each count under its own name, and all in `leftfold_doorbell_total` (not summable)."""
+    """Yield each doorbell count under its own name, and all of them in `leftfold_doorbell_total`,
+    which must not be summed."""
     help_text = "All doorbell counters in one metric, by the label `what`. Do not sum over it."
     combined = CounterMetricFamily("leftfold_doorbell", help_text, labels=["process", "what"])
     for at, counter in enumerate(DOORBELL):

@@ -68,7 +68,7 @@ class Reading:
     cpu_ns: dict[str, int] = field(factory=dict[str, int])
     """The CPU time of each process that is alive."""
     core_wait_ns: dict[str, int] = field(factory=dict[str, int])
-    """How long each of them has waited for a core."""
+    """How long each live process has waited for a core."""
     servers: tuple[str, ...] = ()
     """The replica's web processes and FIX acceptor. The fields above include them."""
 

@@ -71,7 +71,8 @@ def headline(window: Window) -> Text:
 
 
 def processes_table(window: Window, *, wide: bool = True) -> Table:
-    """Each process: CPU time, waits for a core, time awake, wake-ups, garbage collections."""
+    """Tabulate each process's CPU time, waits for a core, time awake, wake-ups and garbage
+    collections."""
     awake_for = ("awake for p50", "p99") if wide else ()
     table = _table(
         "process", "pid", numeric=("CPU", "no core", "awake", "wakes/s", *awake_for, "gc", "gc max")
@@ -95,7 +96,8 @@ def processes_table(window: Window, *, wide: bool = True) -> Table:
 
 
 def servers_table(window: Window, *, wide: bool = True) -> Table:
-    """Each web process and the FIX acceptor: CPU time, requests by outcome, and their times."""
+    """Tabulate the CPU time, the outcomes and the request times of each web process and the FIX
+    acceptor."""
     outcomes = OUTCOMES if wide else ("ok", "not ok")
     times = ("p50", "p99", "max") if wide else ("p99", "max")
     names = ("server", "pid") if wide else ("server",)
@@ -145,7 +147,7 @@ def hops_table(window: Window, *, wide: bool = True) -> Table:
 
 
 def rings_table(window: Window, *, wide: bool = True) -> Table:
-    """Each ring that was used: its fill level when polled, and its batch sizes."""
+    """Tabulate the fill level and the batch sizes of each ring that was used."""
     if wide:
         numeric = ("now", "fill p50", "p99", "max", "batch p50", "p99", "max")
         table = _table("ring", "from → to", numeric=numeric)

@@ -41,7 +41,8 @@ class BackupRecord:
 
     @classmethod
     def load(cls, directory: Path) -> BackupRecord | None:
-        """None if no backups are scheduled."""
+        """Load the record from a replica's directory, or return None if no backups are
+        scheduled."""
         with suppress(OSError, msgspec.MsgspecError):
             return msgspec.json.decode((directory / RECORD_NAME).read_bytes(), type=cls)
         return None
@@ -58,7 +59,7 @@ class BackupRecord:
 
 
 def backup_status(directory: Path, now_s: float) -> dict[str, Any] | None:
-    """For `leftfold status --json`."""
+    """Describe the scheduled backups, for `leftfold status --json`."""
     record = BackupRecord.load(directory)
     if record is None:
         return None

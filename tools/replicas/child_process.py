@@ -57,7 +57,7 @@ class Child:
     """When each kind of event was first seen."""
 
     def start(self, errors: BinaryIO | None = None) -> None:
-        """Start it, and wait until it serves. Raises OperatorError if it does not."""
+        """Start the replica, and wait until it serves. Raises OperatorError if it does not."""
         self.process = subprocess.Popen(
             [
                 *(sys.executable, "-P", "-m", "leftfold.tools", "run", self.app),
@@ -102,7 +102,7 @@ class Child:
                     raise OperatorError(event["error"])
 
     def stop(self) -> int:
-        """Stop it gracefully, and return its exit code."""
+        """Stop the replica gracefully, and return its exit code."""
         if self.process.poll() is None:
             self.process.terminate()
         return self._reap()

@@ -20,7 +20,8 @@ from ...runtime.supervisor.stalls import SLICE, message_name
 from ..terminal.log_lines import ERROR, INFO, NOTICE, WARNING
 
 FRAMES_HEADER = "The handler's stack (most recent call last):\n"
-"""Not Python's usual header, so that a search of the output for that finds only real crashes."""
+"""The heading of a handler's stack. It differs from Python's usual one, so that a search of the
+output for that finds only real crashes."""
 SLOW_SHOWN = 5
 LOGGING_LEVELS = {"WARNING": WARNING, "ERROR": ERROR, "CRITICAL": ERROR}
 

@@ -106,7 +106,8 @@ class Target:
     def local_replica(self, id: int) -> LocalReplica:
         """The replica of `leftfold up` that a command is about to signal."""
         if not self.is_given and _layout_in(self.directory) is None:
-            # The rule has chosen a single replica, which such a command cannot mean.
+            # The rule has chosen a single replica, which a command that takes a replica's id cannot
+            # mean.
             return Target(local_cluster.DEFAULT_DIRECTORY, is_given=True).local_replica(id)
         chosen = Layout.load(self.directory).replica(id)
         self._say(f"{chosen.directory} at {address_text((chosen.host, chosen.port))}")
@@ -203,7 +204,8 @@ def find_cluster(
 
 
 def _has_data(directory: Path) -> bool:
-    """Whether it holds a replica or a local cluster, as far as this user may see."""
+    """Return whether a directory holds a replica or a local cluster, as far as this user may
+    see."""
     return any(os.path.exists(directory / name) for name in (IDENTITY_NAME, CLUSTER_NAME))
 
 

@@ -1,7 +1,7 @@
 """The state of a replica's FIX acceptor, for `leftfold status` and the metrics.
 
-The acceptor replaces a file in the replica's directory every second. One that is dead or stuck
-writes nothing, so it counts as down.
+The acceptor replaces a file in the replica's directory every second. An acceptor that is dead or
+stuck writes nothing, so it counts as down.
 """
 
 from collections.abc import Iterator
@@ -51,7 +51,8 @@ class FixRecord:
 
 
 def fix_status(directory: Path, now_s: float) -> dict[str, Any] | None:
-    """For `leftfold status --json`; None if the replica has no acceptor."""
+    """Describe the replica's acceptor for `leftfold status --json`, or return None if it has
+    none."""
     with suppress(OSError, msgspec.MsgspecError):
         record = msgspec.json.decode((directory / FIX_RECORD_NAME).read_bytes(), type=FixRecord)
         is_up = now_s - record.written_s < STALE_S

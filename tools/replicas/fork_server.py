@@ -43,7 +43,7 @@ class Invocation:
 
     @classmethod
     def read(cls, descriptor: int) -> Invocation:
-        """Read it from the file that `next_fork` has returned, and close that."""
+        """Read an invocation from the file that `next_fork` has returned, and close the file."""
         with open(descriptor, "rb") as file:
             file.seek(0)
             return cls(**json.load(file))
@@ -77,24 +77,26 @@ class Fork:
         return self.returncode
 
     def wait(self, timeout: float | None = None) -> int:
-        """Wait for it to exit, and return the exit code. Raises subprocess.TimeoutExpired."""
+        """Wait for the fork to exit, and return its exit code. Raises subprocess.TimeoutExpired."""
         ended = select.poll()
         ended.register(self._status, select.POLLIN)
         if timeout is not None and not ended.poll(1_000 * timeout):
             raise subprocess.TimeoutExpired(f"process {self.pid}", timeout)
-        message = self._status.recv(NUMBER.size, socket.MSG_PEEK)  # It stays for other threads.
-        code: int = NUMBER.unpack(message)[0] if message else -signal.SIGKILL  # With its server.
+        # Only peek, so that the message stays for other threads.
+        message = self._status.recv(NUMBER.size, socket.MSG_PEEK)
+        # Without a message, the fork was killed along with its server.
+        code: int = NUMBER.unpack(message)[0] if message else -signal.SIGKILL
         self.returncode = code
         return code
 
     def terminate(self) -> None:
-        """Send it SIGTERM, if it still runs."""
+        """Send the fork SIGTERM, if it still runs."""
         if self.poll() is None:
             with suppress(ProcessLookupError):
                 os.kill(self.pid, signal.SIGTERM)
 
     def kill(self) -> None:
-        """Kill its process group, if it still runs."""
+        """Kill the fork's process group, if it still runs."""
         if self.poll() is None:
             with suppress(ProcessLookupError):
                 os.killpg(self.pid, signal.SIGKILL)
@@ -142,7 +144,7 @@ class ForkServer:
         self, arguments: list[str], environment: dict[str, str], descriptors: Mapping[int, int]
     ) -> Fork:
         """Run the program in the current directory, after `prepare`. `descriptors` maps the fork's
-        numbers to those of this process. Raises OSError."""
+        descriptor numbers to this process's. Raises OSError."""
         assert self._process is not None and self._process.stdout is not None
         invocation = Invocation(arguments, environment, os.getcwd())
         status, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
@@ -150,7 +152,7 @@ class ForkServer:
             json.dump(asdict(invocation), file)
             file.flush()
             sent = [theirs.fileno(), *descriptors.values(), file.fileno()]
-            with suppress(ConnectionError):  # If it has failed, what it printed says why.
+            with suppress(ConnectionError):  # If the server has failed, what it printed says why.
                 socket.send_fds(self._requests, [json.dumps([*descriptors]).encode()], sent)
         if message := status.recv(NUMBER.size):
             return Fork(NUMBER.unpack(message)[0], status)
@@ -173,8 +175,9 @@ def _installation_times() -> list[int]:
 
 
 def next_fork() -> int:
-    """In the server: returns only in a fork, with the descriptor of its `Invocation`."""
-    gc.freeze()  # So collections do not copy the pages that the forks share.
+    """Serve requests for forks. This returns only in a fork, with the descriptor of its
+    `Invocation`."""
+    gc.freeze()  # Freezing keeps collections from copying the pages that the forks share.
     server = os.getpid()
     with socket.socket(fileno=int(sys.argv.pop())) as requests:
         while True:

@@ -1,8 +1,9 @@
 """Whether a replica is serving and is the leader, for scripts, probes and `status`.
 
-A replica whose logic or disk has stalled or whose gateway spins, or a follower that is far behind, does
-not count as serving. Nor, for probes and `status`, does one whose certificate has expired. The
-information comes from the files in the replica's directory, so asking costs the replica nothing.
+A replica whose logic or disk has stalled or whose gateway spins, or a follower that is far behind,
+does not count as serving. For probes and `status`, neither does a replica whose certificate has
+expired. The information comes from the files in the replica's directory, so asking costs the
+replica nothing.
 """
 
 from collections.abc import Mapping
@@ -34,7 +35,8 @@ class Health:
     is_leader: bool
     description: str
     declines_entries: bool = False
-    """Whether it is a follower with a full disk, whose log stands still while the cluster goes on."""
+    """Whether the replica is a follower with a full disk, whose log stands still while the cluster
+    goes on."""
 
 
 def health_of(directory: Path) -> Health:
@@ -54,7 +56,7 @@ def health_while_running(directory: Path, record: Mapping[str, Any]) -> Health:
     if record.get("stuck") and state not in FINAL_STATES:
         stuck = record["stuck"]  # Omit its message: it has a path, and anyone may ask.
         return Health(True, False, False, f"stuck in {position_name(stuck)}")
-    if state == "draining":  # It keeps the lead until its servers have stopped.
+    if state == "draining":  # A draining replica keeps the lead until its servers have stopped.
         return Health(True, False, _health_after_start(directory, record).is_leader, state)
     if state != "ready":
         return Health(state not in FINAL_STATES, False, False, state)

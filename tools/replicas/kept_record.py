@@ -1,7 +1,7 @@
 """The kept states of a replica and of its peers, for `leftfold status` and `leftfold kept`.
 
-A replica's own are read from its directory (runtime/journal/kept_files.py). Other members report
-only the entries of their releases.
+A replica's own kept states are read from its directory (runtime/journal/kept_files.py). Other
+members report only the entries of their releases.
 """
 
 from collections.abc import Iterator

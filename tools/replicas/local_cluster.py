@@ -216,7 +216,7 @@ def phase_of(replica: LocalReplica) -> str:
     """The supervisor's state, such as "starting", "ready" or "draining"; "dead" if it was killed."""
     try:
         state: str = read_status(replica.directory)["state"]
-    except OperatorError:  # It has never run, or has lost its directory.
+    except OperatorError:  # The replica has never run, or has lost its directory.
         return "dead"
     return state if state in FINAL_STATES or pids_of(replica) else "dead"
 
@@ -284,7 +284,7 @@ class Member:
     buffer: bytes = field(default=b"", init=False)
     ready: bool = field(default=False, init=False)
     failure: str = field(default="", init=False)
-    """The reason that it reported for exiting."""
+    """The reason that the replica reported for exiting."""
 
     def start(self, errors: BinaryIO | None = None) -> None:
         """Start the process; it is not ready yet."""
@@ -319,7 +319,7 @@ class Member:
         return self.process is not None and self.process.poll() is None
 
     def events(self) -> Iterator[dict[str, Any]]:
-        """The events that it has written since the last call."""
+        """Yield the events that the replica has written since the last call."""
         assert self.process is not None and self.process.stdout is not None
         while True:
             try:

@@ -1,7 +1,8 @@
 """Addresses that know which member they should lead to.
 
-Through a tunnel, the address that a member advertises may belong to a stranger. Through a proxy, one
-address may lead to another member each time. AdminClient checks both before it sends a request.
+Through a tunnel, the address that a member advertises may belong to an unrelated server. Through a
+proxy, one address may lead to another member each time. AdminClient checks both before it sends a
+request.
 """
 
 from typing import Any, Self
@@ -15,7 +16,7 @@ class MemberAddress(tuple[str, int]):
     cluster_id: bytes
     replica_id: int
     is_given: bool
-    """Whether the user gave it, so that it may be sent a token without a proof."""
+    """Whether the user gave this address, so that it may be sent a token without a proof."""
 
     @classmethod
     def of(cls, address: tuple[str, int], cluster: str, id: int, *, is_given: bool) -> Self:

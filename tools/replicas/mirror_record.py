@@ -1,7 +1,7 @@
 """The state of the mirrors beside a replica, for `leftfold status` and the metrics.
 
-Each mirror replaces a file in the replica's directory every few seconds. The lag is computed when the
-file is read, so that of a dead mirror keeps growing.
+Each mirror replaces a file in the replica's directory every few seconds. The lag is computed when
+the file is read, so a dead mirror's lag keeps growing.
 """
 
 from collections.abc import Iterator
@@ -33,7 +33,8 @@ class MirrorRecord:
     """Why the mirror has started over, until it next agrees with a snapshot."""
     classes: tuple[str, ...] = ()
     omitted: tuple[str, ...] = ()
-    """With `classes`, what the mirror was started with, for `leftfold upgrade --check`."""
+    """The omissions that the mirror was started with. `leftfold upgrade --check` reads these and
+    `classes`."""
 
     @classmethod
     def resume(cls, directory: Path, target: str, now_s: float) -> MirrorRecord:
@@ -68,7 +69,7 @@ def mirror_records(directory: Path) -> dict[Path, MirrorRecord]:
 
 
 def mirror_status(directory: Path, now_s: float) -> list[dict[str, Any]]:
-    """For `leftfold status --json`: one object for each mirror."""
+    """Describe each mirror, for `leftfold status --json`."""
     mirrors: list[dict[str, Any]] = []
     for path, record in mirror_records(directory).items():
         problem, silent_s = record.problem, now_s - record.written_s

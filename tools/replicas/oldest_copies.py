@@ -1,7 +1,7 @@
 """The date of a replica's oldest copy of deleted data, for `leftfold status`.
 
-Consensus finds it (runtime/consensus/compaction/forgetting_schedule.py). That of the backups is in
-backup_record.py.
+Consensus finds it (runtime/consensus/compaction/forgetting_schedule.py). The backups' oldest copy
+is in backup_record.py.
 """
 
 from collections.abc import Iterator

@@ -57,7 +57,7 @@ class _Undecoded(Call):
 
 
 class OperatorClient(SystemClient):
-    """Also takes commands that the cluster has encoded."""
+    """An operator's client, which also sends commands that the cluster has encoded."""
 
     def prepare(self, request: Command[R]) -> R:
         """Have the cluster read what the operator has typed. A mistake in it is no rejection."""
@@ -72,7 +72,7 @@ class OperatorClient(SystemClient):
         return msgspec.msgpack.decode(self.send_wrapped(request, is_query=True).body, type=Json)
 
     def send_encoded(self, command: EncodedCommand, caller: str) -> ShowReply:
-        """Send it as any client would."""
+        """Send an encoded command as any client would."""
         if caller:
             return self.send_wrapped(AskAs(caller, command))
         sent: Any = _Undecoded(
@@ -127,7 +127,8 @@ def operator_client(addresses: str) -> Generator[OperatorClient]:
 
 
 def attribution(action: str, reason: str) -> Attribution:
-    """With this user's login and host. Only the audit file knows whose token was used."""
+    """Attribute an action to this user's login and host. Only the audit file knows whose token was
+    used."""
     if not reason.strip() or len(reason) > REASON_MAX:
         raise OperatorError(f"--reason takes 1 to {REASON_MAX} characters.")
     user = "unknown"

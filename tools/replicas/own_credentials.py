@@ -36,7 +36,7 @@ def use_credentials_of(directory: Path, config: Path | None = None) -> None:
 
 
 def _configured(directory: Path, config: Path | None) -> StartOptions:
-    """The config's options, if they are those of this directory's replica."""
+    """Return the config's options, if they belong to this directory's replica."""
     try:
         settings = configured_access(SettingsFile.find(config))
     except OperatorError:  # A command with --dir does not depend on the config.

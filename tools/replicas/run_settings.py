@@ -40,7 +40,8 @@ PATHS = (
     "dictionary",
     "report-to",
 )
-"""In the config file, these are relative to its folder, wherever the replica is started."""
+"""The options whose paths, in a config file, are relative to that file's folder, wherever the
+replica is started."""
 SHARED = (
     *("backup", "backup-every", "backup-keep", "backup-max-age", "backup-encrypt-to"),
     *("forget-after", "keep-history", "keep-before-release"),
@@ -83,7 +84,8 @@ def fill_in(arguments: ArgumentCollection) -> None:
 
 
 def _take_consent(options: dict[str, Argument]) -> None:
-    """Such a replica has no token, so it needs that variable where users cannot be told apart."""
+    """Take the consent to run without a token from its variable, if this system cannot tell users
+    apart."""
     if _variable(CONSENT) in os.environ and CONSENT in options and not can_tell_users():
         for name, setting in _from_environment({CONSENT: options[CONSENT]}):
             _set(name, options[name], setting)
@@ -171,7 +173,8 @@ def settings_of(options: dict[str, Argument], file: SettingsFile) -> dict[str, S
     if "tls-certificate" not in {*explicit, *from_environment, *from_file}:
         # Then it was set for the operator's commands, which read the same variable.
         from_environment.pop("tls-authority", None)
-    if os.environ.get(TOKEN_VARIABLE):  # It overrides the file, like every other variable.
+    # The variable overrides the file, like every other variable.
+    if os.environ.get(TOKEN_VARIABLE):
         from_file.pop("token-file", None)
     settings: dict[str, Setting] = {}
     for layer in (from_environment, from_file):
@@ -201,7 +204,7 @@ def _from_environment(options: dict[str, Argument]) -> Iterator[tuple[str, Setti
     for name, option in options.items():
         variable = _variable(name)
         text = os.environ.get(variable, "")
-        # Kubernetes sets LEFTFOLD_PORT to such an address wherever a service is called leftfold.
+        # Kubernetes sets LEFTFOLD_PORT to a tcp:// address wherever a service is called leftfold.
         if not text or (name == "port" and text.startswith("tcp://")):
             continue
         value: object = text

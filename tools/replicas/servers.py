@@ -30,7 +30,7 @@ class Servers:
 
     _directory: Path
     _is_listening: dict[str, bool]
-    """By command. The keys never change, so no lock is needed."""
+    """Whether each server listens, by command. The keys never change, so no lock is needed."""
     _sidecars: list[Sidecar] = field(factory=list, init=False)
     _started_s: float = field(default=0.0, init=False)
 
@@ -70,20 +70,21 @@ class Servers:
         self._started_s = time.monotonic()
 
     def is_starting(self) -> bool:
-        """Whether one of them has yet to listen or to fail for the first time."""
+        """Whether some server has yet to listen, or to fail, for the first time."""
         if len(self._sidecars) < len(self._is_listening):
             return True
         is_in_time = time.monotonic() < self._started_s + START_S_MAX
         return is_in_time and any(sidecar.is_starting for sidecar in self._sidecars)
 
     def stop(self) -> bool:
-        """Ask them to stop, without waiting. Returns whether each has exited or run out of time."""
+        """Ask the servers to stop, without waiting. Return whether each has exited or run out of
+        time."""
         for sidecar in self._sidecars:
             sidecar.ask_to_stop()
         return not any(sidecar.is_stopping for sidecar in self._sidecars)
 
     def missing(self) -> list[str]:
-        """The names of those that do not listen."""
+        """The names of the servers that do not listen."""
         return [NAMES[command] for command, listens in self._is_listening.items() if not listens]
 
 

@@ -73,7 +73,7 @@ class Sidecar:
     _kill_at_s: float = field(default=0.0, init=False)
     _ready_or_exited: threading.Event = field(factory=threading.Event, init=False)
     _missed_heartbeats: int | None = field(default=None, init=False)
-    """None until the child has sent one."""
+    """How many heartbeats the child has missed, or None until it has sent one."""
     _restart_reason: str = field(default="", init=False)
     _ready: dict[str, Any] | None = field(default=None, init=False)
     _output: deque[str] = field(factory=lambda: deque[str](maxlen=OUTPUT_LINES_MAX), init=False)

@@ -135,7 +135,7 @@ class SidecarCode:
 
 @frozen(eq=False)
 class _RecallingFinder:
-    """Finds the app's modules, including those that a function imports much later."""
+    """Finds the app's modules, including any that a function imports much later."""
 
     code: SidecarCode
     on_disk: UncachedFinder

@@ -34,7 +34,7 @@ class WebProcesses:
     options: Mapping[str, Any]
     """The keyword arguments of the command `web`, for each of them."""
     _listening: set[int] = field(factory=set[int], init=False)
-    """The numbers of those that are ready. The sidecars' threads write it."""
+    """The numbers of the web processes that are ready. The sidecars' threads write this set."""
     _changed: asyncio.Event = field(factory=asyncio.Event, init=False)
 
     async def run(self, ready: Callable[[str, int, int], None], down: Callable[[], None]) -> None:

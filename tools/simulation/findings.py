@@ -43,7 +43,7 @@ class Finding:
     search_s: float
 
     def shrink(self, generator: Generator, replayers: Replayers | None) -> bool:
-        """Make it smaller, and show the progress. Returns False if the time has run out."""
+        """Shrink the history, and show the progress. Return False if the time has run out."""
         deadline_s = time.monotonic() + max(SHRINKING_S, self.search_s)
         progress, tries = ProgressBar("shrinking", 0, "tries"), 0
 

@@ -37,7 +37,8 @@ class AppName:
         return f"{self.module}:{self.attribute}"
 
     def load(self) -> App:
-        """Import it. pytest can import a file under a name that `sys.path` does not lead to."""
+        """Import the App. pytest can import a file under a name that `sys.path` does not lead
+        to."""
         try:
             module = importlib.import_module(self.module)
         except ModuleNotFoundError:

@@ -124,7 +124,8 @@ def _digests_of(scenario: Scenario) -> list[int]:
 
 def _start(hash_seed: int) -> subprocess.Popen[bytes]:
     program = (
-        "import signal; signal.signal(signal.SIGINT, signal.SIG_IGN)\n"  # Its parent ends it.
+        # The parent ends this process.
+        "import signal; signal.signal(signal.SIGINT, signal.SIG_IGN)\n"
         f"from {replay_worker.__name__} import main; main()"
     )
     worker = subprocess.Popen(

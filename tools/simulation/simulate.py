@@ -35,7 +35,7 @@ from .replayers import Nondeterminism, Replayers, name_of
 lazy from ...actors.simulation.generation import Generator
 
 HISTORIES_MAX = 500
-"""By default."""
+"""The default number of histories in a search."""
 BATCH = 50
 """This many histories are replayed in the other processes while the next ones are generated."""
 COLLECT_OBJECTS = 50_000
@@ -253,7 +253,8 @@ def _describe_untested(never_succeeded: dict[str, str], *, has_start: bool) -> s
 def _warn(text: str) -> None:
     try:
         warnings.warn(text, stacklevel=3)
-    except UserWarning as warning:  # It is no bug, so it must not fail a suite under `-W error`.
+    # This warning is no bug, so it must not fail a suite under `-W error`.
+    except UserWarning as warning:
         caller = sys._getframe(2)  # pyright: ignore[reportPrivateUsage]
         warnings.showwarning(warning, UserWarning, caller.f_code.co_filename, caller.f_lineno)
 

@@ -23,7 +23,7 @@ from ...runtime.replica.reporting import reporting
 
 EVENTS_MAX = 16_384
 CHARACTERS_MAX = 16_000_000
-"""In the texts of all queued events."""
+"""The limit on the characters in the texts of all queued events."""
 CLOSE_TIMEOUT_S = 2.0
 """How long `close` waits for a reader."""
 

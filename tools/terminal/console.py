@@ -29,6 +29,6 @@ class PlainConsole(Console):
 
 
 def stdout_console(**options: Any) -> PlainConsole:
-    """A console for the current stdout; `options` are those of rich's Console."""
+    """Return a console for the current stdout. `options` go to rich's Console."""
     columns = None if sys.stdout.isatty() else COLUMNS_WITHOUT_TERMINAL
     return PlainConsole(width=columns, **options)

@@ -13,7 +13,7 @@ DAY_S = 86_400.0
 
 @frozen
 class Range:
-    """From `minimum` to `maximum`, inclusive."""
+    """A range from `minimum` to `maximum`, inclusive."""
 
     minimum: float
     maximum: float
@@ -34,7 +34,7 @@ def _format_bound(value: float) -> str:
 
 
 def between(minimum: float, maximum: float) -> Parameter:
-    """For an option: `Annotated[int, between(1, 9)]`."""
+    """Declare an option's range, as in `Annotated[int, between(1, 9)]`."""
     return Parameter(validator=Range(minimum, maximum))
 
 

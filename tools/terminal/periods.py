@@ -7,9 +7,9 @@ from ...runtime.errors import OperatorError
 
 UNITS_S = {"d": 86_400, "h": 3_600, "m": 60, "s": 1}
 LONG_UNITS_S = {"w": 7 * 86_400, "mo": 30 * 86_400, "y": 365 * 86_400}
-"""These are read, but periods are shown in days."""
+"""The longer units, which are accepted in options. Periods are shown in days."""
 PERIOD_S_MAX = 100 * 366 * UNITS_S["d"]
-"""Longer ones would overflow log time."""
+"""The longest period. Longer ones would overflow log time."""
 UNITS_BYTES = {"MiB": 2**20, "GiB": 2**30, "TiB": 2**40, "MB": 10**6, "GB": 10**9, "TB": 10**12}
 
 
@@ -17,7 +17,7 @@ class HistoryOption(NamedTuple):
     """The value of --keep-history."""
 
     size_bytes: int | None = None
-    """None for the default."""
+    """The history's size, or None for the default."""
     age_s: int = 0
 
 

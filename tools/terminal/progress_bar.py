@@ -72,7 +72,7 @@ class Bar:
     _progress: Progress | None = field(default=None, init=False)
 
     def show(self, message: str, done: int, total: int) -> None:
-        """Draw or update it. A total of 0 means unknown."""
+        """Draw or update the bar. A total of 0 means unknown."""
         if self._progress is None:
             columns = TextColumn("{task.description}", markup=False), BarColumn()
             console = self.console or PlainConsole(stderr=True)
@@ -83,7 +83,7 @@ class Bar:
         self._progress.update(task, description=message, completed=done, total=total or None)
 
     def remove(self) -> None:
-        """Take it off the screen."""
+        """Take the bar off the screen."""
         if self._progress is not None:
             self._progress.stop()
             self._progress = None
@@ -110,7 +110,8 @@ class ProgressBar:
         now_s = time.monotonic()
         if now_s < self.next_s:
             return
-        if done > self.total:  # It was an estimate, such as the size of the previous snapshot.
+        # The total was an estimate, such as the size of the previous snapshot.
+        if done > self.total:
             self.total = 0
         if self.as_json:
             event = {"event": "progress", "what": self.what, "done": done, "total": self.total}

@@ -6,7 +6,8 @@ lazy import asyncio
 
 
 def raise_file_limit() -> None:
-    """Each connection needs a descriptor, and shells and systemd default to a soft limit of 1,024."""
+    """Raise the limit on open files. Each connection needs a descriptor, and shells and systemd
+    default to a soft limit of 1,024."""
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
 

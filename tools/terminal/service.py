@@ -31,7 +31,8 @@ class Service:
     """The output of one command, and its client of the cluster."""
 
     def __init__(self, addresses: str, *, as_json: bool, once: bool = False) -> None:
-        """With `once`, the work is finite, and not finishing it is a failure."""
+        """Set up the service. With `once`, the work is finite, and not finishing it is a
+        failure."""
         self._once = once
         self.as_json = as_json
         self._is_stopping = False
@@ -72,7 +73,8 @@ class Service:
             async with self.cluster:
                 task, reporter = asyncio.create_task(work()), asyncio.create_task(report_changes())
                 for signum in SIGNALS:
-                    if signal.getsignal(signum) is not signal.SIG_IGN:  # As under nohup.
+                    # A signal may be ignored already, as under nohup.
+                    if signal.getsignal(signum) is not signal.SIG_IGN:
                         asyncio.get_running_loop().add_signal_handler(
                             signum, self._stop, task, signum
                         )

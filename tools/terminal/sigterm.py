@@ -15,7 +15,8 @@ T = TypeVar("T")
 
 @contextlib.contextmanager
 def on_sigterm(handle: Callable[[], None]) -> Generator[None]:
-    """In the block, SIGTERM calls `handle`. That may happen anywhere, so it must take no lock."""
+    """Make SIGTERM call `handle` within this block. That may happen anywhere, so `handle` must take
+    no lock."""
     previous = signal.signal(signal.SIGTERM, lambda signum, frame: handle())
     try:
         yield
@@ -24,7 +25,8 @@ def on_sigterm(handle: Callable[[], None]) -> Generator[None]:
 
 
 def sigterm_as_interrupt() -> contextlib.AbstractContextManager[None]:
-    """In the block, SIGTERM raises KeyboardInterrupt. Run coroutines with `run_until_sigterm`."""
+    """Make SIGTERM raise KeyboardInterrupt within this block. Run coroutines with
+    `run_until_sigterm` instead."""
 
     def interrupt() -> None:
         raise KeyboardInterrupt
@@ -35,7 +37,8 @@ def sigterm_as_interrupt() -> contextlib.AbstractContextManager[None]:
 def run_until_sigterm(
     work: Coroutine[Any, Any, T], new_loop: Callable[[], asyncio.AbstractEventLoop] | None = None
 ) -> T:
-    """Like `asyncio.run`, but SIGTERM cancels the work and then raises KeyboardInterrupt.
+    """Run a coroutine as `asyncio.run` does, but let SIGTERM cancel it and then raise
+    KeyboardInterrupt.
 
     An exception from the signal handler would break whichever task or callback is running. A second
     SIGTERM changes nothing, since a service manager and a parent process may each send one.

@@ -20,7 +20,7 @@ POSITIONAL = {"directory": DIRECTORY, "cluster": ADDRESS}
 DIRECTORY_OPTION = Parameter(name=DIRECTORY)
 Directory = Annotated[Path | None, DIRECTORY_OPTION]
 Connect = Annotated[str | None, Parameter(name=ADDRESS)]
-"""For the commands that have always taken `--address` too."""
+"""The cluster's address, for the commands that have always taken `--address` too."""
 
 
 def with_positionals(cli: App, arguments: Sequence[str]) -> list[str]:

@@ -33,7 +33,7 @@ class Outcome(Enum):
 
     SERVED = auto()
     REFUSED = auto()
-    """It is known to have changed nothing."""
+    """The call is known to have changed nothing."""
     UNKNOWN = auto()
 
 
@@ -79,7 +79,7 @@ class Crowd:
 
     call: Call
     costs_us: Sequence[int]
-    """Each buyer draws one of these."""
+    """The costs of calls, from which each buyer draws one."""
     deadline_s: float
     capacity_per_s: float = field(default=0.0, init=False)
     _rng: Random = field(factory=lambda: Random(1), init=False)

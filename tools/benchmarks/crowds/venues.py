@@ -103,7 +103,8 @@ WEB_BUYERS = {"http": http_buyers, "pages": page_buyers}
 async def _call_through(
     clients: list[Client], call: ClientCall, buyer: Buyer, deadline_s: float
 ) -> Outcome:
-    """As in a web service whose processes have one client each."""
+    """Make a buyer's call through a random client, as in a web service whose processes have one
+    client each."""
     try:
         await call(random.choice(clients), buyer, deadline_s)
     except ClientError as error:

@@ -33,10 +33,12 @@ from .arrivals import Buyer, Call, Outcome
 HOST = "127.0.0.1"
 PAGES = 200
 CONNECTING_MAX = 1024
-"""If this many connections are being opened, the server's backlog is full. Further buyers just wait for
-their deadline, since thousands of futile sockets would slow the generator down."""
+"""The most connections that are being opened at once. At this number, the server's backlog is full.
+Further buyers just wait for their deadline, since thousands of futile sockets would slow the
+generator down."""
 DEADLINE_CHECK_S = 0.02
-"""One timer serves all deadlines, which is cheaper. A response after its deadline does not count."""
+"""How often the deadlines are checked. One timer serves them all, which is cheaper. A response
+after its deadline does not count."""
 RESPONSE_HEAD = re.compile(
     rb"HTTP/1.1 (?P<status>\d+).*\n(?:.+\n)*?Content-Length: (?P<length>\d+)\r\n(?:.+\n)*?\r\n"
 )
@@ -48,7 +50,7 @@ OUTCOMES: dict[int, Outcome] = {
 
 
 class HttpConnection(asyncio.Protocol):
-    """It has one request at a time."""
+    """A buyer's HTTP connection, which has one request at a time."""
 
     transport: asyncio.Transport
 
@@ -57,7 +59,7 @@ class HttpConnection(asyncio.Protocol):
         self._outcome: asyncio.Future[Outcome] = self._loop.create_future()
         self._received = b""
         self.until_s = inf
-        """The deadline of its request."""
+        """The deadline of the current request."""
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Keep the transport."""
@@ -89,7 +91,8 @@ class HttpConnection(asyncio.Protocol):
 
 @asynccontextmanager
 async def http_buyers(port: int) -> AsyncGenerator[Call]:
-    """They reuse connections, hang up at the deadline, and retry with the same idempotency key."""
+    """Provide buyers that use HTTP. They reuse connections, hang up at the deadline, and retry with
+    the same idempotency key."""
     loop = asyncio.get_running_loop()
     idle: list[HttpConnection] = []
     busy: set[HttpConnection] = set()
@@ -195,7 +198,7 @@ class Page(WSListener):
 
 @asynccontextmanager
 async def page_buyers(port: int) -> AsyncGenerator[Call]:
-    """Each buyer clicks on one of PAGES pages."""
+    """Provide buyers that each click on one of PAGES pages."""
     pages: list[Page] = []
     with ExitStack() as cleanup:
         for _ in range(PAGES):

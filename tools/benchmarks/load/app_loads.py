@@ -24,7 +24,7 @@ class Load(NamedTuple):
 
     source: str
     calls: Callable[[Any], Iterator[Call]]
-    """Takes the app's module."""
+    """Yields the calls, given the app's module."""
     setup_calls: int = 1
     """How many of the first calls are not measured."""
     step_calls: int = 1

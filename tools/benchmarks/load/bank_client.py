@@ -26,7 +26,7 @@ OPENING_CENTS = 10**9
 CENT = Decimal("0.01")
 BATCH = 10_000
 EVENTS = 40_000
-"""Read in one run; fewer than a replica retains."""
+"""How many events one run reads, which is fewer than a replica retains."""
 CLIENTS, IN_FLIGHT = 64, 40
 """The shape of the transfer load that SpacetimeDB publishes."""
 
@@ -45,7 +45,8 @@ def picker(names: list[str]) -> Callable[[], str]:
 
 
 def zipf_picker(names: list[str], exponent: float) -> Callable[[], str]:
-    """Like `picker`, with a Zipf distribution. The names are drawn in advance."""
+    """Return a function that picks names with a Zipf distribution. The names are drawn in
+    advance."""
     weights = [rank**-exponent for rank in range(1, len(names) + 1)]
     return cycle(choices(names, weights, k=4 * len(names) + 1)).__next__
 
@@ -66,7 +67,7 @@ class Stopwatch:
 
 
 async def closed_loop(call: Callable[[], Awaitable[Any]], tasks: int, seconds: float) -> Results:
-    """Each task awaits one call after another, as the requests of a web service do."""
+    """Measure tasks that each await one call after another, as the requests of a web service do."""
     return await _closed_loops([call] * tasks, seconds)
 
 

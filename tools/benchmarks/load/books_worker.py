@@ -38,7 +38,8 @@ def _books() -> Any:
 
 
 def _cpu_s(work: Callable[[], object]) -> float:
-    """Without garbage collections, which the logic process puts off too."""
+    """Return the CPU time of `work` without garbage collections, which the logic process puts off
+    too."""
     gc.collect()
     gc.disable()
     began_s = time.thread_time()
@@ -139,7 +140,8 @@ def _wait_out_snapshot(run: Probed) -> None:
 
 
 def _snapshot_wait_ms(run: Probed) -> int:
-    """Its pause is at its start. Writing it takes long, since that gives way to all other work."""
+    """Measure the longest wait during a snapshot. The pause comes at its start. Writing it takes
+    long, since that gives way to all other work."""
     _wait_out_snapshot(run)
     run.measure("snapshot", run.snapshot)
     return run.waits_ms["snapshot"]

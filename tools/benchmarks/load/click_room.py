@@ -15,7 +15,7 @@ class Click(Command[None]):
 
 @event(id=2, needs_key=False)
 class Clicked:
-    """Where, and which click of the room it was."""
+    """A click: where it was, and its number in the room."""
 
     x: int
     count: int
@@ -41,7 +41,7 @@ class Room:
 
     @handler
     def click(self, command: Click, context: Context) -> None:
-        """Count it, and notify everyone."""
+        """Count the click, and notify everyone."""
         self.count += 1
         context.emit(Clicked(command.x, self.count))
 

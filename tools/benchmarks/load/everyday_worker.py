@@ -16,7 +16,7 @@ OWN = (
     *(f"load.{name}" for name in ("driver", "everyday_app", "fx_app", "world_app", "math_app")),
     *("load.bare_objects", "everyday", "load.app_loads"),
 )
-"""The modules that replace those of the release, each after those that it imports."""
+"""The modules that replace the release's own, each listed after the modules that it imports."""
 
 
 def _import_own(name: str) -> Any:

@@ -39,7 +39,8 @@ app = App(actors=[Room, Member], name="failover", web=[Click, Clicked, CountOf])
 """
 LOAD = Path(__file__).parent
 CALM_S = (1.2, 1.5)
-"""Between two faults. It varies, so that faults do not lock onto any timer."""
+"""The range of the pause between two faults. It varies, so that faults do not lock onto any
+timer."""
 PAUSE_S, PATIENCE_S = 0.01, 60.0
 
 Callers = dict[str, Callable[[], object]]
@@ -100,7 +101,8 @@ def start_servers(stack: ExitStack, cluster: Cluster, node: str) -> Callers:
 def measure(
     cluster: Cluster, callers: Callers, fault: signal.Signals, count: int
 ) -> dict[str, list[float]]:
-    """Each caller's sorted waits in milliseconds, after this signal to the leader."""
+    """Send the leader this signal `count` times, and return each caller's sorted waits in
+    milliseconds."""
 
     def answered_s(call: Callable[[], object]) -> float:
         call()

@@ -1,7 +1,7 @@
 """`leftfold import` and `set --from`, compared with a script that passes the same rows to `ask_many`.
 
 Each way is a program of its own, which credits or corrects every customer of one replica once. Its
-figures include its start. CPU time is that of the program and of the replica's logic process, since the
+figures include its start. CPU time counts the program and the replica's logic process, since the
 other processes spin while they wait.
 
     python -m leftfold.tools.benchmarks.load.file_loads [--rows N] [--runs N] [--json]
@@ -29,7 +29,7 @@ from . import statement_app, statement_script
 APP = f"{statement_app.__name__}:app"
 FLOOR = "ask_many"
 Loads = dict[str, list[dict[str, float]]]
-"""By way of loading: the rate and the CPU time for each row, in each run."""
+"""The rate and the CPU time per row in each run, by way of loading."""
 
 
 def measure_loads(rows: int = 200_000, runs: int = 3) -> Loads:
@@ -43,7 +43,7 @@ def measure_loads(rows: int = 200_000, runs: int = 3) -> Loads:
 
 
 def show_loads(loads: Loads) -> None:
-    """Print the medians, and their ratios to those of `ask_many`."""
+    """Print the medians, and their ratios to the medians of `ask_many`."""
     medians = {
         name: (median(run["rate"] for run in runs), median(run["cpu_us"] for run in runs))
         for name, runs in loads.items()

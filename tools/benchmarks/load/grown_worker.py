@@ -136,7 +136,7 @@ class Probed:
 
     @contextmanager
     def running(self) -> Generator[None]:
-        """In this block, the replicas serve."""
+        """Run the replicas for the duration of this block."""
         try:
             for id in self.layout.replicas:
                 self.members.start(id)
@@ -158,7 +158,7 @@ class Probed:
                 sys.exit(f"A step has not ended within {PATIENCE_S} s.")
 
     def start_probing(self) -> None:
-        """From now on, send a command every few milliseconds."""
+        """Start to send a command every few milliseconds."""
         threading.Thread(target=self._probe, daemon=True).start()
         self.until(lambda: self.answers)
 
@@ -273,7 +273,7 @@ class Run(Probed):
         self.send(self.app.Account.visit(), half)
 
     def fall_due(self) -> None:
-        """All timers fall due in the same nanosecond."""
+        """Make all timers fall due in the same nanosecond, and wait until they have fired."""
         due_ns, goal = time.time_ns() + 20_000 * self.accounts, self.reminded + self.accounts
         self.send(self.app.Account.visit(due_ns), range(self.accounts))
         self.until(lambda: self.reminded >= goal)

@@ -90,7 +90,7 @@ class Checked:
 
 
 class Account(Actor[str], allow="anyone"):
-    """Each method makes the same transfer, with one option."""
+    """An account whose methods each make the same transfer, with one option."""
 
     cents: int = 0
     amount: Decimal = Decimal(0)
@@ -261,7 +261,7 @@ class Account(Actor[str], allow="anyone"):
 
 
 class Wallet(Actor[int], allow="owner"):
-    """Its events go to its owner."""
+    """An actor whose events go to its owner."""
 
     cents: int = 0
 
@@ -273,7 +273,7 @@ class Wallet(Actor[int], allow="owner"):
 
 
 class Club(Actor[str], allow=lambda club: club.members):
-    """Its events go to its members."""
+    """An actor whose events go to its members."""
 
     cents: int = 0
     members: list[str] = ["ann"]
@@ -286,7 +286,7 @@ class Club(Actor[str], allow=lambda club: club.members):
 
 
 class Card(Actor[UUID], allow="owner"):
-    """Its key is a UUID."""
+    """An actor whose key is a UUID."""
 
     cents: int = 0
 
@@ -297,7 +297,7 @@ class Card(Actor[UUID], allow="owner"):
 
 
 class Seat(Actor[tuple[str, int]], allow="users"):
-    """Its key is a tuple."""
+    """An actor whose key is a tuple."""
 
     cents: int = 0
 
@@ -308,7 +308,7 @@ class Seat(Actor[tuple[str, int]], allow="users"):
 
 
 class Tab(Actor[str]):
-    """Its defaults need no copy."""
+    """An actor whose defaults need no copy."""
 
     guest: str = "ann"
 
@@ -322,7 +322,7 @@ class Tab(Actor[str]):
 
 
 class Receipt(Actor[str]):
-    """Its fields have no defaults."""
+    """An actor whose fields have no defaults."""
 
     to: str
     cents: int
@@ -334,7 +334,7 @@ class Receipt(Actor[str]):
 
 
 class Bill(Actor[str]):
-    """It has indexes of other types than numbers."""
+    """An actor with indexes on fields that are not numbers."""
 
     stage: Stage = index(Stage.OPEN)
     due: datetime = index(datetime(2030, 1, 1, tzinfo=UTC), ordered=True)
@@ -349,7 +349,7 @@ class Bill(Actor[str]):
 
 
 class Order(Actor[str], indexes=[Index("market", "side", "status", "price", "placed")]):
-    """It has indexes."""
+    """An actor with simple and compound indexes."""
 
     cents: int = index(0, ordered=True)
     amount: Decimal = index(Decimal(0), ordered=True)

@@ -14,7 +14,7 @@ from attrs import define, field
 
 MAIL_S = 0.05
 TEXTS_PER_S = 20
-"""As many may also come at once."""
+"""The provider's rate limit for texts. A burst of the same size is allowed too."""
 CONTENT_LENGTH = re.compile(rb"content-length: *(\d+)", re.IGNORECASE)
 ACCEPTED = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n"
 REFUSED = b"HTTP/1.1 429 Too Many Requests\r\nRetry-After: 1\r\nContent-Length: 0\r\n\r\n"

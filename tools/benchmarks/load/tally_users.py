@@ -64,7 +64,7 @@ class HttpLoad:
     """The requests a second of the whole run, once that has ended."""
 
     def count(self) -> int:
-        """It grows by the number of requests, in steps of REQUESTS_PER_DOT."""
+        """Return a count that grows by the number of requests, in steps of REQUESTS_PER_DOT."""
         return self.output.stat().st_size * REQUESTS_PER_DOT
 
 

@@ -19,7 +19,7 @@ TOKEN_S = 24 * 3600
 
 
 class TokenIssuer(ThreadingHTTPServer):
-    """It has one RSA key."""
+    """An identity provider with one RSA key."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _KeySet)

@@ -19,7 +19,7 @@ LOADED = datetime(2026, 1, 1, tzinfo=UTC)
 SYLLABLES = "BAR", "OUGHT", "ABLE", "PRI", "PRES", "ESE", "ANTI", "CALLY", "ATION", "EING"
 PERCENTAGES = {"new_order": 45, "payment": 43, "order_status": 4, "delivery": 4, "stock_level": 4}
 BATCH_ROWS = 70
-"""So many customers fit into a request."""
+"""How many customers fit into a request."""
 FIRST_PAYMENT = Decimal("10.00")
 
 Row = tuple[Any, ...]
@@ -52,15 +52,15 @@ class Dice(Random):
         return b64encode(self.randbytes(length), b"xy")[:length].decode()
 
     def decimal(self, low: int, high: int, places: int = 2) -> Decimal:
-        """The bounds are in units of the last place."""
+        """Draw a decimal number. The bounds are in units of its last digit."""
         return Decimal(self.randint(low, high)).scaleb(-places)
 
     def skewed(self, mask: int, low: int, high: int, shift: int = 123) -> int:
-        """The standard calls it NURand."""
+        """Draw a non-uniform number, which the standard calls NURand."""
         return ((self.randint(0, mask) | self.randint(low, high)) + shift) % (high - low + 1) + low
 
     def description(self) -> str:
-        """One in ten marks a brand."""
+        """Draw an item's description. One in ten marks a brand."""
         text = self.text(26, 50)
         at = self.randint(0, len(text) - 8)
         return f"{text[:at]}ORIGINAL{text[at + 8 :]}" if self.random() < 0.1 else text
@@ -125,7 +125,7 @@ def _customer(dice: Dice, scale: Scale, key: tuple[int, int, int]) -> Row:
 
 
 def _orders(dice: Dice, scale: Scale, district: tuple[int, int]) -> Tables:
-    """One order for each customer. The first seven in ten have been delivered."""
+    """Make one order for each customer. The first seven in ten have been delivered."""
     orders, waiting, lines = list[Row](), list[Row](), list[Row]()
     customers = dice.sample(range(1, scale.customers + 1), scale.customers)
     for number, customer in enumerate(customers, 1):

@@ -71,7 +71,7 @@ class LeftfoldDriver:
         self._transfer(self.blocking)
         began_s = time.monotonic()
         for pid in pids:
-            with suppress(ProcessLookupError):  # It has died with its parent.
+            with suppress(ProcessLookupError):  # The process may have died with its parent.
                 os.kill(pid, signal.SIGKILL)
         self._transfer(self.blocking)
         return (time.monotonic() - began_s) * 1e3

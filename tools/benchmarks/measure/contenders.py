@@ -23,7 +23,7 @@ from .local_deployment import CLIENT_PORT, LocalDeployment
 
 REPLICAS = 3
 RAMP_S = 0.02
-"""Before each turn, so that the servers are awake."""
+"""The warm-up before each turn, so that the servers are awake."""
 POLL_S = 0.3
 IDLE_BYTES_MAX = 100_000
 SETTLE_S_MAX = 10
@@ -139,7 +139,7 @@ def start_postgresql(
     pools: tuple[int, ...],
     directory: Path | None,
 ) -> list[Contender]:
-    """One primary with the cluster's certificate, and a client for each size of the pool."""
+    """Start one primary with the cluster's certificate, and a client for each size of the pool."""
     runner, servers_stack = stack.enter_context(asyncio.Runner()), AsyncExitStack()
     stack.callback(lambda: runner.run(servers_stack.aclose()))
     deployment = cluster.deployment

@@ -49,7 +49,7 @@ class DistantCluster:
 
     directory: Path
     routes: dict[tuple[int, int], Route]
-    """By source and target."""
+    """The simulated routes, by source and target."""
     addresses: dict[int, Address]
     peer_addresses: dict[int, Address]
     _cluster_id: str = field(factory=lambda: os.urandom(16).hex(), init=False)
@@ -78,7 +78,7 @@ class DistantCluster:
             )
 
     def wait_until_ready(self, id: int) -> None:
-        """Raises OperatorError, with its output, if the replica exits instead."""
+        """Wait until a replica is ready, or raise OperatorError with its output if it exits."""
         home = self.directory / str(id)
         process = self._processes[id]
 
@@ -145,7 +145,7 @@ class DistantCluster:
 def distant_cluster(
     directory: Path, round_trip_ms: float, sync_ms: float, *, far: int = 0
 ) -> Generator[DistantCluster]:
-    """Run a cluster with this round trip on every link, or only on those of the replica `far`."""
+    """Run a cluster with this round trip on every link, or only on the links of replica `far`."""
     directory.mkdir()
     routes = {pair: Route(round_trip_ms / 2000) for pair in permutations(IDS, 2)}
     if far:

@@ -75,7 +75,7 @@ class LocalDeployment:
             file.write_text("".join(line for line in lines if not line.startswith(prefix)))
 
     def start_replicas(self, stack: ExitStack, leftfold: Sequence[str] = LEFTFOLD) -> list[Server]:
-        """Return once they and their web servers are ready."""
+        """Start the replicas, and return once they and their web servers are ready."""
         for host in self.hosts:
             file = self._settings_of(host)
             changes = self.ports | {'"::"': f'"{host}"', f"/var/lib/{NAME}": str(file.parent)}
@@ -86,7 +86,7 @@ class LocalDeployment:
         return replicas
 
     def start_replica(self, stack: ExitStack, host: str, leftfold: Sequence[str]) -> Server:
-        """Start one of them again, with this `leftfold` command."""
+        """Start the replica on this host, with this `leftfold` command."""
         return self.start(stack, host, [*leftfold, "run", "--config", str(self._settings_of(host))])
 
     def wait_until_ready(self, replica: Server, host: str) -> None:
@@ -98,7 +98,7 @@ class LocalDeployment:
         uvloop.run(replica.once_ready(probe, OSError))
 
     def transfer(self, host: str, replica_id: int, leftfold: Sequence[str]) -> None:
-        """On this host, ask for another replica to lead. Raises OperatorError."""
+        """Ask on this host for another replica to lead. Raises OperatorError."""
         directory = self._settings_of(host).with_name("data")
         _leftfold(
             self.project, "transfer", str(replica_id), f"--dir={directory}", leftfold=leftfold
@@ -157,6 +157,7 @@ def _leftfold(project: Path, *arguments: str, leftfold: Sequence[str] = LEFTFOLD
 
 
 def _replaced(text: str, changes: Mapping[str, str]) -> str:
-    """Only whole words are replaced: the cluster's id may contain a port's digits."""
+    """Apply the replacements to whole words only, since the cluster's id may contain a port's
+    digits."""
     words = "|".join(map(re.escape, changes))
     return re.sub(rf"(?<!\w)({words})(?!\w)", lambda word: changes[word[0]], text)

@@ -1,4 +1,4 @@
-"""Tells the pauses of a program from those of the machine under it.
+"""Tells a program's pauses from the pauses of the machine under it.
 
 A hypervisor can hold a core back for a tenth of a second. The guest may not learn of that, and then
 charges the time to whichever process was running. There are two ways to detect this: a probe oversleeps
@@ -31,7 +31,7 @@ class Stall:
     lost_ns: int
 
     def lost_between(self, began_ns: int, ended_ns: int) -> int:
-        """How much of it certainly lies between these times."""
+        """Return how much of the stall certainly lies between these times."""
         outside_ns = max(0, began_ns - self.began_ns) + max(0, self.ended_ns - ended_ns)
         return max(0, self.lost_ns - outside_ns)
 

@@ -17,7 +17,7 @@ PACKAGES = {
     "picows": "picows",
     "uvloop": "uvloop",
 }
-"""By module, the packages without which some benchmark cannot measure leftfold. A benchmark that
+"""The packages without which some benchmark cannot measure leftfold, by module. A benchmark that
 only lacks a rival runs without it, and says so."""
 WEB_SERVER = ("aiohttp", "httptools")
 
@@ -31,8 +31,11 @@ def require_modules(*modules: str) -> None:
 def explain_missing_package(
     kind: type[BaseException], error: BaseException, traceback: TracebackType | None
 ) -> None:
-    """For `sys.excepthook`, since a benchmark's imports fail before any of its code runs. Only the
-    first failure is known, so the advice covers all benchmarks."""
+    """Say what to install, if a benchmark has failed to import a package.
+
+    This is a `sys.excepthook`, since a benchmark's imports fail before any of its code runs. Only
+    the first failure is known, so the advice covers all benchmarks.
+    """
     if isinstance(error, ModuleNotFoundError) and error.name in PACKAGES:
         remedy = how_to_install(*_missing(*PACKAGES))
         print(f"This benchmark needs {error.name}. For all benchmarks: {remedy}", file=sys.stderr)

@@ -21,7 +21,7 @@ class CpuTicks:
 
     @classmethod
     def now(cls) -> CpuTicks:
-        """Read them from the kernel."""
+        """Read the ticks from the kernel."""
         # The columns after steal repeat time that the earlier ones already include.
         ticks = [int(column) for column in STAT.read_text().split()[1 : _STEAL_COLUMN + 1]]
         return cls(ticks[-1], sum(ticks))

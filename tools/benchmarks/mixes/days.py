@@ -44,7 +44,8 @@ def fate_of(number: int) -> int:
 
 
 class Warehouse(Mix):
-    """Of 100 orders, 10 expire, 5 are declined, 5 cancelled, 80 delivered and 8 of those returned."""
+    """A warehouse's calls. Of 100 orders, 10 expire, 5 are declined, 5 are cancelled and 80 are
+    delivered, of which 8 are returned."""
 
     skus = [f"SKU-{number:04}" for number in range(1000)]
     sites, carriers, places = ["north", "south"], ["dhl", "ups"], ["depot", "van", "door"]
@@ -108,7 +109,8 @@ class Warehouse(Mix):
 
 
 class Marketplace(Mix):
-    """Of 100 orders, 10 expire, 5 are cancelled, 85 shipped (5 after a declined card) and 8 returned."""
+    """A marketplace's calls. Of 100 orders, 10 expire, 5 are cancelled, 85 are shipped (5 after a
+    declined card) and 8 are returned."""
 
     sellers = [f"seller-{number}" for number in range(50)]
     buyers = [f"buyer-{number}" for number in range(1000)]
@@ -147,7 +149,7 @@ class Marketplace(Mix):
         too_many = {self.skus[0]: 10**6}
         refused = [(customer, buyer[id], buyer[id], "checkout", too_many) for id in some(0, 3)]
         ask("checkout, out of stock", refused, are_rejected=True)
-        if isinstance(side, FloorSide):  # It has no rollback.
+        if isinstance(side, FloorSide):  # Bare objects have no rollback.
             app.Platform.at("main").last_order -= len(refused)
         side.query("show (query)", [(order, id, buyer[id], "show") for id in buyer])
         ask("cancel", [(order, id, buyer[id], "cancel") for id in some(10, 15)])
@@ -175,8 +177,9 @@ class Case(NamedTuple):
 
 
 class HelpDesk(Mix):
-    """A ticket is opened, seen by two people, gets four replies and is solved. After each step, the
-    live queries that it has affected run again: those of a team once for all of its tickets."""
+    """A help desk's calls. A ticket is opened, seen by two people, gets four replies and is solved.
+    After each step, the live queries that it has affected run again. A team's queries run once for
+    all of its tickets."""
 
     agents = {f"team-{team}": [f"team-{team}-agent-{n}" for n in range(8)] for team in range(5)}
     customers = [f"customer-{number}" for number in range(1000)]
@@ -313,4 +316,4 @@ MIXES: dict[str, type[Mix]] = {
     "help_desk": HelpDesk,
     "sportsbook": Sportsbook,
 }
-"""By the module of their app."""
+"""The mixes, by the module of their app."""

@@ -25,7 +25,9 @@ class FloorSide(Side):
     def ask(self, step: str, calls: list[Call], *, are_rejected: bool = False) -> None:
         context, rejections, prepared = self._context, 0, list[tuple[Any, ...]]()
         for cls, key, caller, method, *arguments in calls:
-            if cls is None:  # Such a function takes the context, and these allow anyone.
+            # A standalone function takes the context, and all of these apps' functions allow
+            # anyone.
+            if cls is None:
                 function, contexts = getattr(self.app, method), {key: context}
                 prepared.append((contexts.get, key, caller, function, arguments, None))
                 continue

@@ -57,7 +57,7 @@ class Kind:
     """A kind of lookup. A member has 10 loans, a book 100, and a branch 2,000."""
 
     calls: int
-    """In a round."""
+    """How many lookups of this kind a round makes."""
     sql: str
     run: Callable[[Given], list[Loan] | int]
 
@@ -162,7 +162,7 @@ class Desk(Actor[str], allow="users"):
     def look(
         self, kind: str, member: str, book: str, branch: str, due_s: int, expected: list[str] | None
     ) -> None:
-        """Any other kind makes no lookup."""
+        """Make one lookup of this kind, and check its result. An unknown kind makes no lookup."""
         given = Given(member, book, branch, START + timedelta(seconds=due_s))
         found = KINDS.get(kind, NO_LOOKUP).run(given)
         if expected is not None:

@@ -51,7 +51,7 @@ STEPS_PER_ENTRY = 100
 QUERY_SESSION = b"q" * 16
 
 Message = tuple[int, bytes, bytes, int]
-"""Its id, its actor's key, its body and its version."""
+"""A message's id, its actor's key, its body and its version."""
 
 
 class MachineSide(Side):
@@ -105,7 +105,7 @@ class MachineSide(Side):
     def pass_day(self, step: str, span: timedelta = DAY) -> None:
         machine, state = self._machine, self._machine.state
         self._time_ns += int(span.total_seconds()) * SECOND_NS
-        self._sessions.clear()  # They expire.
+        self._sessions.clear()  # The sessions expire during the day.
         while True:
             due_ns = state.timers.next_deadline_ns
             if job := next((job for job in state.jobs if job.id in state.jobs.running), None):

@@ -1,5 +1,5 @@
 """A marketplace: stock with reservations, checkout with compensation, refunds and weekly payouts."""
-# It was written without a type checker, and stays as it was:
+# This app was written without a type checker, and stays as it was:
 # pyright: reportGeneralTypeIssues=false, reportArgumentType=false
 # pyright: reportAttributeAccessIssue=false, reportUnknownMemberType=false
 

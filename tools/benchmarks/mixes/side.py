@@ -13,13 +13,13 @@ from zlib import crc32
 DAY = timedelta(days=1)
 START = datetime(2030, 1, 1, tzinfo=UTC)
 TIMER_IDS = frozenset({"deadline", "schedule"})
-"""These fields differ between the sides."""
+"""The fields that hold timer ids, which differ between the sides."""
 
 Call = tuple[Any, ...]
 """An actor class, a key, a caller, the name of a method, and then its arguments. A query that
 is a function has None as its class and its key."""
 Partners = dict[type, Callable[[Any], object]]
-"""By class: the function that gives an effect its result."""
+"""The function that gives each class of effect its result."""
 
 
 class Side(ABC):

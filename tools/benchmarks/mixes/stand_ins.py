@@ -21,12 +21,12 @@ T = TypeVar("T")
 Message = tuple[Any, Callable[..., object], tuple[object, ...]]
 """An actor class, one of its functions, and the arguments."""
 Timer = tuple[datetime, timedelta, object, Message, bool]
-"""When it was set, its delay, its actor, its message, and whether it recurs."""
+"""A timer: when it was set, its delay, its actor, its message, and whether it recurs."""
 OPERATORS: dict[str, Callable[[Any, Any], bool]] = {"": eq, "gte": ge, "lt": lt}
 
 
 class Context:
-    """One for all actors. `actor` is the last one that has asked for it."""
+    """The context that all actors share. `actor` is the last actor that has asked for it."""
 
     def __init__(self) -> None:
         self.now, self.last_id = START, 0
@@ -75,8 +75,8 @@ class Effect(Generic[T]):
 
 
 class ActorClass(type):
-    """On its class, a timer or an internal command makes a message. A property of the metaclass does
-    that without slowing the calls on an instance."""
+    """A metaclass under which a timer or an internal command makes a message when it is called on
+    its class. A property of the metaclass does that without slowing the calls on an instance."""
 
     def __init__(cls, _name: str, _bases: object, members: dict[str, Any], **_: object) -> None:
         for name, member in members.items():
@@ -186,7 +186,7 @@ def _meets(actor: Any, condition: str, value: Any) -> bool:
 
 
 def _decorator(**options: object) -> Callable[..., object]:
-    """Make one that notes its options on a function, and takes further ones."""
+    """Make a decorator that notes its options on a function, and accepts further options."""
 
     def decorate(function: Any = None, **further: object) -> object:
         if function is None:

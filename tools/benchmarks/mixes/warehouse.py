@@ -1,5 +1,5 @@
 """A warehouse and parcel-delivery back end."""
-# It was written without a type checker, and stays as it was:
+# This app was written without a type checker, and stays as it was:
 # pyright: reportGeneralTypeIssues=false, reportOptionalMemberAccess=false
 
 from dataclasses import dataclass, field

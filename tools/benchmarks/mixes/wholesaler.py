@@ -1,6 +1,6 @@
 """The nine tables and five transactions of TPC-C, written from leftfold's manual and not tuned.
 
-One class for each table, and one actor for each row. Clause numbers are those of revision 5.11.
+One class for each table, and one actor for each row. Clause numbers refer to revision 5.11.
 """
 
 from collections import Counter, defaultdict
@@ -145,7 +145,7 @@ class Customer(Actor[CustomerKey], indexes=[Index("warehouse", "district", "last
 
 
 def find_customer(district: DistrictKey, who: int | str) -> Customer:
-    """By number, or the middle one of those with this last name."""
+    """Find a customer by number, or else the middle one among the customers with this last name."""
     if isinstance(who, str):
         if namesakes := Customer.find(
             warehouse=district[0], district=district[1], last=who, order_by="first"
@@ -157,7 +157,7 @@ def find_customer(district: DistrictKey, who: int | str) -> Customer:
 
 
 class History(Actor[Key4]):
-    """Its key is the customer's, and the payment's number."""
+    """A payment. Its key is the customer's key and the payment's number."""
 
     district: DistrictKey = (0, 0)
     paid: datetime | None = None
@@ -166,7 +166,7 @@ class History(Actor[Key4]):
 
 
 class Order(Actor[Key3], indexes=[Index("warehouse", "district", "customer", "key")]):
-    """Its key is the district's, and a number."""
+    """An order. Its key is the district's key and a number."""
 
     warehouse: int = 0
     district: int = 0
@@ -193,7 +193,7 @@ class NewOrder(Actor[tuple[int, int, int]], indexes=[Index("key")]):
 
 
 class OrderLine(Actor[Key4], indexes=[Index("key")]):
-    """Its key is the order's, and a number."""
+    """One line of an order. Its key is the order's key and a number."""
 
     item: int = 0
     supplier: int = 0

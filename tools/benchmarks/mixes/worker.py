@@ -47,7 +47,7 @@ def main() -> None:
     per_day, days = map(int, sys.argv[3:])
     side = _floor(app, per_day, days) if kind == "floor" else _own("machine_side").MachineSide(app)
     gc.collect()
-    gc.disable()  # As in a replica.
+    gc.disable()  # A replica disables the collector too.
     reports = _days(side, app, per_day, days)
     for _ in sys.stdin:
         print(next(reports), flush=True)

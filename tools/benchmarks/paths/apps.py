@@ -9,7 +9,7 @@ from uuid import UUID
 
 APP = "measured:app"
 REASON = "that cannot be right"
-"""Both apps reject with it, so another wording makes a release."""
+"""The reason with which both apps reject a command. Rewording it makes a new release."""
 
 BANK = f"""
 from datetime import timedelta
@@ -103,7 +103,7 @@ class Subject(NamedTuple):
     key: Callable[[int], str]
     fields: Callable[[int], dict[str, Any]]
     tables: tuple[str, ...]
-    """Those that the mirror fills."""
+    """The tables that the mirror fills."""
 
 
 def _account(number: int) -> dict[str, Any]:

@@ -17,7 +17,8 @@ POLL_S = 0.2
 
 
 def console_cost(project: Path) -> Cost:
-    """For the replica in `data`. The memory is that of all of the console's processes at the end."""
+    """Measure the console on the replica in `data`. The memory is that of all of the console's
+    processes at the end."""
     command = tied_to_parent([*LEFTFOLD, "console", "data", "--port", "0", "--json"])
     with subprocess.Popen(
         command, cwd=project, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL

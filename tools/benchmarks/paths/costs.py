@@ -25,11 +25,11 @@ sys.exit(os.waitstatus_to_exitcode(status))
 
 
 class Cost(NamedTuple):
-    """Of a process and the children that it has waited for."""
+    """The cost of a process and of the children that it has waited for."""
 
     cpu_s: float
     peak_mib: float
-    """Of the largest one."""
+    """The peak memory of the largest of these processes."""
 
 
 T = TypeVar("T", Cost, float)

@@ -83,7 +83,7 @@ def _entries(releases: list[tuple[bytes, bytes]]) -> Iterator[tuple[int, bytes]]
 
 
 def _release_in_fork(project: Path, number: int) -> tuple[bytes, bytes]:
-    """Each release needs a process that has imported no other."""
+    """Make a release in a fork, since each needs a process that has imported no other."""
     with ProcessPoolExecutor(1, multiprocessing.get_context("fork")) as executor:
         return executor.submit(_release, project, number).result()
 

@@ -22,7 +22,7 @@ WHOLE_LOG = {
 
 
 def prepare(logs: Path, releases: int) -> dict[int, Path]:
-    """The projects in `logs`, by their number of releases. Those that are missing are written."""
+    """Return the projects in `logs` by their number of releases, and write any that are missing."""
     logs.mkdir(parents=True, exist_ok=True)
     projects = {count: logs / f"releases-{count}" for count in (1, _tenth(releases), releases)}
     for count, project in projects.items():
@@ -62,14 +62,16 @@ def _rows(path: str, cost: Cost, floor_name: str, floor: Cost) -> Iterator[Row]:
 
 
 def _last_command(project: Path) -> int:
-    """The index of its entry. A search from before the snapshot would import every build."""
+    """Return the index of the last command's entry. The search begins at the snapshot, since an
+    earlier start would import every build."""
     first = min(open_history(project / "data").snapshots) + 1
     leftfold(project, f"log data --from {first} --type Account0.deposit0", "last.jsonl")
     return json.loads((project / "last.jsonl").read_text().splitlines()[-1])["index"]
 
 
 def _whole_log(project: Path) -> dict[str, Cost]:
-    """Each tool imports every build, which takes long, so there is one on each core."""
+    """Measure the tools that read the whole log. Each imports every build, which takes long, so one
+    runs on each core."""
     with ThreadPoolExecutor(os.cpu_count()) as pool:
         costs = {name: pool.submit(leftfold, project, words) for name, words in WHOLE_LOG.items()}
         costs["the console"] = pool.submit(console_cost, project)

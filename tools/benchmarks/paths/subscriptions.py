@@ -19,7 +19,8 @@ Address = tuple[str, int]
 APP = f"{plain_bank_app.__name__}:app"
 HOST = "127.0.0.1"
 RETAINED_PER_SUBSCRIPTION = 12
-"""With 8,000, nearly as many events as a replica retains."""
+"""The retained events per subscription. With 8,000 subscriptions, that is nearly as many events as
+a replica retains."""
 TIMED_EVENTS = 1_000
 PAUSE_S = 0.005
 QUIET_S = 1.0

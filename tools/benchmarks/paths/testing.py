@@ -19,7 +19,7 @@ HISTORIES = 100
 
 
 def measure_folded(records: int) -> Iterator[Row]:
-    """At two sizes, so that a cliff between them would show."""
+    """Measure a command in `Folded` at two sizes, so that a cliff between them would show."""
     for size in records // 2, records:
         path = f"Folded: a command on {size:,} records"
         yield Row(path, _command_ms(size, strict=True), "ms", "strict=False", _command_ms(size))

@@ -1,7 +1,7 @@
 """The commands that read, copy and check one replica's data, in CPU time.
 
-Most must replay the log, so their floor is a restart from it. That of a command which writes JSON is
-msgspec reading and writing the same lines, and that of PostgreSQL's tables is COPY. The mirror
+Most must replay the log, so their floor is a restart from it. For a command that writes JSON, the
+floor is msgspec reading and writing the same lines. For PostgreSQL's tables, it is COPY. The mirror
 does both.
 """
 
@@ -66,7 +66,7 @@ def measure(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
 
 
 def measure_upgrade(project: Path, subject: Subject, actors: int) -> Iterator[Row]:
-    """Likewise for `upgrade --check`, of a release that changes no answer."""
+    """Measure `upgrade --check` against a restart, for a release that changes no answer."""
     with _loaded(project, subject, actors) as bench:
         release = project / "release"
         release.mkdir()

@@ -22,7 +22,7 @@ from ....runtime.client.asyncio_client import Client
 
 ADD, VALUE = "/ask/Tally/{key}/add", "/query/Tally/{key}/value"
 Tally: Any = import_module("tally").Tally
-"""From the copy that the replica runs."""
+"""The actor class, imported from the copy of the app that the replica runs."""
 
 
 @cache

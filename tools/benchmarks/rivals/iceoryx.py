@@ -3,7 +3,8 @@
 A sample is a slice of bytes, which the subscriber reads in place. The publisher waits while the
 subscriber's buffer is full, so nothing is lost; the subscriber polls, which is iceoryx2's fastest
 mode. The names of a service's files in /dev/shm begin with its own, so that they can be removed
-without harm to other programs. The folder /tmp/iceoryx2 stays, since all of those share it.
+without harm to other programs. The folder /tmp/iceoryx2 stays, since all programs that use iceoryx2
+share it.
 """
 
 import ctypes

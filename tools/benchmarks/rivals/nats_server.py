@@ -7,7 +7,8 @@ from pathlib import Path
 
 
 def command(directory: Path, port: int) -> list[str] | None:
-    """Write its config file; return its command line, or None if it is not installed."""
+    """Write the server's config file, and return its command line, or None if it is not
+    installed."""
     search_path = os.pathsep.join((str(Path(sys.executable).parent), os.environ.get("PATH", "")))
     program = shutil.which("nats-server", path=search_path)
     if program is None:

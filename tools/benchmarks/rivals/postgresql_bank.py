@@ -76,14 +76,14 @@ class Installation:
     @classmethod
     @contextmanager
     def temporary(cls, directory: Path | None) -> Generator[Self]:
-        """In a new directory within this one."""
+        """Provide an installation in a new temporary directory within `directory`."""
         with tempfile.TemporaryDirectory(prefix="leftfold-bench-", dir=directory) as scratch:
             installation = cls(Path(scratch))
             os.chown(scratch, installation.user, -1)
             yield installation
 
     async def run(self, program: str, *arguments: str) -> None:
-        """Raises OperatorError if it fails."""
+        """Run one of PostgreSQL's programs, and raise OperatorError if it fails."""
         command = self._command(program, *arguments)
         done = await asyncio.to_thread(
             subprocess.run, command, cwd=self.scratch, capture_output=True, text=True

@@ -15,7 +15,7 @@ from ..measure.cpu_time import tree_cpu_ns
 
 @frozen
 class CopyCost:
-    """Of one COPY, with its commit."""
+    """The cost of one COPY, with its commit."""
 
     cpu_s: float
     elapsed_s: float

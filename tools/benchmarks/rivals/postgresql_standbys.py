@@ -24,7 +24,8 @@ WHERE ssl AND sync_state = 'quorum'
 async def replicated_database(
     names: list[str], certificates: Path, directory: Path | None
 ) -> AsyncGenerator[tuple[str, list[Server]]]:
-    """Yields the primary's URL and the three servers. `certificates` has those of 127.0.0.1."""
+    """Yield the primary's URL and the three servers. The folder `certificates` has the files for
+    127.0.0.1."""
     with Installation.temporary(directory) as installation, ExitStack() as stack:
         scratch, password = installation.scratch, secrets.token_hex(8)
         _give_secrets(installation, certificates, password)

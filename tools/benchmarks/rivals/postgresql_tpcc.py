@@ -98,7 +98,7 @@ class Terminal:
 
 
 class Procedures(Terminal):
-    """A transaction is one round trip."""
+    """A terminal that calls stored functions, so that a transaction is one round trip."""
 
     async def __call__(self, transaction: Transaction) -> object:
         name, key, arguments = transaction

@@ -1,8 +1,8 @@
 """The warehouse on PostgreSQL, with row locks and a queue table (postgresql_warehouse.sql).
 
-The server and the pool are those of postgresql_bank.py, and each command is one prepared call of a
-function. Run as a program, this is the worker. It leases jobs in batches with SKIP LOCKED, and commits
-each batch's results together. NOTIFY wakes it, and tells the client of the results.
+The server and the pool come from postgresql_bank.py, and each command is one prepared call of a
+function. Run as a program, this is the worker. It leases jobs in batches with SKIP LOCKED, and
+commits each batch's results together. NOTIFY wakes it, and tells the client of the results.
 """
 
 import asyncio
@@ -33,7 +33,7 @@ from .warehouse_interface import (
 )
 
 JOBS_MAX = 100
-"""As many as leftfold's worker runs at once."""
+"""The most jobs in a batch, which is as many as leftfold's worker runs at once."""
 
 
 async def _set_up(connection: Any) -> None:
@@ -92,7 +92,8 @@ def _work(url: str) -> None:
         if results := [(id, f"{kind}-{order}", Decimal("4.90")) for id, kind, order, *_ in jobs]:
             connection.cursor().executemany("SELECT finish(%s, %s, %s)", results)
         if len(jobs) < JOBS_MAX:
-            list(listener.notifies(stop_after=1))  # It takes all that have arrived.
+            # This call takes all notifications that have arrived.
+            list(listener.notifies(stop_after=1))
 
 
 if __name__ == "__main__":

@@ -32,7 +32,8 @@ def build(directory: Path) -> Path | None:
     if not (shutil.which("g++") and Path("/usr/include/quickfix").is_dir()):
         return None
     program, source = directory / "quickfix", Path(__file__).with_name("quickfix_acceptor.cpp")
-    flags = ("-O2", "-std=c++14", "-Wno-deprecated")  # Its headers have exception specifications.
+    # QuickFIX's headers have exception specifications, which later standards reject.
+    flags = ("-O2", "-std=c++14", "-Wno-deprecated")
     subprocess.run(["g++", *flags, source, "-o", program, "-lquickfix", "-pthread"], check=True)
     return program
 
@@ -41,10 +42,11 @@ def build(directory: Path) -> Path | None:
 def acceptor(
     program: Path, folder: Path, venue: str, member: str, *, syncs: bool
 ) -> Generator[int]:
-    """Run it with a new store in this folder, and yield its port."""
+    """Run the acceptor with a new store in this folder, and yield its port."""
     folder.mkdir()
     (port,) = free_ports("127.0.0.1", 1)
-    opening = f"{(time.gmtime().tm_hour + 12) % 24:02}:00:00"  # Its day must not end meanwhile.
+    # The session's day must not end during the benchmark.
+    opening = f"{(time.gmtime().tm_hour + 12) % 24:02}:00:00"
     settings = folder / "settings"
     settings.write_text(
         SETTINGS.format(port=port, folder=folder, opening=opening, venue=venue, member=member)

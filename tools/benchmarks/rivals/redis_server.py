@@ -25,9 +25,8 @@ START_S_MAX = 60
 POLL_S = 0.002
 LOOPBACK = "127.0.0.1"
 SYNCED = {"--appendonly": "yes", "--appendfsync": "always", "--auto-aof-rewrite-percentage": "0"}
-"""As durable as a replica: synced before each answer. The log is never rewritten while it is
-measured.
-"""
+"""The options that make Redis as durable as a replica: it syncs before each answer. The log is
+never rewritten while it is measured."""
 
 
 @frozen

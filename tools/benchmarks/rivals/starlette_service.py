@@ -1,7 +1,7 @@
 """The command of load/tally_app.py on Starlette, with the JWT login, for benchmarks/deployed.py.
 
-It has no limits, idempotency keys or overload control. Its modules `tally` and `login` are the copies
-that the replicas run, and its variables say how to reach those.
+It has no limits, idempotency keys or overload control. Its modules `tally` and `login` are the
+copies that the replicas run, and its variables say how to reach the replicas.
 """
 
 import os
@@ -26,7 +26,7 @@ who: Any = import_module("login").who
 REMEMBER_S = 60
 
 _logins: dict[str, tuple[str, float]] = {}
-"""By token: the user, and until when that is believed."""
+"""The user of each token, and until when that is believed."""
 
 
 async def _caller_of(request: Request) -> str:

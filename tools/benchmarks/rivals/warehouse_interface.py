@@ -45,7 +45,8 @@ class Results:
         self._arrived = defaultdict[str, asyncio.Event](asyncio.Event)
 
     def announce(self, order: str) -> None:
-        """It may come before the reply to the command that has started the effect."""
+        """Announce an order's result, which may come before the reply to the command that started
+        the effect."""
         self._arrived[order].set()
 
     async def wait_for(self, order: str) -> None:

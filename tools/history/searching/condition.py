@@ -66,10 +66,10 @@ class Condition:
 
     text: str
     uses: frozenset[str]
-    """The names that it reads."""
+    """The names that the expression reads."""
     code: CodeType
     scans: bool = False
-    """Whether it walks over actors or items, and does not depend on the command."""
+    """Whether the expression walks over actors or items, and does not depend on the command."""
     evaluated: int = field(default=0, init=False)
     failed: int = field(default=0, init=False)
     first_failure: str = field(default="", init=False)

@@ -2,8 +2,8 @@
 
 The search watches the machine from inside an entry: the machine reports each command before it runs
 it, so at that moment all earlier commands are finished, and the expression sees their state.
-Commands that reach no handler (session openings, retries, refusals) are checked too. So is every
-timer, as the command of its ordinal, without message or reply.
+Commands that reach no handler (session openings, retries, refusals) are checked too. Every timer is
+checked as the command of its ordinal, without a message or a reply.
 """
 
 from collections.abc import Callable, Iterator
@@ -52,7 +52,7 @@ def find_first(
     load: LoadBuild | None = None,
     exact: bool = True,
 ) -> Position:
-    """The first command from `first` up to index.ordinal after which the condition holds.
+    """Find the first command from `first` up to index.ordinal after which the condition holds.
 
     Unless `exact`, a condition that scans the state is narrowed down first (narrowing.py). If it
     holds at none of those checks, every command is checked. Raises NoMatch or OperatorError.
@@ -179,7 +179,7 @@ class Search:
     condition: Condition
     first: Position
     is_broken: Callable[[Machine], bool] | None = None
-    """If given, the condition can call it as `broken()`."""
+    """A test of the machine, which the condition can call as `broken()`."""
     found: Position | None = field(default=None, init=False)
     machine: Machine = field(init=False)
     _state: State = field(init=False)
@@ -206,7 +206,7 @@ class Search:
             self.names["broken"] = partial(self.is_broken, machine)
 
     def begin_entry(self, entry: EntryHeader, body: memoryview) -> None:
-        """This entry is applied next."""
+        """Prepare for the entry that is applied next."""
         if self.machine.state is not self._state:
             self.use(self.machine)
         self.entry, self._next, self._timer = entry, 0, None
