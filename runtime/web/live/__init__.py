@@ -3,6 +3,7 @@
 live_queries.py  reruns the queries of each page together, and equal ones once
 live_costs.py    how long the cluster takes for each
 live_results.py  which of their results a change outdates
+rechecks.py      reruns those that rarely change, at little cost
 live_answers.py  their answers for one page, whole or as patches
 patches.py       computes those patches
 """

@@ -14,6 +14,9 @@ time, and agree only if the first ones do not change meanwhile.
 Pages that start a round together share the runs of equal queries, even if their callers differ.
 A page that joins its caller's existing query shares that result, but only after a poll for changes
 that began later. Otherwise a caller who has just lost access could still get the answer.
+
+A query whose last run has changed nothing is rerun outside of any round (rechecks.py). That ends
+as soon as its page needs an index at which all of its answers agree.
 """
 
 import math
@@ -35,9 +38,10 @@ from ..messages.replies import lacks_verdict
 from ..wire.browser_protocol import TOO_MANY_REQUESTS
 from .live_costs import LiveCosts
 from .live_results import Reads, Result, Results
+from .rechecks import Rechecks
 
 INTERVAL_S = 0.05
-"""A page's query runs at most once in each interval of this length."""
+"""A page's query runs at most once in each interval of this length, and again if a recheck differs."""
 BYTES_PER_S_MAX = 4 << 20
 """A query with a large answer is rerun less often, so that its answers stay below this rate."""
 KEPT_BYTES_MAX = 1 << 30
@@ -133,6 +137,11 @@ class Page:
     was_refused: bool = False
     """Whether the cluster has refused a run of its last round."""
 
+    def suspected_results(self) -> list[Result]:
+        """Return the results of this page that await a recheck."""
+        results = (watch.result for watch in self.watches.values())
+        return [result for result in results if result is not None and result.is_suspected]
+
     def start_round(self) -> list[Watch]:
         """Return the watches to run. After a refusal, the current ones are left out: their answers
         may have filled the gateway's queue, and would do so again."""
@@ -155,6 +164,7 @@ class Run:
     watches: dict[LiveQuery, list[Watch]] = field(factory=dict[LiveQuery, list[Watch]])
     is_first: bool = False
     """Whether it begins its batch."""
+    frame: bytes = b""
 
 
 @define(eq=False)
@@ -242,14 +252,21 @@ class LiveQueries:
     _kept_bytes: int = field(default=0, init=False)
     _last_number: int = field(default=0, init=False)
     _ticked_s: float = field(default=0.0, init=False)
+    _disagreeing: dict[Result, None] = field(factory=dict[Result, None], init=False)
+    """The suspected results of pages that need a common index, which rechecks may never give."""
+    _rechecks_go_first: bool = field(default=False, init=False)
+    _rechecks: Rechecks = field(init=False)
+
+    def __attrs_post_init__(self) -> None:
+        self._rechecks = Rechecks(self.results, self._costs)
 
     def __len__(self) -> int:
         return len(self._queries)
 
     @property
     def has_stale(self) -> bool:
-        """Whether a page is waiting for a round."""
-        return bool(self._stale)
+        """Whether a page is waiting for a round, or a result for a recheck."""
+        return bool(self._stale or self.results.awaiting_recheck or self._disagreeing)
 
     @property
     def needs_report(self) -> bool:
@@ -259,7 +276,8 @@ class LiveQueries:
     def outdated_pages(self, now_s: float) -> Iterator[tuple[Any, int]]:
         """The connections that wait for the cluster, each with the index of its answers."""
         for page in self._pages.values():
-            if page.joining or (page.pending and self._stale.get(page, now_s) <= now_s):
+            is_due = page.pending and self._stale.get(page, now_s) <= now_s
+            if page.joining or is_due or page.suspected_results():
                 yield page.connection, page.index
 
     # Pages
@@ -327,7 +345,11 @@ class LiveQueries:
         page = self._pages[connection]
         if page.joining or any(watch.delivered is None for watch in page.pending):
             return -1
-        if not page.has_news and (index := self._common_index(page)) is not None:
+        if page.has_news:
+            return page.index
+        if (index := self._common_index(page)) is None:
+            self._disagreeing.update(dict.fromkeys(page.suspected_results()))
+        else:
             page.index = index
         return page.index
 
@@ -351,6 +373,9 @@ class LiveQueries:
             return
         if page.has_news:
             self._try_delivery(page)
+        if page.pending and (suspected := page.suspected_results()):
+            self._outdate(suspected)  # They join the next round. This advances the page.
+            return
         self._held.pop(page, None)
         if not all(watch.is_current for watch in page.pending):
             self._stale[page] = max(watch.due_s for watch in page.pending)
@@ -397,6 +422,7 @@ class LiveQueries:
             del self._users[result]
             self._kept_bytes -= result.size_bytes
             self.results.outdate(result)
+            self._rechecks.forget(result)
 
     # Changes
 
@@ -408,9 +434,22 @@ class LiveQueries:
         """Rerun all, on a new connection or with a new build."""
         self._is_tracking = True
         self._in_flight.clear()
+        self._rechecks.in_flight.clear()
         for page in self._pages.values():
             page.running_count = 0
         self._rerun(self.results.outdate_all(), self._pages.values())
+
+    def _outdate(self, results: Iterable[Result]) -> None:
+        """Give the pages of these results a round, with all of their suspected results in it."""
+        outdated = [result for result in results if result in self._users]
+        for result in outdated:
+            self.results.outdate(result)
+        for result in outdated:  # It grows.
+            for watch in self._users[result]:
+                for suspected in watch.page.suspected_results():
+                    self.results.outdate(suspected)
+                    outdated.append(suspected)
+        self._rerun(outdated)
 
     def _rerun(self, outdated: list[Result], other_pages: Iterable[Page] = ()) -> None:
         pages = dict.fromkeys(other_pages)
@@ -428,13 +467,35 @@ class LiveQueries:
         if now_s - self._ticked_s >= CLOCK_S:
             self._ticked_s = now_s
             self._rerun(self.results.expire(now_s))
-        room = min(IN_FLIGHT_MAX - len(self._in_flight), self._rate.available(now_s))
+        if self._disagreeing:
+            self._outdate(self._disagreeing)
+            self._disagreeing.clear()
+        rechecks = self._rechecks.in_flight
+        in_flight_count = len(self._in_flight) + len(rechecks)
+        room = min(IN_FLIGHT_MAX - in_flight_count, self._rate.available(now_s))
         if room < IN_FLIGHT_MAX // 2:
             return  # Pages that start one by one would share nothing.
-        running_s = sum(self._costs.of(run.request.message_id) for run in self._in_flight.values())
-        if running_s <= BATCH_S_MAX / 2 and (runs := self._start_rounds(room, now_s)):
-            self._rate.borrow(len(runs), now_s)
-            self.send(b"".join(map(self._start, runs)))
+        running_ids = [run.request.message_id for run in self._in_flight.values()]
+        running_ids += [recheck.message_id for recheck in rechecks.values()]
+        if sum(map(self._costs.of, running_ids)) > BATCH_S_MAX / 2:
+            return
+        # Rounds and rechecks take turns in going first, so that neither starves the other.
+        self._rechecks_go_first = not self._rechecks_go_first
+        if not (self._rechecks_go_first and self._send_rechecks(room, now_s)):
+            if runs := self._start_rounds(room, now_s):
+                self._rate.borrow(len(runs), now_s)
+                self.send(b"".join(map(self._start, runs)))
+            else:
+                self._send_rechecks(room, now_s)
+
+    def _send_rechecks(self, room: int, now_s: float) -> bool:
+        """Send a batch of the rechecks that are due, and return whether there were any."""
+        due = self._rechecks.take_due(room, BATCH_S_MAX, now_s)
+        if due:
+            self._rate.borrow(len(due), now_s)
+            self.send(self._rechecks.start(due, self._last_number + 1, _interval_after(now_s)))
+            self._last_number += len(due)
+        return bool(due)
 
     def _start_rounds(self, room: float, now_s: float) -> list[Run]:
         """Fill a batch with the pages that have waited longest."""
@@ -474,11 +535,17 @@ class LiveQueries:
             stamp=stamp,
         )
         version = message_version(TrackQuery)
-        return frames.query(SYSTEM, self.session, number, NO_KEY, encode_body(track), version, b"")
+        run.frame = frames.query(SYSTEM, self.session, number, NO_KEY, encode_body(track), version)
+        return run.frame
 
     def take(self, frame: frames.Frame, now_s: float) -> None:
         """Handle an answer or a refusal. A watch that it leaves unanswered joins the next round."""
-        assert isinstance(frame, frames.Answer | frames.Refused)
+        assert isinstance(frame, (frames.Answer, frames.Refused))
+        if recheck := self._rechecks.in_flight.pop(frame.request, None):
+            is_confirmed = self._rechecks.confirms(recheck, frame, now_s)
+            if not is_confirmed and recheck.result.is_suspected:
+                self._outdate([recheck.result])
+            return
         run = self._in_flight.pop(frame.request, None)
         if run is None:
             return
@@ -514,6 +581,8 @@ class LiveQueries:
             outcomes = dict.fromkeys(outcomes, Outcome(TOO_MANY_REQUESTS, 0, 0, NO_ROOM))
         for query in run.watches:
             query.is_personal = tracked is None or not tracked.is_shared
+        may_recheck = result.expires_s is None and len(answer.body) < BYTES_PER_REQUEST
+        may_recheck = may_recheck and tracked is not None and _has_no_news(run, outcomes)
         for query, outcome in outcomes.items():
             watches = run.watches[query]
             due_s = self._next_run_s(watches[0].page, len(outcome.body), now_s)
@@ -522,6 +591,9 @@ class LiveQueries:
                     self._set_result(watch, result, outcome)
                     watch.due_s = due_s
                     query.newest = watch
+        if may_recheck and result in self._users:
+            id, due_s = run.request.message_id, _interval_after(now_s)
+            self._rechecks.allow(result, id, run.frame, answer.body, due_s)
 
     def _has_room(self, run: Run, size_bytes: int) -> bool:
         if size_bytes < BYTES_PER_REQUEST:
@@ -539,7 +611,21 @@ class LiveQueries:
         interval_s = INTERVAL_S
         while size_bytes > interval_s * BYTES_PER_S_MAX:
             interval_s *= 2
-        return (math.floor(paid_s / interval_s) + 1) * interval_s
+        return _interval_after(paid_s, interval_s)
+
+
+def _interval_after(time_s: float, interval_s: float = INTERVAL_S) -> float:
+    """Return the start of the next interval."""
+    return (math.floor(time_s / interval_s) + 1) * interval_s
+
+
+def _has_no_news(run: Run, outcomes: dict[LiveQuery, Outcome]) -> bool:
+    """Return whether every page of a run has been sent its outcome before."""
+    return all(
+        query in outcomes and watch.delivered == outcomes[query]
+        for query, watches in run.watches.items()
+        for watch in watches
+    )
 
 
 def _outcomes(run: Run, shared: Outcome, tracked: Tracked | None) -> dict[LiveQuery, Outcome]:

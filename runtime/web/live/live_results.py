@@ -116,7 +116,10 @@ class Result:
     expires_s: float | None = None
     """When it has to run again even if nothing changes."""
     last_index: int | None = field(default=None, init=False)
-    """Once it is outdated: the last log index at which it is known to be valid."""
+    """Once it is outdated or suspected: the last log index at which it is known to be valid."""
+    is_rechecked: bool = field(default=False, init=False)
+    """Whether a change makes it suspected instead of outdated (rechecks.py)."""
+    is_suspected: bool = field(default=False, init=False)
 
 
 @define(eq=False)
@@ -125,6 +128,8 @@ class Results:
 
     index: int = 0
     """Changes are known up to here."""
+    awaiting_recheck: dict[Result, None] = field(factory=dict[Result, None], init=False)
+    """The suspected results that have not been sent again, oldest first."""
     _current: set[Result] = field(factory=set[Result], init=False)
     _expiring: dict[Result, float] = field(factory=dict[Result, float], init=False)
     _readers: dict[Dependency | Prefix, set[Result]] = field(factory=dict, init=False)
@@ -160,15 +165,24 @@ class Results:
 
     def outdate(self, result: Result) -> None:
         """Stop following a result."""
-        if result.last_index is not None:
+        if result not in self._current:
             return
         result.last_index = self.valid_through(result)
+        result.is_suspected = False
+        self.awaiting_recheck.pop(result, None)
         self._current.remove(result)
         self._expiring.pop(result, None)
         for key in result.reads.lookup_keys():
             self._readers[key].remove(result)
             if not self._readers[key]:
                 del self._readers[key]
+
+    def clear_suspicion(self, result: Result, index: int) -> bool:
+        """Note that a suspected result is right at this index. Returns False if that comes too late."""
+        if not result.is_suspected or index < self.index:
+            return False
+        result.index, result.last_index, result.is_suspected = index, None, False
+        return True
 
     def _outdate_each(self, results: Iterable[Result]) -> list[Result]:
         outdated = [*results]
@@ -185,6 +199,12 @@ class Results:
         """Outdate the results whose time has come, and return them."""
         return self._outdate_each(each for each, at_s in self._expiring.items() if at_s <= now_s)
 
+    def _concerned_by(self, report: Report) -> set[Result]:
+        concerned = set[Result]().union(*(self._readers.get(key, ()) for key in report.touched))
+        prefixes = report.lookup_keys() - report.touched
+        near = {each for key in prefixes for each in self._readers.get(key, ())} - concerned
+        return concerned.union(each for each in near if report.concerns(each.reads))
+
     def changed(self, index: int, changes: Changes | None) -> list[Result]:
         """Apply the changes up to an index, which are None if they are unknown. Returns the results
         that they outdate."""
@@ -196,8 +216,16 @@ class Results:
         else:
             report = Report.of(self.index, changes)
             self._reports.append(report)
-            near = {each for key in report.lookup_keys() for each in self._readers.get(key, ())}
-            concerned = {each for each in near if report.concerns(each.reads)}
-        outdated = self._outdate_each(each for each in concerned if each.index < index)
+            concerned = self._concerned_by(report)
+        outdated: list[Result] = []
+        for result in concerned:
+            if result.index >= index or result.is_suspected:
+                continue
+            if result.is_rechecked:
+                result.last_index, result.is_suspected = self.valid_through(result), True
+                self.awaiting_recheck[result] = None
+            else:
+                outdated.append(result)
+        self._outdate_each(outdated)
         self.index = index
         return outdated
