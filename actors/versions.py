@@ -21,6 +21,8 @@ strings, numbers, bytes, lists and dicts. A nested attrs object is a dict of its
 enum is its value; a date, a UUID or a Decimal is a string, unless `types` names the field. It may
 return real objects as well.
 
+An upcaster may have an inverse, which only a return to an older build runs.
+
 An upcaster must use nothing but what it is given, because every replica runs it. Data of the
 current version skips all this.
 
@@ -36,7 +38,7 @@ from difflib import get_close_matches
 from typing import Any, TypeAlias, TypeVar, cast
 
 import msgspec
-from attrs import frozen
+from attrs import Factory, frozen
 
 from . import _native
 from .app_modules.class_scope import signature_of
@@ -128,6 +130,18 @@ def upcast(
     return decorate
 
 
+def mark_inverse(
+    method: object, upcaster: Lift, types: Mapping[str, object] | None, reinterprets: Iterable[str]
+) -> None:
+    """Mark a static method as the inverse of an upcaster. `inverse` documents the options."""
+    function: Any = getattr(method, "__func__", method)
+    function.__inverts__ = upcaster
+    function.__reinterprets__ = _field_names(reinterprets)
+    function.__converts__ = {
+        name: _converter(function, name, hint) for name, hint in (types or {}).items()
+    }
+
+
 def _field_names(names: Iterable[str]) -> frozenset[str]:
     return frozenset([names] if isinstance(names, str) else names)
 
@@ -173,6 +187,8 @@ class Versions:
     fields: frozenset[str] = frozenset()
     """The names of the fields of the current version."""
     cls: type = object
+    inverses: dict[int, tuple[str, Lift]] = Factory(dict[int, tuple[str, Lift]])
+    """The inverses of the upcasters that have one, by the version that each returns."""
 
     def refusal(self, version: int) -> str | None:
         """Why data of this version cannot be read; None if it can."""
@@ -239,6 +255,42 @@ class Versions:
                 f"{self.steps[step][0]} has `of=`, which only a release of an actor runs"
             )
         return self._run(step, _call, fields)
+
+    def can_lower_to(self, version: int) -> bool:
+        """Whether this is an older version, and every upcaster since then has an inverse."""
+        steps = range(version, self.current)
+        return bool(steps) and all(step in self.inverses for step in steps)
+
+    def lower(self, version: int, fields: Fields) -> Fields:
+        """Run the inverses that lead from the current version's plain fields to an older version."""
+        with decimal.localcontext():  # Replicas convert in different orders and slices.
+            for step in reversed(range(version, self.current)):
+                fields = self.lower_once(step, fields)
+        return fields
+
+    def lower_once(self, step: int, fields: Fields, objects: Collection[str] = ()) -> Fields:
+        """Run the inverse that returns this version. The fields in `objects` are not plain values."""
+        name, function = self.inverses[step]
+        converts = getattr(function, "__converts__", {})
+
+        try:
+            plain = (each for each in converts if each in fields and each not in objects)
+            typed = {each: converts[each](fields[each]) for each in plain}
+            result = _native.with_sorted_sets(function, fields | typed)
+        except MemoryError:
+            raise
+        except Exception as error:
+            raise UpcastFailed(f"the inverse {name} failed: {describe_error(error)}") from error
+        if type(result) is not dict:
+            raise UpcastFailed(f"the inverse {name} returned {type(result).__name__}, not a dict")
+        return result
+
+    def reinterpreted_since(self, version: int) -> frozenset[str]:
+        """Return the names in `reinterprets` of the upcasters from this version on, and of their
+        inverses."""
+        steps = (*self.steps.items(), *self.inverses.items())
+        functions: list[Any] = [function for step, (_, function) in steps if step >= version]
+        return frozenset(name for each in functions for name in each.__reinterprets__)
 
     def class_upcast_from(self, step: int) -> type | None:
         """The class in `of=`, if the upcaster from this version has one."""
@@ -322,7 +374,23 @@ def versions_of(cls: type, version: int, oldest: int) -> Versions:
         )
     named = {step: (f"{owner}.{name}", lift) for step, (name, lift) in sorted(steps.items())}
     fields = frozenset(field_names(cls) if is_record(cls) else ())
-    return Versions(owner, version, oldest, named, fields, cls)
+    return Versions(owner, version, oldest, named, fields, cls, _inverses(cls, named))
+
+
+def _inverses(cls: type, steps: dict[int, tuple[str, Lift]]) -> dict[int, tuple[str, Lift]]:
+    """Return the inverses of a class's upcasters. One whose upcaster is overridden does not count."""
+    inverses: dict[int, tuple[str, Lift]] = {}
+    for name, function in _marked_functions(cls, "__inverts__", "inverse"):
+        where = f"{cls.__qualname__}.{name}"
+        for step, (upcaster_name, upcaster) in steps.items():
+            if upcaster is not function.__inverts__:
+                continue
+            if step in inverses:
+                raise DefinitionError(
+                    f"{where} and {inverses[step][0]} are both the inverse of {upcaster_name}: keep one"
+                )
+            inverses[step] = where, function
+    return inverses
 
 
 def first_version_of(cls: type) -> Versions:
@@ -332,20 +400,25 @@ def first_version_of(cls: type) -> Versions:
 
 def upcasters(cls: type) -> list[tuple[str, Lift, int]]:
     """The upcasters of a class and its bases: name, function, version; each checked."""
+    marked = _marked_functions(cls, "__upcasts__", "upcast")
+    return [(name, function, function.__upcasts__) for name, function in marked]
+
+
+def _marked_functions(cls: type, mark: str, decorator: str) -> list[tuple[str, Any]]:
     marked: dict[str, Any] = {}
     for base in reversed(cls.__mro__):
         for name, value in vars(base).items():
-            if hasattr(getattr(value, "__func__", value), "__upcasts__"):
+            if hasattr(getattr(value, "__func__", value), mark):
                 marked[name] = value
             elif name in marked:
                 del marked[name]
-    checked: list[tuple[str, Lift, int]] = []
+    checked: list[tuple[str, Any]] = []
     for name, method in marked.items():
         where = f"{cls.__qualname__}.{name}"
         if not isinstance(method, staticmethod):
             raise DefinitionError(
                 f"{where}: an upcaster runs before the object exists; put @staticmethod below "
-                "@upcast"
+                f"@{decorator}"
             )
         function: Any = method.__func__
         if not inspect.isfunction(function) or not _is_plain(function):
@@ -356,7 +429,7 @@ def upcasters(cls: type) -> list[tuple[str, Lift, int]]:
         ]
         if len(parameters) != 1 or len(positional) != 1:
             raise DefinitionError(f"{where} must take one argument, the fields as a dict")
-        checked.append((name, function, function.__upcasts__))  # type: ignore[attr-defined]
+        checked.append((name, function))
     return checked
 
 

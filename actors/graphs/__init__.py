@@ -3,6 +3,7 @@
 kinds.py        which classes can be stored, and what their instances consist of
 leaves.py       the values that cannot change, and how each is written
 names.py        the names by which a build's classes, functions and constants are stored
+renames.py      the classes and attributes that an App declares as renamed
 registries.py   the constants and functions inside of a module's containers
 lambdas.py      the names of the functions that are defined inside of others
 stand_ins.py    the classes that replace others in the state

@@ -6,8 +6,10 @@ loading.py        gives stored objects the classes of a build, which may be a la
 adaptation.py     fits them to classes whose attributes have changed
 field_defaults.py gives a new field its value
 upcasting.py      runs a release's upcasters on them
+inverting.py      runs their inverses
+differences.py    compares two object graphs, such as one before and after a round trip
 plain_fields.py   gives an actor's upcaster its declared fields as plain values
-heap_census.c     tells whether they have displaced a shared object
+heap_census.c     tells whether upcasters have displaced a shared object
 sharing.py        then keeps it shared
 object_graph.py   takes objects apart for those
 early_copy.py     converts a huge actor before the switch, with heap_copy.c

@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 from attrs import Factory, define
 
+from .. import _native
 from ..fields.hooks import Hook, hook_of
 from ..graphs import kinds
 from ..graphs.names import MISSING
@@ -30,7 +31,12 @@ Names = tuple[str, ...]
 
 
 class Unreadable(ValueError):
-    """A build cannot take a stored object. The text has the remedy."""
+    """A build cannot take a stored object."""
+
+    def __init__(self, problem: str, remedy: str = "") -> None:
+        super().__init__(f"{problem}: {remedy}" if remedy else problem)
+        self.problem = problem
+        """The text without the remedy, which would be a change to that build's code."""
 
 
 class Loss(NamedTuple):
@@ -65,14 +71,13 @@ class Adaptation:
     """The stored attributes, under their new names."""
     stored_names: Names
     is_declared: bool
+    new_names: dict[str, str] = Factory(dict[str, str])
+    """The attributes that `App(renamed=...)` gives another name, by their stored names."""
     objects: dict[int, tuple[object, Fields]] = Factory(dict[int, tuple[object, Fields]])
     """By `id`, each with its attributes."""
     slots: dict[str, type] = Factory(lambda self: kinds.slot_owners(self.cls), takes_self=True)
     known: frozenset[str] = Factory(
         lambda self: kinds.attributes_named_by(self.cls), takes_self=True
-    )
-    formerly_known: frozenset[str] = Factory(
-        lambda self: kinds.attributes_named_by(self.former or self.cls), takes_self=True
     )
     fields: list[str] = Factory(lambda self: kinds.stored_fields(self.cls), takes_self=True)
     new_properties: frozenset[str] = Factory(
@@ -82,6 +87,15 @@ class Adaptation:
     """Each would hide a stored attribute of its name."""
     _fits: dict[Names, Fit] = Factory(dict[Names, Fit])
     _former_defaults: dict[str, object] = Factory(dict[str, object])
+
+    @cached_property
+    def formerly_known(self) -> frozenset[str]:
+        """The attributes that the former class names, under their new names."""
+        names = kinds.attributes_named_by(self.former or self.cls)
+        return frozenset(self.new_names.get(name, name) for name in names)
+
+    def _former_name(self, name: str) -> str:
+        return next((old for old, new in self.new_names.items() if new == name), name)
 
     @cached_property
     def _hook(self) -> Hook | None:
@@ -105,10 +119,16 @@ class Adaptation:
         """The other new fields."""
         return [name for name in self._new_fields if name not in self._computed]
 
-    def simple_defaults(self) -> dict[str, FieldDefault] | None:
-        """Those of the new fields, of which there may be none. None if the objects need more than that."""
+    @property
+    def homeless(self) -> list[str]:
+        """The stored attributes that the class no longer has."""
+        return self._fit_of(self.names).homeless
+
+    def simple_defaults(self, *, may_drop: bool) -> dict[str, FieldDefault] | None:
+        """Return the defaults of the new fields, of which there may be none. Returns None if the
+        objects need more than those and, with `may_drop`, the removal of the homeless attributes."""
         fit, hook = self._fit_of(self.names), self._hook
-        if fit.homeless or (hook and (hook.is_needed or fit.lacking)):
+        if (fit.homeless and not may_drop) or (hook and (hook.is_needed or fit.lacking)):
             return None
         if not fit.lacking:
             return {}
@@ -118,8 +138,27 @@ class Adaptation:
 
     def homeless_values(self) -> list[object]:
         """The stored values that only an upcaster could still find."""
-        names = self._fit_of(self.names).homeless
-        return [attributes[name] for name in names for _, attributes in self.objects.values()]
+        objects = self.objects.values()
+        return [attributes[name] for name in self.homeless for _, attributes in objects]
+
+    def losses_in(self, originals: list[Any]) -> Iterator[Loss]:
+        """Yield the homeless attributes in which one of the former build's objects holds a value."""
+        former = self.former
+        assert former is not None
+        slots = kinds.slot_owners(former)
+        for name in self.homeless:
+            stored_name = self.stored_names[self.names.index(name)]
+            objects = (each for each in originals if type(each) is former)
+            if stored_name in slots:
+                values = (_slot_value(each, stored_name) for each in objects)
+            else:
+                values = (_native.attributes_of(each).get(stored_name, MISSING) for each in objects)
+            last = MISSING
+            for value in values:  # Most objects with a default hold the very same one.
+                if value is not last and value is not MISSING and not self._is_default(name, value):
+                    yield Loss(self.cls, name, False)
+                    break
+                last = value
 
     def _fit_of(self, names: Names) -> Fit:
         if names not in self._fits:
@@ -153,7 +192,7 @@ class Adaptation:
         optional = {
             name
             for name in self.formerly_known
-            if former is self.cls or not kinds.has_class_default(former, name)
+            if former is self.cls or not kinds.has_class_default(former, self._former_name(name))
         }
         expected = self.fields if self.is_declared else sorted(self.known - optional)
         for name in expected:
@@ -240,10 +279,12 @@ class Adaptation:
     def _is_default(self, name: str, value: Any) -> bool:
         """Such a value comes back if the release is rolled back."""
         if name not in self._former_defaults:
-            self._former_defaults[name] = _default_without_object(self.former or self.cls, name)
+            former, former_name = self.former or self.cls, self._former_name(name)
+            self._former_defaults[name] = _default_without_object(former, former_name)
         default = self._former_defaults[name]
-        if type(value) in (list, dict, set, tuple):
-            return not value and type(default) is type(value) and not default
+        cls = value.__class__ if "__shape__" in vars(type(value)) else type(value)
+        if cls in (list, dict, set, tuple):
+            return not value and type(default) is cls and not default
         if isinstance(value, enum.Enum):
             return isinstance(default, enum.Enum) and default.name == value.name
         return type(value) in SCALARS and type(default) is type(value) and default == value
@@ -256,10 +297,19 @@ class Adaptation:
             if name not in self.fields or not hasattr(instance, name):
                 owner = self.cls.__name__
                 raise Unreadable(
-                    f"{owner}.{name} is not stored and has no fixed default: give it one in the body of "
-                    f"the class, or set it with @upcast(from_version=..., of={owner}) in the actor, "
-                    "whose drops=[...] names any attribute that it replaces"
+                    f"{owner}.{name} is not stored and has no fixed default",
+                    "give it one in the body of the class, or set it with "
+                    f"@upcast(from_version=..., of={owner}) in the actor, whose drops=[...] names "
+                    "any attribute that it replaces. If it was only renamed, write "
+                    f'App(..., renamed={{"{owner}.its_old_name": "{name}"}})',
                 )
+
+
+def _slot_value(instance: object, name: str) -> object:
+    try:
+        return object.__getattribute__(instance, name)
+    except AttributeError:
+        return MISSING
 
 
 def _default_without_object(cls: type, name: str) -> object:

@@ -4,8 +4,9 @@ An actor is a heap if its class has an open place. Any other is one only while a
 places, is of a subclass that its place does not name, or lies very deep. That depends on the actor alone.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
+from copy import deepcopy
 from functools import cache, cached_property, partial
 from typing import Any
 
@@ -21,7 +22,7 @@ from ..protocol.plain_text import shown
 from ..table import Table
 from ..transaction.conversion import creation
 from ..transaction.shapes import Shapes
-from ..versions import Versions
+from ..versions import Fields, Versions
 from .adaptation import Unreadable
 from .early_copy import EarlyCopy
 from .heap_format import (
@@ -34,6 +35,7 @@ from .heap_format import (
     Layout,
     layouts_of,
 )
+from .inverting import Downcasting, Inverted, invert
 from .loading import Loading, Reading
 from .plain_fields import PlainFields, field_decoder, plain_bodies
 from .upcasting import SharingAtRisk, Upcasting
@@ -206,13 +208,71 @@ class Heaps:
         for copy in (each for each in self.early_copies if each.actor is actor):
             instance = copy.finish()
             if instance is not None and self._has_sound_border(instance):
+                copy.loading.find_dropped_values(partial(former.entries_of, actor))
                 self._adopt(instance, copy.loading)
                 copy.loading.was_early = True
                 return instance, copy.loading
         body = former.write(actor)
         instance, loading = self._load(body, former._versions.current, former, actor)
+        loading.find_dropped_values(partial(former.entries_of, actor))
         if repair is not None and not self._fits(instance, loading):
             repair(instance, self.shapes)
+        return self._adopted(instance, loading), loading
+
+    def invert(self, actor: object, older: Heaps) -> tuple[bytes, Inverted]:
+        """Run the inverses that lead to an older build's version, for that build's `take_back`. The
+        actor stays as it is. Raises UpcastFailed."""
+        copy, loading = self.read_untracked(self.write(actor))
+        if loading is not None:
+            loading.finish({})
+        version = older._versions.current
+        steps = range(version, self._versions.current)
+        has_own_step = not all(map(self._versions.class_upcast_from, steps))
+        bodies = self._plain_fields(actor, self, actor).bodies if has_own_step else {}
+
+        def is_undeclared(name: str) -> bool:
+            return name in older._versions.fields and older.shapes.is_open(older._cls, name)
+
+        inverted = invert(
+            copy, bodies, self._versions, version, self.shapes, self._forms, is_undeclared
+        )
+        return self.write(inverted.root), inverted._replace(root=[])
+
+    def take_back(
+        self,
+        actor: object,
+        newer: Heaps,
+        inversion: tuple[bytes, Inverted],
+        restored: Mapping[str, bytes],
+    ) -> tuple[Any, Loading]:
+        """Like `take_over`, given the result of the newer build's `invert`. `restored` has encoded
+        values for some of the actor's fields."""
+        body, inverted = inversion
+        names = newer.shapes.names
+        heirs = (self.shapes.names.heir_of(name, names) for name in inverted.classes)
+        classes = (self._cls, *(heir for heir in heirs if isinstance(heir, type)))
+
+        def attempt(run: Callable[[Upcasting], None]) -> tuple[Any, Loading]:
+            loading = Loading(self.shapes, self._cls, newer.shapes, newer._cls, classes, names)
+
+            def downcast(root: list[Any]) -> object:
+                instance, results, linked = root
+                has_fields = inverted.plain_fields is not None
+                plain = self._plain_fields(instance, newer, actor) if has_fields else None
+                values: Fields = {name: self._decoder_of(name)(restored[name]) for name in restored}
+                steps = Downcasting(
+                    *(instance, loading, self._versions, range(0), plain, self._forms),
+                    results=results,
+                    fields=deepcopy(inverted.plain_fields or {}) | linked,
+                    restored=values,
+                    reinterpreted=inverted.reinterpreted,
+                )
+                run(steps)
+                return instance
+
+            return _read_and_convert(body, loading, downcast), loading
+
+        instance, loading = _keeping_sharing(attempt)
         return self._adopted(instance, loading), loading
 
     def _has_sound_border(self, instance: object) -> bool:
@@ -231,10 +291,7 @@ class Heaps:
         names: Names | None = None,
     ) -> tuple[Any, Loading]:
         """What another build may have written, after the upcasters."""
-        attempt = partial(self._attempt_loading, body, version, former, actor, names)
-        with suppress(SharingAtRisk):
-            return attempt(Upcasting.run_counting_places)
-        return attempt(Upcasting.run_following_sharing)
+        return _keeping_sharing(partial(self._attempt_loading, body, version, former, actor, names))
 
     def _attempt_loading(
         self,
@@ -254,34 +311,18 @@ class Heaps:
         loading = Loading(
             self.shapes, self._cls, former and former.shapes, former and former._cls, upcast, names
         )
-        layouts, count, entries = _split(body)
-        readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))
-        read = partial(_native.read_heap, entries, count, readings)
 
-        def upcast_all(instance: object) -> tuple[Any, Loading]:
-            loading.compute_defaults()
+        def upcast_all(instance: object) -> object:
             if not upcast:
                 loading.finish({})
-                return instance, loading
+                return instance
             loading.before_upcasters = self._written_if_possible(instance)
             has_own_step = not all(map(versions.class_upcast_from, steps))
             plain = self._plain_fields(instance, former, actor) if has_own_step else None
             run(Upcasting(instance, loading, versions, steps, plain, self._forms))
-            return instance, loading
+            return instance
 
-        try:
-            instance = read()
-        except AttributeError, LookupError, TypeError, ValueError:
-            if not upcast:
-                raise
-        else:
-            return upcast_all(instance)
-        # A key's hash may need what an upcaster has yet to give it. `_adopted` hashes it again.
-        for adaptation in loading.adaptations:
-            adaptation.objects.clear()
-        adapted = (each.cls for each in loading.adaptations)
-        classes = tuple(dict.fromkeys((*adapted, *loading.extended_classes)))
-        return _native.with_default_hashes(lambda: upcast_all(read()), classes)
+        return _read_and_convert(body, loading, upcast_all), loading
 
     def _adopted(self, instance: object, loading: Loading) -> Any:
         if loading.upcast_classes:
@@ -304,7 +345,7 @@ class Heaps:
         try:
             body = self.write(instance)
         except (TypeError, ValueError) as error:
-            raise Unreadable(_lack_of([*loading.gone]) if loading.gone else str(error)) from error
+            raise (_lack_of([*loading.gone]) if loading.gone else Unreadable(str(error))) from error
         loading.was_upcast_changing = body != loading.before_upcasters or bool(loading.losses)
         instance, again = self.read_untracked(body)
         if again is not None:
@@ -339,7 +380,7 @@ class Heaps:
             self._shape.check_graph(instance, path)
         except (TypeError, ValueError, OverflowError) as error:
             if loading.gone:
-                raise Unreadable(_lack_of([*loading.gone])) from error
+                raise _lack_of([*loading.gone]) from error
             steps = [
                 f".{step}" if type(step) is str else f"[{shown(step[0])}]" for step in path[::-1]
             ]
@@ -356,11 +397,46 @@ class Heaps:
             raise Unreadable(str(error)) from error
 
 
-def _lack_of(names: list[str]) -> str:
-    keeping = "keep each under its old name, as with `Old = New`"
+def _keeping_sharing(
+    attempt: Callable[[Callable[[Upcasting], None]], tuple[Any, Loading]],
+) -> tuple[Any, Loading]:
+    """Make the quick attempt at a conversion, and the thorough one if that is needed."""
+    with suppress(SharingAtRisk):
+        return attempt(Upcasting.run_counting_places)
+    return attempt(Upcasting.run_following_sharing)
+
+
+def _read_and_convert(body: Bytes, loading: Loading, convert: Callable[[Any], object]) -> Any:
+    """Read a heap that another build may have written, and pass its root to `convert`."""
+    layouts, count, entries = _split(body)
+    readings = tuple(map(loading.reading_of, _decode_layouts(layouts)))
+    read = partial(_native.read_heap, entries, count, readings)
+
+    def finish(root: object) -> object:
+        loading.compute_defaults()
+        return convert(root)
+
+    try:
+        root = read()
+    except AttributeError, LookupError, TypeError, ValueError:
+        if not loading.upcast_classes:
+            raise
+    else:
+        return finish(root)
+    # A key's hash may need what an upcaster has yet to give it. `_adopted` hashes it again.
+    for adaptation in loading.adaptations:
+        adaptation.objects.clear()
+    adapted = (each.cls for each in loading.adaptations)
+    classes = tuple(dict.fromkeys((*adapted, *loading.extended_classes)))
+    return _native.with_default_hashes(lambda: finish(read()), classes)
+
+
+def _lack_of(names: list[str]) -> Unreadable:
+    keeping = 'keep each under its old name, declare a class\'s rename with App(..., renamed={"Old": "New"})'
     if all("<lambda>" in name for name in names):
         keeping = "a stored lambda is found by its text, so keep that in its module"
-    return f"it lacks {', '.join(names)}: {keeping}, or replace the stored ones in an upcaster"
+    remedy = f"{keeping}, or replace the stored ones in an upcaster"
+    return Unreadable(f"it lacks {', '.join(names)}", remedy)
 
 
 def _split(body: Bytes) -> tuple[bytes, int, memoryview]:

@@ -54,6 +54,7 @@ struct layout {
     struct shape *shape; /* a part for each of those, and then for each new field; or that of an ordered set; or NULL */
     PyObject *function;  /* makes a leaf, a tuple or a function from its parts, or is given an object and its attributes; or NULL */
     PyObject *defaults;  /* a tuple of functions, which make the values of the new fields; or NULL */
+    const char *is_dropped; /* a flag for each stored attribute, which then has no part in `shape`; or NULL */
 };
 
 enum need { NOTHING, FROZENSETS = 1, KEYS = 2 };

@@ -46,9 +46,10 @@ static PyObject *read_tuple(struct heap *self, size_t count)
 
 static int set_new_fields(const struct layout *layout, PyObject *object)
 {
+    Py_ssize_t first = layout->shape->count - Py_SIZE(layout->defaults);
     for (Py_ssize_t at = 0; at < Py_SIZE(layout->defaults); at++) {
         PyObject *new_value = PyObject_CallNoArgs(PyTuple_GET_ITEM(layout->defaults, at));
-        if (!new_value || !set_field(object, &layout->shape->parts[layout->count + at], new_value))
+        if (!new_value || !set_field(object, &layout->shape->parts[first + at], new_value))
             return 0;
     }
     return 1;
@@ -63,10 +64,16 @@ static int read_attributes(struct heap *self, const struct layout *layout, PyObj
         Py_XDECREF(new_none);
         return new_none != NULL;
     }
+    Py_ssize_t kept = 0;
     for (Py_ssize_t at = 0; at < layout->count; at++) {
         PyObject *new_value = read_part(self);
-        if (!new_value || !set_field(object, &layout->shape->parts[at], new_value))
+        if (new_value && layout->is_dropped && layout->is_dropped[at]) {
+            Py_DECREF(new_value);
+            continue;
+        }
+        if (!new_value || !set_field(object, &layout->shape->parts[kept], new_value))
             return 0;
+        kept++;
     }
     return !layout->defaults || set_new_fields(layout, object);
 }
@@ -367,15 +374,20 @@ static int parse_layout(PyObject *described, struct layout *layout)
 {
     int kind;
     PyObject *shape;
-    if (!PyArg_ParseTuple(described, "iO!nOO|O!", &kind, &PyType_Type, &layout->class, &layout->count, &shape, &layout->function,
-                          &PyTuple_Type, &layout->defaults))
+    Py_ssize_t flags_count = 0;
+    if (!PyArg_ParseTuple(described, "iO!nOO|O!y#", &kind, &PyType_Type, &layout->class, &layout->count, &shape, &layout->function,
+                          &PyTuple_Type, &layout->defaults, &layout->is_dropped, &flags_count))
         return 0;
     layout->kind = (enum stored_kind)kind;
     layout->shape = Py_TYPE(shape) == shape_type ? (struct shape *)shape : NULL;
     if (layout->function == Py_None)
         layout->function = NULL;
     Py_ssize_t parts_count = layout->count + (layout->defaults ? Py_SIZE(layout->defaults) : 0);
-    int has_parts = layout->function || !parts_count || (layout->shape && layout->shape->count == parts_count);
+    if (layout->is_dropped && flags_count != layout->count)
+        return damaged() != NULL;
+    for (Py_ssize_t at = 0; at < flags_count; at++)
+        parts_count -= layout->is_dropped[at] != 0;
+    int has_parts = layout->function || (!parts_count && !layout->defaults) || (layout->shape && layout->shape->count == parts_count);
     return (kind >= 0 && kind < KINDS_COUNT && has_parts) || damaged();
 }
 

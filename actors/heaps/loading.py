@@ -1,8 +1,8 @@
 """Gives the objects of a heap the classes of a build, which need not be the one that wrote it.
 
-Most layouts fit their class, or lack only fields with simple defaults, and C fills their objects. Any
-other gets an `Adaptation`, which keeps each object's attributes as a dict (adaptation.py). The upcasters
-then run (upcasting.py).
+Most layouts fit their class, or only rename, drop or add attributes with simple defaults, and C fills
+their objects. Any other gets an `Adaptation`, which keeps each object's attributes as a dict
+(adaptation.py). The upcasters then run (upcasting.py).
 """
 
 # pyright: reportUnknownArgumentType=false, reportUnknownMemberType=false
@@ -10,7 +10,7 @@ then run (upcasting.py).
 
 import enum
 from collections import defaultdict, deque
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from sys import intern
 from types import FunctionType, MethodType
@@ -21,11 +21,14 @@ from attrs import Factory, define
 from .. import _native
 from ..codec.former_names import former_names_of
 from ..fields.collection_hints import EmptyCollection
+from ..fields.hooks import DataOrigin, Decoding
 from ..graphs import kinds
 from ..graphs.kinds import Kind
 from ..graphs.leaves import leaf_of
 from ..graphs.names import CODE, MISSING, SENTINELS, Names
+from ..graphs.renames import Renames
 from ..graphs.stand_ins import FieldDefaults, Gone
+from ..protocol.entry_rules import RUNNING_ENTRY
 from ..table import Table
 from ..transaction import definitions
 from ..transaction.open_shapes import bound
@@ -38,7 +41,7 @@ from .heap_format import Layout
 Maker = Callable[..., object]
 Reading = (
     tuple[int, type, int, _native.Shape | None, Maker | None]
-    | tuple[int, type, int, _native.Shape, None, tuple[Maker, ...]]
+    | tuple[int, type, int, _native.Shape, None, tuple[Maker, ...], bytes]
 )
 """See `struct layout` in heap.h."""
 OWN_NAMES: dict[str, type] = {
@@ -63,6 +66,8 @@ class Loading:
     adaptations: list[Adaptation] = Factory(list[Adaptation])
     extended_classes: list[type] = Factory(list[type])
     """Those whose objects get new fields in C."""
+    shortened: list[Adaptation] = Factory(list[Adaptation])
+    """The layouts whose objects lose attributes in C. `find_dropped_values` finds their losses."""
     gone: dict[str, None] = Factory(dict[str, None])
     """What the build lacks, in order. That is no fault if nothing holds it in the end."""
     losses: set[Loss] = Factory(set[Loss])
@@ -93,7 +98,7 @@ class Loading:
     @property
     def is_reusable(self) -> bool:
         """Whether its readings suit any heap with the same layouts."""
-        return self.keeps_contents and not self.adaptations
+        return self.keeps_contents and not (self.adaptations or self.shortened)
 
     def reading_of(self, layout: Layout) -> Reading:
         """How C is to read the values of a layout."""
@@ -107,13 +112,10 @@ class Loading:
         if kind is Kind.LEAF:
             return kind, cls, 0, None, self._leaf_builder(cls, layout.checksum)
         if kind is Kind.TUPLE:
-            return (
-                kind,
-                cls,
-                0,
-                None,
-                None if cls is tuple else self._tuple_builder(cls, tuple_fields),
-            )
+            if cls is tuple:
+                return kind, cls, 0, None, None
+            builder = self._tuple_builder(cls, tuple_fields, self._former_class(name))
+            return kind, cls, 0, None, builder
         if kind in (Kind.OBJECT, Kind.VALUE):
             return self._object(layout, cls)
         shape = self.shapes.open[set] if kind is Kind.ORDERED_SET else None
@@ -168,8 +170,9 @@ class Loading:
             return lambda parts: cast(Any, cls)(parts=parts)
         if checksum not in (0, heap_format.checksum_of_base(cls)):
             raise Unreadable(
-                f"{cls.__name__} has another base than its stored values: keep the class as it "
-                "was, give the new one another name, and convert the values in an upcaster"
+                f"{cls.__name__} has another base than its stored values",
+                "keep the class as it was, give the new one another name, and convert the values in "
+                "an upcaster",
             )
         if not issubclass(cls, enum.Enum):
             return partial(leaf.build, cls)
@@ -182,7 +185,9 @@ class Loading:
 
         return member
 
-    def _tuple_builder(self, cls: Any, stored: list[str]) -> Callable[[tuple[Any, ...]], object]:
+    def _tuple_builder(
+        self, cls: Any, stored: list[str], former: type | None
+    ) -> Callable[[tuple[Any, ...]], object]:
         if issubclass(cls, Gone):
             return lambda items: cast(Any, cls)(enumerate(items))
         if not issubclass(cls, tuple):
@@ -190,14 +195,16 @@ class Loading:
                 f"{cls.__name__} is stored as a tuple, and is another kind of class now"
             )
         names: list[str] = [*getattr(cls, "_fields", ())]
-        stored = renamed(stored, cls, None)
+        stored = renamed(stored, cls, None, self._new_names(cls, former))
         if names == stored:
             return partial(tuple.__new__, cls)
         self.has_changed_tuples = True
         self.losses.update(Loss(cls, name, False) for name in stored if name not in names)
         defaults: dict[str, object] = getattr(cls, "_field_defaults", {})
         for name in (name for name in names if name not in stored and name not in defaults):
-            raise Unreadable(f"{cls.__name__}.{name} is not stored and has no default: give it one")
+            raise Unreadable(
+                f"{cls.__name__}.{name} is not stored and has no default", "give it one"
+            )
         return lambda items: tuple.__new__(
             cls, map((defaults | dict(zip(stored, items, strict=True))).get, names)
         )
@@ -222,32 +229,61 @@ class Loading:
             )
         if layout.checksum != heap_format.checksum_of(cls):
             raise Unreadable(
-                f"{cls.__name__} was stored by a release of its library that has other attributes: "
-                "install that release again, and store the items in a list before you change it"
+                f"{cls.__name__} was stored by a release of its library that has other attributes",
+                "install that release again, and store the items in a list before you change it",
             )
         former = self._former_class(layout.name)
         if former and issubclass(former, dict) and not issubclass(cls, dict):
             raise Unreadable(
-                f"{cls.__name__} is stored with the entries of a dict, and no longer derives from "
-                "one: give the new class another name, and convert the objects in an upcaster"
+                f"{cls.__name__} is stored with the entries of a dict, and no longer derives from one",
+                "give the new class another name, and convert the objects in an upcaster",
             )
-        names = tuple(map(intern, renamed(layout.attributes, cls, former)))
-        adaptation = Adaptation(cls, former, names, layout.attributes, is_declared)
-        defaults = None if issubclass(cls, self.upcast_classes) else adaptation.simple_defaults()
+        new_names = self._new_names(cls, former)
+        names = tuple(map(intern, renamed(layout.attributes, cls, former, new_names)))
+        for stored, name in new_names.items():
+            if stored in layout.attributes and names.count(name) > 1:
+                raise Unreadable(f"a {cls.__name__} has both {stored} and {name}, its new name")
+        adaptation = Adaptation(cls, former, names, layout.attributes, is_declared, new_names)
+        return self._attribute_reading(kind, adaptation)
+
+    def _attribute_reading(self, kind: Kind, adaptation: Adaptation) -> Reading:
+        cls, names = adaptation.cls, adaptation.names
+        has_originals = adaptation.former is not None and kind is Kind.OBJECT
+        may_drop = has_originals and not self.upcast_classes and cls is not self.actor
+        may_drop &= RUNNING_ENTRY.rules.attributes_dropped_early
+        is_upcast = issubclass(cls, self.upcast_classes)
+        defaults = None if is_upcast else adaptation.simple_defaults(may_drop=may_drop)
         if defaults is None:
             self.adaptations.append(adaptation)
-            return kind, cls, count, None, adaptation.fill
+            return kind, cls, len(names), None, adaptation.fill
+        if dropped := adaptation.homeless:
+            self.shortened.append(adaptation)
+        kept = (name for name in (*names, *defaults) if name not in dropped)
         shape, place = _native.Shape(), self.shapes.classes[self.actor]
-        parts = tuple((place, name, adaptation.slots.get(name)) for name in (*names, *defaults))
+        parts = tuple((place, name, adaptation.slots.get(name)) for name in kept)
         definitions.define(shape, definitions.Kind.OBJECT, cls, parts)
         if defaults:
             self.extended_classes.append(cls)
-        return kind, cls, count, shape, None, tuple(each.make for each in defaults.values())
+        makers = tuple(each.make for each in defaults.values())
+        return kind, cls, len(names), shape, None, makers, bytes(name in dropped for name in names)
+
+    def _new_names(self, cls: type, former: type | None) -> dict[str, str]:
+        """Return the attributes that declared renames affect. A build's own objects have none."""
+        if self.former_names is None and Decoding.source is not DataOrigin.OTHER_BUILD:
+            return {}
+        leaving = self.former_names.renames if self.former_names else Renames()
+        return self.shapes.names.renames.attribute_names(cls, former, leaving)
 
     def _former_class(self, name: str) -> type | None:
         if name == heap_format.ACTOR or self.former is None:
             return self.former_actor if name == heap_format.ACTOR else None
         return self.former.names.classes.get(name) or self.former.names.stored_under(name)
+
+    def find_dropped_values(self, originals: Callable[[], list[Any]]) -> None:
+        """Add the losses of the `shortened` layouts, given the former build's objects."""
+        objects = originals() if self.shortened else []
+        for adaptation in self.shortened:
+            self.losses.update(adaptation.losses_in(objects))
 
     def compute_defaults(self) -> None:
         """See `Adaptation`."""
@@ -260,8 +296,11 @@ class Loading:
             self.losses.update(adaptation.finish(stored))
 
 
-def renamed(stored: Any, cls: type, former: type | None) -> list[str]:
-    """A rollback undoes a rename, which only the build that is leaving declares."""
+def renamed(
+    stored: Any, cls: type, former: type | None, declared: Mapping[str, str] = {}
+) -> list[str]:
+    """Return the names that stored attributes have in `cls`, given `Was` and the `declared` renames
+    of an App. A rollback undoes a rename, which only the build that is leaving declares."""
     new_names: dict[str, str] = {
         was: name for name, names in former_names_of(cls).items() for was in names
     }
@@ -269,6 +308,7 @@ def renamed(stored: Any, cls: type, former: type | None) -> list[str]:
     for name, names in former_names_of(former).items() if former else ():
         if name not in fields:
             new_names[name] = next((was for was in names if was in fields), name)
+    new_names |= declared
     return [name if name in fields else new_names.get(name) or name for name in stored]
 
 

@@ -70,10 +70,12 @@ class Upcasting:
         """Also finish the loading. Raises UpcastFailed or Unreadable."""
         sharing = Sharing(self.instance, self._anatomy)
         self._upcast(sharing.had)
-        upcasters: list[Any] = [self.versions.steps[step][1] for step in self.steps]
-        named = {name for each in upcasters for name in each.__reinterprets__}
-        sharing.restore(named, self._set_attribute)
+        sharing.restore(self._reinterpreted(), self._set_attribute)
         self._finish()
+
+    def _reinterpreted(self) -> set[str]:
+        upcasters: list[Any] = [self.versions.steps[step][1] for step in self.steps]
+        return {name for each in upcasters for name in each.__reinterprets__}
 
     def _finish(self) -> None:
         if self.plain and self.plain.replaced:
@@ -150,8 +152,10 @@ class Upcasting:
                 "value, a subclass or a cycle: convert a class with @upcast(..., of=ThatClass)"
             ) from error
 
-    def _raise(self, plain: PlainFields, result: Fields, is_stored: IsStored) -> None:
-        names = renamed(result, type(self.instance), None)
+    def _raise(
+        self, plain: PlainFields, result: Fields, is_stored: IsStored, former: type | None = None
+    ) -> None:
+        names = renamed(result, type(self.instance), former)
         raised = plain.raised(result, names, self._anatomy, is_stored)
         self._adaptations[id(self.instance)].give(self.instance, raised)
         self.loading.replaced, self.loading.decoded = plain.replaced, plain.decoded

@@ -126,7 +126,9 @@ class HeapCheck:
         moving = f"move its value to another attribute with {upcaster} in {self.new.name}"
         if not is_upcast:
             moving += f", which then needs version={step + 1}"
-        return evolve(problem, alternative=f"if it was renamed or is a property now, {moving}")
+        renaming = f'App(..., renamed={{"{owner}.{loss.name}": "its_new_name"}})'
+        alternative = f"if it was renamed, write {renaming}; if it is a property now, {moving}"
+        return evolve(problem, alternative=alternative)
 
 
 def _is_validated(cls: type) -> bool:
