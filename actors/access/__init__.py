@@ -52,7 +52,7 @@ class Admits(Enum):
 
     @property
     def names_callers(self) -> bool:
-        """Whether it admits only particular users."""
+        """Whether the rule admits only particular users."""
         return self in (Admits.OWNER, Admits.LISTED, Admits.CURRENT)
 
 
@@ -65,11 +65,11 @@ class Guard:
 
     @property
     def is_function(self) -> bool:
-        """Whether it depends on the state."""
+        """Whether the guard is a function, and so depends on the state."""
         return callable(self.allow)
 
     def names(self, actor: object) -> Iterable[object]:
-        """What the function returns, as a collection."""
+        """Call the guard's function, and return the names as a collection."""
         return _as_collection(self.allow(actor) if self.takes_actor else self.allow())
 
     def listed(self, actor: object) -> Container[object]:
@@ -155,8 +155,11 @@ def set_class_guard(cls: Any, allow: object, key: type | None) -> None:
 
 
 def _check_no_guard_is_hidden(cls: type, inherited: Guard) -> None:
-    """Each class has a copy of the guard that it inherits, which can hide a later base's own guard.
-    Choosing that one instead would change how old logs replay, so the author has to choose."""
+    """Refuse a class in which one base's inherited guard hides a later base's own guard.
+
+    Each class has a copy of the guard that it inherits. Choosing the hidden guard instead would
+    change how old logs replay, so the author has to choose.
+    """
     nearest = next(base for base in cls.__mro__ if "__declared_allow__" in vars(base))
     hidden = vars(nearest)["__declared_allow__"]
     if Definitions.are_checked and not admits_all_of(hidden, inherited.allow):

@@ -21,14 +21,16 @@ _known = WeakKeyDictionary[FunctionType, Definition | None]()
 
 
 def definition_of(function: FunctionType) -> Definition | None:
-    """None if its source cannot be found. The answer is kept, since the file may change later."""
+    """Return a function's syntax tree, or None if its source cannot be found. The answer is cached,
+    since the file may change later."""
     if function not in _known:
         _known[function] = _find(function.__code__, parsed(_source_of(function)))
     return _known[function]
 
 
 def body_of(definition: Definition) -> list[ast.stmt]:
-    """Its statements, without a docstring. Those of a lambda are one `return`."""
+    """Return a definition's statements, without a docstring. A lambda's body becomes one
+    `return`."""
     if isinstance(definition, ast.Lambda):
         return [ast.Return(definition.body)]
     return definition.body if ast.get_docstring(definition) is None else definition.body[1:]
@@ -36,7 +38,8 @@ def body_of(definition: Definition) -> list[ast.stmt]:
 
 @lru_cache(32)
 def nodes_in(definition: Definition) -> tuple[ast.AST, ...]:
-    """In the order of `ast.walk`, which is too slow to repeat for each check."""
+    """Return a definition's nodes in the order of `ast.walk`, which is too slow to repeat for each
+    check."""
     return tuple(ast.walk(definition))
 
 
@@ -65,7 +68,7 @@ def _source_of(function: FunctionType) -> str:
 
 @lru_cache(8)
 def parsed(source: str) -> ast.Module:
-    """Empty if it cannot be parsed."""
+    """Parse a source, or return an empty module if it cannot be parsed."""
     try:
         with warnings.catch_warnings(action="ignore"):
             return ast.parse(source)
@@ -74,9 +77,10 @@ def parsed(source: str) -> ast.Module:
 
 
 def _definitions_around(line: int, module: ast.Module) -> Iterator[Definition]:
-    """An outer one precedes those within it. Statements on other lines are skipped, which saves time."""
+    """Yield the definitions that include a line, outermost first. Statements on other lines are
+    skipped, which saves time."""
     nodes: list[ast.AST] = [module]
-    for node in nodes:  # It grows meanwhile.
+    for node in nodes:  # The list grows during the loop.
         if isinstance(node, Definition):
             yield node
         nodes += (child for child in ast.iter_child_nodes(node) if _may_include(child, line))

@@ -51,7 +51,8 @@ NOBODY = SEPARATOR
 FROM_CLASS = b"c"
 """Marks an audience that the actor's class has named, rather than `to=`."""
 WITH_SENDER = FROM_CLASS + b"s"
-"""The same, followed by the name of the sender, which is empty if there was no caller."""
+"""Marks an audience that the actor's class has named, and that is followed by the sender's name.
+The name is empty if there was no caller."""
 CURRENT_AUDIENCE = b"n" + NOBODY
 """Whoever is in the actor's audience now. A reader that cannot check that sees an audience of nobody."""
 
@@ -138,7 +139,7 @@ def sender_in(encoded: bytes) -> str | None:
 
 
 def without_sender(encoded: bytes) -> bytes:
-    """The same audience, as if it did not store its sender."""
+    """Return an encoded audience without the sender that it stores."""
     if not encoded.startswith(WITH_SENDER):
         return encoded
     return FROM_CLASS + encoded[encoded.index(SEPARATOR) :]
@@ -196,7 +197,8 @@ class AudienceRule:
     guard: Guard | None
     """The `allow=` that decides; None if an @audience method does, or nothing."""
     callers: DefaultAudience | None
-    """None if it lists no callers, so that the event is stored as a public one."""
+    """The function that names the callers. It is None if the rule lists no callers, so that the
+    event is stored as a public one."""
     is_current: bool
     """Whether the event stores no callers, although the rule lists them."""
     has_sender: bool = False
@@ -204,7 +206,8 @@ class AudienceRule:
 
     @classmethod
     def of(cls, actor: type, event: type | None = None) -> Self:
-        """The rule for an event of an actor class; by default, for those without their own guard."""
+        """Return the rule for an event of an actor class, or by default for its events that have no
+        guard of their own."""
         admits, guard = readers_of(actor, event), event_guard(event)
         is_current = admits is Admits.CURRENT
         if guard is None and has_audience_method(actor):
@@ -214,7 +217,7 @@ class AudienceRule:
 
     @property
     def is_function(self) -> bool:
-        """Whether it depends on the state."""
+        """Whether the rule is a function, and so depends on the state."""
         return self.admits in (Admits.LISTED, Admits.CURRENT)
 
 

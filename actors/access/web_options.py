@@ -80,7 +80,7 @@ class RememberedCaller:
     for_s: float
 
     def __call__(self, *arguments: object, **keywords: object) -> Any:
-        """Only the web server remembers anything."""
+        """Call the function. Only the web server remembers its results."""
         return self.function(*arguments, **keywords)
 
 
@@ -94,7 +94,8 @@ def request_parameter(function: Callable[..., Any]) -> inspect.Parameter | None:
 
 
 def _takes_request(parameter: inspect.Parameter) -> bool:
-    """One with a default may be for something else, as in `who(token, secret=SECRET)`."""
+    """Return whether a parameter is meant for the request. One with a default may be for something
+    else, as in `who(token, secret=SECRET)`."""
     if parameter.kind in (parameter.VAR_POSITIONAL, parameter.VAR_KEYWORD):
         return False
     is_named_so = parameter.name in ("request", "req") or "Request" in str(parameter.annotation)

@@ -12,7 +12,7 @@ MICROSECOND = timedelta(microseconds=1)
 
 
 def datetime_of(time_ns: int) -> datetime:
-    """In UTC, rounded down to a microsecond."""
+    """Convert log time to a datetime in UTC, rounded down to a microsecond."""
     return EPOCH + time_ns // 1_000 * MICROSECOND
 
 

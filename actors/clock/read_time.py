@@ -30,9 +30,10 @@ class ReadTime:
     """What the running reads may know of the time."""
 
     obstacle: str = field(default="", init=False)
-    """Why no entry can be written, if that is known. Strangers may see it."""
+    """Why no entry can be written, if that is known. Anonymous clients may see this text."""
     is_hidden_from_guards_only: bool = field(default=False, init=False)
-    """If so, each guard must run in `judge`, and so no query can run in C."""
+    """Whether the time is hidden only from guards and audiences. If so, each guard must run in
+    `judge`, and so no query can run in C."""
     must_judge: bool = field(default=False, init=False)
     """Whether a guard that is about to run has yet to go through `judge`."""
     _context: object = field(default=None, init=False, repr=False)

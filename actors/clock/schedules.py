@@ -25,7 +25,7 @@ from .zones import zone_of
 lazy from ..machine_state.state import State
 
 LIBRARIES = ("cronsim", "tzdata")
-"""Their versions are part of the build of an app that has schedules."""
+"""The libraries whose versions are part of the build of an app that has schedules."""
 EVERY_MIN = timedelta(milliseconds=1)
 CRON_LENGTH_MAX = 200
 SHIFT_MAX_NS = 3 * 3600 * 10**9

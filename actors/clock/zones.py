@@ -47,7 +47,7 @@ def _installed(name: str) -> bytes:
 
 
 def _trimmed(tzif: bytes) -> bytes:
-    """The same offsets from SINCE_S on, without abbreviations."""
+    """Trim a TZif file to its offsets from SINCE_S on, without abbreviations."""
     _, version, ut_flags, standard_flags, leaps, count, types, letters = HEADER.unpack_from(tzif)
     if version == b"\0":
         return tzif

@@ -10,12 +10,13 @@ from .lookups import Lookup, OrderBy
 
 @define
 class CombinedLookup:
-    """The lookups of a base class that the App does not list: those of its subclasses, merged."""
+    """The lookups of a base class that the App does not list. They merge the results of its
+    subclasses."""
 
     parts: list[Lookup]
 
     def all(self) -> list[Any]:
-        """Class by class, in the App's order."""
+        """Return all actors, class by class in the App's order."""
         return [actor for part in self.parts for actor in part.all()]
 
     def find(

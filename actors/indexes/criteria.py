@@ -55,7 +55,8 @@ class Condition(NamedTuple):
         return (self.value,) if self.operator in ("", CONTAINS) else None
 
     def holds_for(self, actor: object) -> bool:
-        """None never matches a range, and NaN matches nothing."""
+        """Return whether the actor meets this condition. None never matches a range, and NaN
+        matches nothing."""
         if self.operator == AMONG:
             return self.value.has(getattr(actor, self.field))
         value = comparable(getattr(actor, self.field))
@@ -128,16 +129,16 @@ class Cursor(NamedTuple):
     """The last actor of the page before."""
 
     values: Sequence[Any]
-    """One for each field of the order."""
+    """A value for each field of the order."""
     key: Any
 
 
 class Order(NamedTuple):
-    """By these fields, and then by key."""
+    """An order of actors: by these fields, and then by key."""
 
     fields: tuple[str, ...]
     descending: tuple[bool, ...]
-    """For each field, and for the key."""
+    """Whether the order is descending, for each field and then for the key."""
     rank_key: Callable[[Any], Any] = text_of_key
 
     def sorted(self, actors: list[Any], after: Cursor | None = None) -> list[Any]:

@@ -31,7 +31,8 @@ from .sortable import ENCODERS, is_nan
 
 COMPARISONS = ("__lt__", "__le__", "__gt__", "__ge__")
 NUMBERS = frozenset({bool, int, float, Decimal})
-"""They compare with each other, but a fraction seldom equals one of the other kind."""
+"""The numeric types. They compare with each other, but a float with a fraction seldom equals a
+Decimal."""
 
 
 class Domain(NamedTuple):
@@ -39,21 +40,22 @@ class Domain(NamedTuple):
 
     where: str
     classes: frozenset[type]
-    """Any instance of these may be equal."""
+    """The classes of which any instance may equal the field's value."""
     choices: frozenset[object]
-    """The values of its enums and literals."""
+    """The values of the field's enums and literals."""
     members: dict[int, object]
-    """The values of its enums by the `id` of their members, since `value` runs Python. Those in its
-    tuples are included."""
+    """The values of the field's enums, including enums inside its tuples. They are keyed by the
+    `id` of each member, since `value` runs Python."""
     enums: tuple[type[Enum], ...]
     misordered: tuple[type[Enum], ...]
-    """Its enums, and those in its tuples, whose own order is not that of their values."""
+    """The field's enums, including enums inside its tuples, whose own order differs from the order
+    of their values."""
     tuples: tuple[tuple[Domain, ...], ...]
     """The parts of each alternative that is a tuple of a fixed length."""
     others: tuple[inspect.Type, ...]
-    """The alternatives of its type that are not scalars."""
+    """The alternatives of the field's type that are not scalars."""
     items: Domain | None
-    """What `__contains` looks for, if it is a collection."""
+    """The domain of the items that `__contains` looks for, if the field is a collection."""
 
     def check(self, value: object) -> None:
         """Raise if the field never equals this value."""
@@ -116,8 +118,8 @@ class Domain(NamedTuple):
         return any(_may_be(value, info) for info in self.others)
 
     def sure_classes(self) -> frozenset[object]:
-        """For reader_ranges.c: the classes whose instances are all admitted, and for a tuple those of
-        its parts. A datetime may lack a zone."""
+        """The classes whose instances are all admitted, for reader_ranges.c. A tuple is listed as
+        the classes of its parts. `datetime` is left out, since a value may lack a zone."""
         fixed = (info for info in self.others if type(info) is inspect.TupleType)
         tuples = (tuple(map(_class_of_part, info.item_types)) for info in fixed)
         return self.classes - {MOMENT} | {parts for parts in tuples if MOMENT not in parts}
@@ -133,7 +135,7 @@ def _admit(domains: tuple[Domain, ...], parts: Any) -> bool:
 
 def _may_be(value: Any, info: inspect.Type) -> bool:
     if isinstance(info, inspect.TupleType):
-        return False  # Its parts decide.
+        return False  # A tuple is judged by its parts.
     cls = class_of_values(info)
     cls = get_origin(cls) or cls
     if cls in (set, frozenset):
@@ -143,7 +145,7 @@ def _may_be(value: Any, info: inspect.Type) -> bool:
 
 @lru_cache(CLASSES_MAX)
 def domains_of(cls: type) -> dict[str, Domain]:
-    """By name, for each field of a plain actor."""
+    """Return the domain of each field of a plain actor, by name."""
     if not issubclass(cls, _native.ActorBase):
         return {}
     fields = cast(inspect.DataclassType, inspect.type_info(cls)).fields
@@ -159,7 +161,7 @@ def _domain(where: str, types: list[inspect.Type], *, has_items: bool = True) ->
             enums.append(info.cls)
             values |= {id(member): member.value for member in info.cls}
         if isinstance(info, inspect.EnumType) and issubclass(info.cls, Flag):
-            classes.add(int)  # Its members can be combined.
+            classes.add(int)  # A Flag's members can be combined into any integer.
         elif isinstance(info, inspect.EnumType):
             choices.update(member.value for member in info.cls)
         elif isinstance(info, inspect.LiteralType):

@@ -47,11 +47,11 @@ class Path:
     ranges: list[Range]
     fixed_count: int
     is_narrowed: bool
-    """Whether any condition has shaped it."""
+    """Whether any condition has narrowed the ranges."""
     is_exact: bool
 
     def count(self, enough: int) -> int:
-        """The number of its actors, or `enough` if there are more."""
+        """Count the path's actors, but stop at `enough`."""
         total = 0
         for _, start, end in self.ranges:
             total += self.index.count(start, end, enough - total)
@@ -98,12 +98,18 @@ class Path:
         after: Cursor | None = None,
         batch: int | None = None,
     ) -> Iterator[Any]:
-        """The actors of a range. Each costs one of `budget[0]`; raises Exhausted. `descending` and the
-        cursor are about the index's last fields and the key; the fields before those are fixed."""
+        """Yield the actors of a range. Each costs one unit of `budget[0]`, and Exhausted is raised
+        when that is used up.
+
+        `descending` and the cursor refer to the index's last fields and the key. The fields before
+        those are fixed.
+        """
         names = self.declared.names
         descending = descending or (False,) * (len(names) + 1)
         if (at := self.declared.collection_at) is not None:
-            descending = descending[at - len(names) :]  # No actor can tell a cursor the item.
+            # A cursor is made from an actor, which does not tell which item of its collection was
+            # reached.
+            descending = descending[at - len(names) :]
         first = len(names) + 1 - len(descending)
         base = b"".join(within.fixed[:first]) if names else PRESENT
         page = partial(self._page, base, (within.start, within.end), descending)
@@ -206,7 +212,7 @@ def _pages(
 
 
 def _leading(descending: tuple[bool, ...]) -> int:
-    """How many have the direction of the first."""
+    """Return how many leading fields have the same direction as the first."""
     other = not descending[0]
     return descending.index(other) if other in descending else len(descending)
 

@@ -50,13 +50,13 @@ class IndexedField:
 
     name: str
     kind: type
-    """The type of its values; for an enum, the type of the members' values."""
+    """The type of the field's values. For an enum, it is the type of the members' values."""
     convert: Callable[[Any], Any]
     where: str
     constants: dict[int, bytes] = attrs.field(factory=dict[int, bytes], eq=False, repr=False)
     """The encodings of None and of an enum's members, by `id`, since a member's hash runs Python."""
     parts: tuple[IndexedField, ...] = ()
-    """If its values are tuples."""
+    """The parts of the field's values, if they are tuples."""
     collection: type | None = None
     """`tuple` or `frozenset`, if an actor has an entry for each item."""
 
@@ -74,7 +74,8 @@ class IndexedField:
         return REDUCERS[self.kind]
 
     def serves(self, field: str, operator: str) -> bool:
-        """Whether its entries can answer such a condition."""
+        """Return whether this field's entries can answer a condition with this field and
+        operator."""
         return field == self.name and (operator == CONTAINS) == (self.collection is not None)
 
     def items(self, value: Any) -> tuple[Any, ...]:
@@ -107,8 +108,8 @@ class IndexedField:
             raise WrongValue(f"{self.where} has an index, and {error}") from None
 
     def bounds(self, value: Any) -> tuple[bytes, bytes]:
-        """Where the entries with this value start and end. It may lie between two integers, or be
-        a shorter tuple, which comes before all that begin with it."""
+        """Return where the entries with this value start and end. The value may lie between two
+        integers, or be a shorter tuple, which comes before all tuples that begin with it."""
         if self.kind is int and isinstance(value, float | Decimal):
             if abs(value) == inf:
                 return (END, END) if value > 0 else (PRESENT, PRESENT)
@@ -143,7 +144,7 @@ class IndexedField:
                 raise TypeError("NaN has no order")
             start, end = part.bounds(int(given) if type(given) is bool else given)
             low, high = low + start, low + end
-            if start == end:  # It lies between two integers.
+            if start == end:  # The part lies between two integers.
                 break
         return low, high
 

@@ -116,8 +116,8 @@ class DeclaredIndex:
 
 
 def indexed_fields(cls: type) -> dict[str, DeclaredIndex]:
-    """The indexes that a class declares, by the names of their fields: first those of `index`.
-    Raises DefinitionError."""
+    """Return the indexes that a class declares, by the names of their fields, with those from
+    `index()` first. Raises DefinitionError."""
     wanted: dict[tuple[str, ...], Options] = {
         (field.name,): options
         for field in attrs.fields(cls)
@@ -149,8 +149,11 @@ def indexed_fields(cls: type) -> dict[str, DeclaredIndex]:
 
 
 def kept(actor: ActorType, rules: Rules) -> dict[str, DeclaredIndex]:
-    """The indexes of a class: those that it declares, and one for each beginning of a compound index.
-    Ties are ordered by key, so only such an index serves a page by the first fields."""
+    """Return the indexes that are kept for a class: the declared ones, and one for each prefix of a
+    compound index.
+
+    Ties are ordered by key, so only a prefix's own index can serve a page by the first fields.
+    """
     declared = cast(dict[str, DeclaredIndex], actor.indexes)
     indexes = {**declared}
     for compound in declared.values() if rules.lookups_paged else ():
@@ -185,7 +188,8 @@ def _check_compound(cls: type, compound: object) -> None:
 
 
 def in_service(actor: ActorType, state: State) -> Table[bytes, object]:
-    """The instances to index. Replicas may disagree about those that are quarantined."""
+    """Return the instances to index, which leaves out quarantined actors, since replicas may
+    disagree about them."""
     instances = state.actors.get(actor.id) or Table[bytes, object]()
     if actor.indexes and any(id == actor.id for id, _ in state.quarantined):
         return Table(
@@ -201,8 +205,11 @@ def index_one(
     *,
     adds: bool,
 ) -> bool:
-    """Between transactions: add or remove the entries of an actor, if it is in service. Returns
-    whether its unique values are still unique. Raises TypeError for a value that no index can hold."""
+    """Add or remove the entries of an actor that is in service, between transactions.
+
+    Return whether its unique values are still unique. Raise TypeError for a value that no index can
+    hold.
+    """
     id, key = name
     if id not in built or key not in state.actors[id] or name in state.quarantined:
         return True
@@ -219,7 +226,8 @@ def build(
     checks: bool = False,
     left_empty: Container[str] = (),
 ) -> dict[str, _native.Index]:
-    """The indexes of one actor type. With `checks`, raises IndexViolated if its data does not fit."""
+    """Build the indexes of one actor type. With `checks`, raise IndexViolated if its data does not
+    fit."""
     instances = in_service(actor, state)
     built: dict[str, _native.Index] = {}
     rank = None if order_of(actor, rules).parts is None else rank_of_parts

@@ -43,9 +43,9 @@ class KeyOrder(NamedTuple):
 
     actor: ActorType
     parts: tuple[frozenset[type], ...] | None
-    """For tuples that rank part by part: the types that each part has in JSON."""
+    """The types that each part has in JSON, if the keys are tuples that rank part by part."""
     takes_numbers: bool
-    """Whether any number has a place among the keys, which are integers."""
+    """Whether the keys are integers, among which any number can be ranked."""
 
     def rank(self, key: Any) -> bytes:
         """Raises TypeError for another type of key."""
@@ -60,7 +60,7 @@ class KeyOrder(NamedTuple):
         return bytes([stored[-1] ^ 0x80]) + stored[-2::-1] if self.actor.key is int else stored
 
     def span(self, key: Any) -> Span:
-        """Where this key is, or would be. Raises TypeError."""
+        """Return the span of ranks where this key is, or would be. Raises TypeError."""
         is_key = type(key) is int and key in INT_KEYS
         if self.takes_numbers and not is_key and isinstance(key, NUMBERS) and not is_nan(key):
             if not INT_KEYS.start <= key <= INT_KEYS.stop - 1:
@@ -79,7 +79,7 @@ class KeyOrder(NamedTuple):
             stored = {self.actor.encode_key(key): self.span(key) for key in keys}
             return KeySet(self, sorted(stored.values()), [*stored])
         if self.parts is not None:
-            self._prefix(value)  # It checks the types of the parts.
+            self._prefix(value)  # This call checks the types of the parts.
         at, after = self.span(value)
         spans = {"gt": (after, TOP), "gte": (at, TOP), "lt": (b"", at), "lte": (b"", after)}
         return KeySet(self, [spans[operator]], None)
@@ -115,14 +115,14 @@ class KeySet(NamedTuple):
     """The keys as they are stored, if the condition names each."""
 
     def has(self, key: Any) -> bool:
-        """Whether it has an actor's key."""
+        """Return whether this set contains an actor's key."""
         rank = self.order.rank(key)
         at = bisect_right(self.spans, (rank, TOP))
         return at > 0 and rank < self.spans[at - 1][1]
 
 
 def order_of(actor: ActorType, rules: Rules) -> KeyOrder:
-    """Under older rules, a tuple ranks as its JSON."""
+    """Return the order of a class's keys. Under older rules, a tuple ranks as its JSON."""
     text_key = text_key_of(actor.cls) if rules.lookups_paged else None
     parts = None if text_key is None else _part_types(text_key.hint)
     return KeyOrder(actor, parts, takes_numbers=rules.lookups_paged and actor.key is int)

@@ -15,7 +15,8 @@ LATE_REJECTION = "W215"
 
 
 def explain_late_rejection() -> None:
-    """Call it before rejecting the running command for a duplicate."""
+    """Warn if the handler tries to catch this rejection. Call this before rejecting the running
+    command for a duplicate."""
     code = getattr(running_handler(), "__code__", None)
     if code is not None and (line := _line_catching_rejections(code)):
         warn(

@@ -51,7 +51,7 @@ SCAN_MAX = 100_000
 FEW = 256
 """Up to this many actors with one value are sorted instead of scanning the `order_by` index."""
 COUNT_MAX = 1 << 62
-"""For lookups without a limit, such as those of invariants."""
+"""The scan limit for lookups that have none, such as an invariant's."""
 FORMS_MAX = 256
 """The most plans that are remembered for a class. Clients may choose a query's order."""
 COUNTED = object()
@@ -88,9 +88,9 @@ class Lookup:
     """The fields whose names a plan takes for conditions, such as `x__gt`."""
     _plans: dict[Form | None, Plan | None] = attrs.field(factory=dict, init=False)
     _own_indexes: dict[str, _native.Index] = attrs.field(init=False)
-    """What `indexes` was at first, for reader.c."""
+    """The original value of `indexes`, for reader.c."""
     _read_ranges: list[Any] | None = attrs.field(default=None, init=False)
-    """If it is a list, reader.c adds the ranges that it reads."""
+    """A list to which reader.c adds the ranges that it reads, or None if they are not recorded."""
 
     def __attrs_post_init__(self) -> None:
         self.is_planned, self.is_paged = self.rules.lookups_planned, self.rules.lookups_paged
@@ -473,7 +473,7 @@ class Lookup:
     def _paths(
         self, conditions: list[Condition], order: Order, path_through: PathThrough
     ) -> Iterator[Path]:
-        """Through the indexes that may help, the last declared first."""
+        """Yield the paths through the indexes that may help, the last declared first."""
         named = {test.field for test in conditions}
         named.add(order.fields[0] if order.fields else KEY)
         for name, declared in reversed(self._declared.items()):
@@ -588,8 +588,11 @@ def _is_sequence(value: Any, length: int) -> bool:
 def _with_ties(
     path: Path, within: Range, search: Search, budget: list[int], is_filtered: bool
 ) -> list[Any]:
-    """The first actors of a range that has only the beginning of the order, and all that rank as the
-    last of them does: later fields decide those."""
+    """Return the first actors of a range whose index covers only the beginning of the order.
+
+    All actors that tie with the last one are included, since the order's later fields decide among
+    them.
+    """
     _, order, limit, after = search
     first, last = path.sorted_fields(order) or (0, 0)
     fields, is_backward = order.fields[: last - first], order.descending[0]

@@ -1,11 +1,11 @@
 """Plans a lookup once for each form: its order, and the names of its conditions.
 
-Which indexes can serve a lookup, and how well, depends on its values only if one of them has another
-type than its field. So a plan is made from the names alone, by the code in lookups.py that also plans
-single lookups, and it declines any such value. What is left for each call is to encode the values,
-and to count the candidates. Results, errors and limits are the same with and without a plan.
-reader.c runs the plans. If the order mixes directions, it only makes the ranges. Any other lookup
-that it declines is planned again, with its values.
+Which indexes can serve a lookup, and how well, depends on its values only if one of them has
+another type than its field. So a plan is made from the names alone, by the code in lookups.py that
+also plans single lookups, and the plan declines a value of another type. What is left for each call
+is to encode the values, and to count the candidates. Results, errors and limits are the same with
+and without a plan. reader.c runs the plans. If the order mixes directions, it only makes the
+ranges. Any other lookup that it declines is planned again, with its values.
 """
 
 from collections.abc import Sequence
@@ -85,10 +85,10 @@ class Plan:
     terms: tuple[Term, ...]
     order: Order
     outlines: tuple[Outline, ...]
-    """The candidates. If there is a direct one, it is the only one."""
+    """The candidate paths. If there is a direct one, it is the only one."""
     is_direct: bool
     ordered: tuple[int, ...]
-    """Positions in `outlines`, and so is `narrowed`."""
+    """This field and `narrowed` hold positions in `outlines`."""
     narrowed: tuple[int, ...]
     reader: _native.Reader | None = None
 
@@ -105,7 +105,8 @@ class Plan:
         return cls(tuple(terms), order, tuple(used), bool(chosen.direct), ordered, narrowed)
 
     def direct_path(self, filters: dict[str, Any]) -> Path | None:
-        """The path for these values, if they are usual, and its free fields are those of the order."""
+        """Return the direct path for these values, if the values are usual and the path's free
+        fields are exactly the order's."""
         if not self.is_direct or self.reader is None:
             return None
         path = self.outlines[0].path

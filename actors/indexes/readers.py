@@ -25,7 +25,8 @@ def reader_for(
     rules: Rules,
     is_count: bool,
 ) -> _native.Reader | None:
-    """None if the plan is too large. `read_ranges` gets what a live query has read."""
+    """Return a reader for a plan, or None if the plan is too large. `read_ranges` gets what a live
+    query has read."""
     if max(len(plan.terms), len(plan.outlines)) > _native.READER_PARTS_MAX:
         return None
     return _native.Reader(

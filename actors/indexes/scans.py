@@ -13,13 +13,13 @@ Listener = Callable[[str, int, str], None]
 
 @define
 class Scans:
-    """Without a listener, no lookup reaches `examined_min`."""
+    """Where large lookups are reported. Without a listener, no lookup reaches `examined_min`."""
 
     listener: Listener | None = None
     examined_min: int = sys.maxsize
 
     def report_to(self, listener: Listener | None, examined_min: int = EXAMINED_MIN) -> None:
-        """None ends the reports."""
+        """Report large lookups to `listener`, or stop reporting if it is None."""
         self.listener = listener
         self.examined_min = sys.maxsize if listener is None else examined_min
 

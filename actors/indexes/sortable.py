@@ -22,7 +22,8 @@ INVERTED = bytes(range(255, -1, -1))
 
 
 def is_nan(value: object) -> bool:
-    """Whether it is a float or a Decimal that has no order, and does not equal itself."""
+    """Return whether a value is a float or a Decimal that has no order, and does not equal
+    itself."""
     return (
         value.is_nan() if isinstance(value, Decimal) else isinstance(value, float) and isnan(value)
     )
@@ -111,4 +112,5 @@ REDUCERS: dict[type, Callable[[Any], bytes | int | None]] = {
     datetime: partial(_native.microseconds_since, EPOCH),
     timedelta: _native.microseconds_in,
 }
-"""For index_entries.c: a value's bytes, or an integer that has the same. None leaves it to `encode`."""
+"""The functions that give index_entries.c a value's bytes, or an integer with the same encoding. A
+result of None leaves the value to `encode`."""

@@ -22,7 +22,8 @@ from ..table import Table
 from .transaction_context import check_actor
 
 VALUES_DROPPED_MAX = 1_000
-"""Each costs a walk over the actor. Beyond this many, the whole field gets its default."""
+"""The most values that are dropped from one actor, since each costs a walk over the actor. Beyond
+this many, the whole field gets its default."""
 DROPPED = "a value that no snapshot can hold was dropped"
 
 
@@ -72,7 +73,8 @@ def release_all(app: App, state: State) -> None:
 
 
 def adopt(app: App, state: State, actor: ActorType, key: bytes) -> None:
-    """Adopt one actor."""
+    """Make one actor a part of the tracked state, and drop any of its values that no snapshot can
+    hold."""
     shape, instance = app.shapes.classes[actor.cls], state.actors[actor.id][key]
     for dropped in range(VALUES_DROPPED_MAX + len(field_names(actor.cls))):
         path = _path_to_wrong_value(shape, instance)
@@ -101,7 +103,8 @@ def _drop(instance: Any, path: list[Any]) -> None:
     for step in path:
         try:
             inner = getattr(value, step) if type(step) is str else value[step[0]]
-        except AttributeError, LookupError, TypeError:  # It is inside of a converted value.
+        # The wrong value is inside a converted value.
+        except AttributeError, LookupError, TypeError:
             break
         if type(step) is not str and hasattr(value, "__delitem__"):
             item = value, step[0]

@@ -42,7 +42,7 @@ Answer = tuple[int, int, bytes]
 
 
 class Answers:
-    """The answers under one program. What C uses (command_loop.c) is public."""
+    """The answers under one program. The members that command_loop.c uses are public."""
 
     rejected = Rejected
 

@@ -34,7 +34,7 @@ class Cancellations:
     """The actor whose context is used."""
 
     def check_timer(self, id: object) -> None:
-        """None stands for no timer, as 0 does."""
+        """Check the argument of `cancel_timer`. None stands for no timer, as 0 does."""
         if id is None:
             return
         if type(id) is not int:
@@ -48,7 +48,7 @@ class Cancellations:
             raise ContextMisuse("cancel_timer got the id of a job: call cancel_job")
 
     def check_job(self, id: int) -> None:
-        """Any actor may cancel a job."""
+        """Check the argument of `cancel_job`. Any actor may cancel a job."""
         if self._timer_with(id):
             raise ContextMisuse("cancel_job got the id of a timer: call cancel_timer")
 

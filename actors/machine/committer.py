@@ -56,7 +56,7 @@ class Committer:
         self.timers = state.timers.by_id
         self.timers_max = program.limits.timers_max if self._rules.timers_refused else sys.maxsize
         self.holds: dict[str, Hold] | None = None
-        """None: execution.c need not care whether there is room for a hold."""
+        """The exporters' holds, or None if execution.c need not check that they have room."""
         self.holds_max = HOLDS_MAX
 
     def commit(self, outputs: list[Output]) -> None:

@@ -8,7 +8,7 @@ from .. import _native
 
 
 class Cursor:
-    """The machine's place in the log."""
+    """The machine's position in the log."""
 
     def __init__(self, position: memoryview | None) -> None:
         self.position = memoryview(bytearray(24)).cast("Q") if position is None else position

@@ -31,7 +31,7 @@ class Dispatch:
             (id, target.route.versions.current): codec_for(target.route.message)
             for id, target in self.queries.items()
         }
-        """The codecs of those, by id and version."""
+        """The codecs of the queries that clients may ask, by id and version."""
         self.guarded = {
             id: target
             for id, target in (self.commands | self.queries).items()
@@ -45,6 +45,6 @@ class Dispatch:
             (actor_type, id): targets.of({id: route})[id]
             for (actor_type, id), route in app.results.items()
         }
-        """By actor type, and the id of the effect or the post."""
+        """The targets of results, by actor type and by the id of the effect or the post."""
         self.corrections = targets.for_corrections(app)
-        """By actor type."""
+        """The target of an operator's corrections, by actor type."""

@@ -1,4 +1,5 @@
-"""For tests: a timer or an effect's result that its method has rejected, of which no client is told."""
+"""Warns in tests about a timer or an effect's result that its method has rejected, of which no
+client is told."""
 
 from ..app import App
 from ..checks.notices.app_warnings import warn

@@ -16,17 +16,17 @@ from .machine import Machine
 
 GROWTH_MIN = 200_000
 SLICE_STEPS = 50_000
-"""They take a millisecond or two."""
+"""The steps of one slice, which take a millisecond or two."""
 STEPS_PER_NEW_OBJECT = 64
 """A slice grows with the commands before it, so that the search frees faster than they drop."""
 OBJECT_BYTES = 128
-"""For that purpose, this much new memory counts as a new object."""
+"""The amount of new memory that counts as one new object, when a slice is sized."""
 SLICE_STEPS_MAX = 20 * SLICE_STEPS
 
 
 @define
 class DroppedCycles:
-    """Of one process. Call its methods between commands."""
+    """The search for dropped cycles in one process. Call its methods between commands."""
 
     current_machine: Callable[[], Machine]
     due_at: int = GROWTH_MIN

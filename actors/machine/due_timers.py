@@ -12,7 +12,7 @@ There are two exceptions, both in a backlog:
 - For requests, skipping ticks (machine_state/ticks.py) *give way* to the other timers. Otherwise each
   request of a game beyond its capacity would wait for a round of all its ticks.
 
-While timers wait for memory, those that are marked `frees=True` overtake the others.
+While timers wait for memory, timers that are marked `frees=True` overtake the others.
 """
 
 from typing import NamedTuple
@@ -70,9 +70,9 @@ class DueTimers:
     rules: Rules
     count_max: int
     fired: list[Timer] = field(factory=list[Timer], init=False)
-    """By ordinal."""
+    """The timers that this entry has fired, by ordinal."""
     _new_effects: list[Timer] = field(factory=list[Timer], init=False)
-    """Those that were started and cancelled in this entry, and are held until its end."""
+    """The effects that were started and cancelled in this entry, and are held until its end."""
     _results_wait: bool = field(default=False, init=False)
     """Whether the leader lets the results of effects wait for timers."""
 
@@ -108,12 +108,13 @@ class DueTimers:
         if freeing is not None:
             turn, room = self._turn(freeing, 1), ENTRY_ROOM
             for timer in self._due_freeing():
-                if room > 0 and timer.id in self.state.timers.by_id:  # It may have been cancelled.
+                # The timer may have been cancelled.
+                if room > 0 and timer.id in self.state.timers.by_id:
                     room = self._fire_in_python(timer, turn, room)
         self._end_leases_and_backoffs(self.count_max)
 
     def _due_freeing(self) -> list[Timer]:
-        """The first due timers that free memory, without those of quarantined actors."""
+        """Return the first due timers that free memory, leaving out quarantined actors' timers."""
         ids = {id for id, route in self.app.timers.items() if route.method.frees}
         if not ids:
             return []
@@ -125,10 +126,11 @@ class DueTimers:
             if not waiting:
                 return due
             for timer in waiting:
-                table.hold(timer.id)  # It is woken with its actor.
+                table.hold(timer.id)  # The timer is woken with its actor.
 
     def _fire_past_ticks(self, pace: Pace, rooms: int) -> None:
-        """Like `fire`, but in a backlog, the timers that do not skip get the room to themselves."""
+        """Fire timers as `fire` does. In a backlog, however, skipping ticks give way to all other
+        timers."""
         turn, room = self._turn(pace, rooms), rooms * ENTRY_ROOM
         if not self._has_backlog() and not self._fire_in_order(turn, room):
             self._finish(turn, is_full=False)
@@ -161,9 +163,10 @@ class DueTimers:
         """Fire one timer, or set it aside. Returns the room that is left."""
         self.state.timers.by_id.hold(timer.id)
         if timer.owner in self.state.quarantined:
-            return room  # It is woken with its actor.
+            return room  # The timer is woken with its actor.
         if timer.message_id == EFFECT and timer.id >= turn.first_new_id:
-            self._new_effects.append(timer)  # Cancelled at once, it is due before all others.
+            # An effect that was cancelled at once is due before all others.
+            self._new_effects.append(timer)
             return room
         self.fired.append(timer)
         self.run(len(self.fired) - 1, timer)
@@ -178,7 +181,7 @@ class DueTimers:
         self._release(self._new_effects)
 
     def _end_leases_and_backoffs(self, count: int) -> None:
-        """Fire up to this many of those timers of effects out of turn."""
+        """Fire, out of turn, up to `count` of the timers that end effects' leases and backoffs."""
         table = self.state.timers.by_id
         count_max = len(self.fired) + count
         while len(self.fired) < count_max:
@@ -187,7 +190,7 @@ class DueTimers:
                 return
             table.hold(timer.id)
             if timer.owner in self.state.quarantined:
-                continue  # It is woken with its actor.
+                continue  # The timer is woken with its actor.
             self.fired.append(timer)
             self.run(len(self.fired) - 1, timer)
 
@@ -219,7 +222,7 @@ class DueTimers:
         while (timer := table.first(False)) and timer.deadline_ns <= time_ns:
             if timer.owner not in self.state.quarantined:
                 return True
-            table.hold(timer.id)  # It is woken with its actor.
+            table.hold(timer.id)  # The timer is woken with its actor.
         return False
 
     def _tell_outlook(self, turn: Turn, *, is_full: bool) -> None:

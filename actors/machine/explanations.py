@@ -31,7 +31,8 @@ CALENDAR_CALLS = ("now()", "utcnow()", "today()")
 
 
 def explanation_of(error: BaseException, app: App, route: Route) -> str:
-    """As `describe_with_limit`, for an error of this route's handler."""
+    """Describe an error of this route's handler as `describe_with_limit` does, but name the real
+    cause of a common mistake."""
     text = describe_with_limit(error)
     if type(error) is AttributeError and (missing := NO_ATTRIBUTE.search(text)):
         class_name, name = missing.groups()

@@ -41,7 +41,8 @@ def stack_of(error: BaseException) -> tuple[tuple[str, int, str], ...]:
 
 
 def frames_of_the_app(stack: Iterable[tuple[str, int, str]]) -> list[tuple[str, int, str]]:
-    """Without those of leftfold's actor library, such as a lookup that refuses its arguments."""
+    """Return a stack without the frames of leftfold's actor library, such as a lookup that refuses
+    its arguments."""
     return [frame for frame in stack if not frame[0].startswith(OWN_FOLDER)]
 
 
@@ -93,7 +94,7 @@ class Failure:
     stack: tuple[tuple[str, int, str], ...]
     """File, line and function, outermost first."""
     is_parked: bool
-    """Whether it is kept for a retry."""
+    """Whether the failed timer or result is kept for a retry."""
 
     @property
     def replicated(self) -> str:
@@ -110,9 +111,9 @@ class Raised(NamedTuple):
 
     handler: str
     position: tuple[int, int] | None
-    """None for a query."""
+    """The position of the command, or None for a query."""
     module: str
-    """The one that defines the exception's class."""
+    """The module that defines the exception's class."""
     description: str
     """The name of that class, a colon and the message."""
     stack: tuple[tuple[str, int, str], ...]
@@ -123,13 +124,13 @@ class Failures:
 
     def __init__(self, text_bytes_max: int) -> None:
         self.counts = Counter[str]()
-        """By handler, since this process started."""
+        """How often each handler has failed since this process started."""
         self.unreported: dict[str, Failure] = {}
         """The latest failure of each handler, removed once it is reported to the operator."""
         self.recent = OrderedDict[tuple[int, int], Failure]()
         self.queries: dict[str, tuple[int, str]] = {}
-        """By handler: how many queries have failed, and the last one's answer. They are in no log, so
-        only this replica knows of them. Removed once they are reported."""
+        """How many queries of each handler have failed, and the last one's answer. Queries are in
+        no log, so only this replica knows of them. An item is removed once it is reported."""
         self.raised = deque[Raised](maxlen=RECENT_MAX)
         """Oldest first, until logic takes them."""
         self.interruption: BaseException | None = None

@@ -41,7 +41,7 @@ class EntryStart:
 
     @classmethod
     def of(cls, machine: Machine, kind: EntryKind, body: bytes) -> Self:
-        """Call it before the entry is applied."""
+        """Note the state at an entry's start. Call this before the entry is applied."""
         state, session = machine.state, None
         if kind == EntryKind.COMMANDS and len(body) >= COMMAND.size:
             length, _, message_id, session_id, *_ = COMMAND.unpack_from(body)

@@ -24,7 +24,7 @@ ORPHANED = f"{Code.ORPHANED} the post has returned, and the actor that sent it w
 
 
 def apply(state: State, change: Lifetime, position: tuple[int, int]) -> None:
-    """One output of a command."""
+    """Apply the creation or the deletion of one actor."""
     name = change.actor_type, change.key
     if change.begins:
         state.creations.add([(name, position)])
@@ -54,7 +54,8 @@ def end_admissions(app: App, state: State, name: tuple[int, bytes]) -> None:
 
 
 def adapt_dropped(state: State, rules: Rules) -> None:
-    """These rules begin or cease to record which dropped results have lost their actor."""
+    """Adapt the dropped results to rules that begin or cease to record which of them have lost
+    their actor."""
     state.timers.forget_orphaning()
     if rules.dropped_orphans_refused:
         for timer in (item.timer for item in state.timers.all_dropped()):
@@ -72,6 +73,6 @@ def is_orphaned(state: State, actor_type: int, key: bytes, effect: PendingEffect
 
 
 def is_returned_post(effect: PendingEffect) -> bool:
-    """Whether it holds a post, and not an effect."""
+    """Return whether this record holds a returned post, and not an effect."""
     outcome = effect.outcome
     return outcome is not None and outcome.message_id == POST and bool(outcome.body)

@@ -1,7 +1,8 @@
 """Fails a command or a query whose writes no commit would keep, and keeps what a nested query returns.
 
-lost_writes.c reads the undo log, and calls these functions with the writes that it cannot place. Their
-verdicts are replicated, so each search is complete, and asks only which objects lead to which.
+lost_writes.c reads the undo log, and calls these functions with the writes whose owner it cannot
+find. Their verdicts are replicated, so each search is complete, and asks only which objects lead to
+which.
 """
 
 import gc
@@ -126,7 +127,7 @@ def _has_parts(value: object) -> bool:
 
 
 def _is_plain_object(value: object) -> bool:
-    """Whether it is stored as its attributes, in a dict or in slots."""
+    """Return whether a value is stored as its attributes, in a dict or in slots."""
     has_slots = (
         _native.has_owner(value)
         and not isinstance(value, CONTAINERS)
@@ -144,7 +145,7 @@ def _referents(value: object) -> list[object]:
 def may_hold(root: object, written: list[object]) -> bool:
     """Whether the root leads to one of these objects, or is too large to tell."""
     wanted, found = {*map(id, written)}, [root]
-    for value in found:  # It grows, breadth first.
+    for value in found:  # The list grows during the loop, which makes the search breadth-first.
         if id(value) in wanted or len(found) + _size_of(value) > SEARCHED_MAX:
             return True
         found += filter(_has_parts, _referents(value))

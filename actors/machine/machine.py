@@ -96,7 +96,7 @@ class Machine:
     """The active build, or None if the log has not named one."""
     active_rules: Rules
     active_limits: Limits
-    """With those that the active build has raised."""
+    """The limits in force, including any that the active build has raised."""
     _executor: Executor
 
     def __init__(
@@ -113,16 +113,19 @@ class Machine:
         load: LoadBuild | None = None,
         indexes: Indexes | None = None,
     ) -> None:
-        """`position`: three words that name what runs: index, ordinal, message id.
+        """Set up a machine for an App.
 
-        `figures`: the rows in which calls are counted and timed (recording/stopwatch.h).
+        `position` is three words that name what runs: index, ordinal and message id.
+
+        `figures` has the rows in which calls are counted and timed (recording/stopwatch.h).
 
         `watch` is called with the ordinal before each command, timer or query.
 
         `load` gives the App of a build that the log activates. Without it, `app` applies all
         entries.
 
-        `indexes`: those of the machine that had `state` before, with the same App and rules.
+        `indexes` has the indexes of the machine that had `state` before, with the same App and
+        rules.
         """
         self.app: App = app
         self.limits = limits or Limits()
@@ -131,7 +134,7 @@ class Machine:
         self.refused_name = self.state.withdrawn_build if self.state.build_refusal else ""
         """The last build that an entry named, if it could not load the state."""
         self.refused_build = self.state.build_refusal
-        """Why it could not."""
+        """Why that build could not load the state."""
         self.unsettled: list[quarantines.QuarantineRecord] = []
         """What the leader has to put into the log after this entry (quarantines.py)."""
         self.fired: list[Timer] = []
@@ -141,11 +144,11 @@ class Machine:
         self.dropped_holds: dict[str, str] = {}
         """Why holds were dropped, by name. Each is removed once it is reported."""
         self.migration_error: BaseException | None = None
-        """In strict mode: the exception of a migration that has just failed."""
+        """The exception of a migration that has just failed. It is kept only in strict mode."""
         self.migrated: list[str] = []
         """The migrations that ran when the build last changed."""
         self.dropped_values: list[str] = []
-        """What was lost then, by an operator's consent."""
+        """The values that the last change of build has dropped, by an operator's consent."""
         self.given_up: list[str] = []
         """The dropped timers, ended jobs and the like that the new build cannot use."""
         self.release = ReleaseReport()
@@ -209,7 +212,7 @@ class Machine:
         outputs.egress += self.apply_entry(index, time_ns, kind, body)
 
     def apply_entry(self, index: int, time_ns: int, kind: int, body: Any) -> bytes:
-        """Like `apply`, but returns the outputs. `body` may be any buffer."""
+        """Apply one committed entry, and return its outputs. `body` may be any buffer."""
         state = self.state
         assert index == state.index + 1, f"I5: entry {index} came after {state.index}"
         assert time_ns >= state.time_ns, f"log time goes back at entry {index}"
@@ -282,7 +285,7 @@ class Machine:
         self._executor.begin_entry(self.state.index, self.state.time_ns)
         if self.active_rules.withdrawn_methods_refused and self.state.wills.by_owner:
             cancel_withdrawn_wills(self.state.wills, former_app, self.app, self.active_rules)
-        if not self.active_rules.uuids_secret:  # An older snapshot has no place for the key.
+        if not self.active_rules.uuids_secret:  # An older snapshot format cannot hold the key.
             self.state.uuid_key = b""
         # A rollback names no build, and has the same leader as the entries before it.
         if not body.is_rollback:
@@ -300,10 +303,13 @@ class Machine:
         kept: list[tuple[int, bytes]] | None,
         is_done: Callable[[State], bool] | None = None,
     ) -> None:
-        """Like `apply_entry`, but in C: for the entry that the `struct entry_source` at this
-        address has taken, and the next ones. `kept` gets the index and the outputs of each. It
-        returns early after a quarantine or a dropped hold, so that the caller can tell the
-        operator, after each entry while a job runs, and once `is_done` says so."""
+        """Apply entries in C: the one that the `struct entry_source` at this address has taken, and
+        the next ones.
+
+        `kept` gets the index and the outputs of each entry. The loop returns early after a
+        quarantine or a dropped hold, so that the caller can tell the operator. It also returns
+        after each entry while a job runs, and once `is_done` says so.
+        """
         state = self.state
         self._executor.begin_entry(state.index, state.time_ns)
         numbers = state.index, state.time_ns, state.jumps_ns, state.digest
@@ -369,13 +375,14 @@ class Machine:
             self._executor.transaction.mark_changes({})
 
     def note_sole_writer(self, names: bytes) -> None:
-        """The snapshot, whose header has these names, is of a replica without peers. Only such a
-        replica records its build at every start: a cluster may have changed Python since then."""
+        """Record that the snapshot with these build names was written by a replica without peers.
+        Only such a replica records its build at every start. A cluster may have changed Python
+        since it last did."""
         self._note_writer(names, self.state.build)
 
     def _note_writer(self, names: bytes, otherwise: bytes = b"") -> None:
         """Up to cluster version 6, give the next entries the results of the Python that wrote them.
-        Where the log does not say which that is, they get those of the running one."""
+        Where the log does not say which that is, they get the running Python's results."""
         writer = (
             None if self.active_rules.pythons_agree else python_of(names) or python_of(otherwise)
         )
@@ -413,7 +420,7 @@ class Machine:
             return native
         slot = bytes(slot)
         length, _, tag, session, request, asks, key_length, version = COMMAND.unpack_from(slot)
-        # As `stamp_in` and `caller_bytes_in` in slot_layout.h.
+        # This repeats `stamp_in` and `caller_bytes_in` of slot_layout.h.
         stamp = asks & STAMP_BITS if asks & STAMPED else 0
         caller_length = asks & ~(CALLER_FOLLOWS | stamp) if asks & CALLER_FOLLOWS else 0
         body_at, end = COMMAND.size + key_length, length - caller_length
@@ -454,7 +461,8 @@ class Machine:
         return self._commands.answer_queries(run, self.state.index, watch, bytes_max, due_ns)
 
     def turn(self) -> Turn:
-        """A block under its rules, for a process that has other machines or clients too."""
+        """Return a block that runs under this machine's rules, for a process that has other
+        machines or clients too."""
         return Turn(self.entry_rules)
 
     def read(self, function: Callable[[], T]) -> T:
@@ -485,9 +493,13 @@ class Machine:
         self._executor.observe(reads, changed)
 
     def follow_changes(self, changed: set[Any], on_change: Callable[[], None]) -> None:
-        """Like `observe`, and call `on_change` between an execution that has added to `changed` and
-        the next one, while `position` still has its ordinal. Under older rules, it is not called
-        after an entry's last execution. It replaces a `watch`, but leaves commands on the fast path."""
+        """Collect the changed actors as `observe` does, and call `on_change` after each execution
+        that has added to `changed`.
+
+        The call comes before the next execution, while `position` still has the ordinal. Under
+        older rules, there is no call after an entry's last execution. This replaces a `watch`, but
+        leaves commands on the fast path.
+        """
         self._observers.changed, self._observers.on_change = changed, on_change
         self.renew_executor()
 
@@ -518,7 +530,7 @@ class Machine:
 
     @property
     def last_error(self) -> BaseException | None:
-        """In strict mode: the exception of the last handler that failed."""
+        """The exception of the last handler that failed. It is kept only in strict mode."""
         return self._executor.last_error
 
     def subscribe(self, slot: bytes | memoryview, check: ReaderCheck | None = None) -> bytes:

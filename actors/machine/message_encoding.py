@@ -25,7 +25,8 @@ def _internal_classes(app: App) -> set[type]:
 
 
 def form_in_handler(app: App) -> FormOf:
-    """A datetime keeps its zone while it stays in the cluster. A post is a request to another."""
+    """Return how each class of message encodes its datetimes. A datetime keeps its zone while it
+    stays in the cluster, but a post is a request to another cluster."""
     posts = (route for route in app.results.values() if route.method.kind == "on_returned")
     forms: dict[type, datetimes.Form] = {
         route.message: datetimes.as_marked_timestamp for route in posts
@@ -35,8 +36,8 @@ def form_in_handler(app: App) -> FormOf:
 
 
 class HandlerEncoders:
-    """One for each message class, with only the checks that its types need. All are made beforehand,
-    so that no handler has to inspect a class."""
+    """An encoder for each message class, with only the checks that its types need. All are made
+    beforehand, so that no handler has to inspect a class."""
 
     def __init__(self, app: App, rules: Rules, form_of: FormOf) -> None:
         self._passed = _passed_classes(app) if rules.values_unchanged else set[type]()
@@ -50,7 +51,8 @@ class HandlerEncoders:
         return lambda message: of_class(type(message), of_others)(message)
 
     def for_only(self, classes: Iterable[type]) -> Encode:
-        """It saves a call if these classes have one encoder, as they usually do."""
+        """Return an encoder for just these classes. That saves a call if they share one encoder, as
+        they usually do."""
         encoders = {self._by_class[cls] for cls in classes}
         return encoders.pop() if len(encoders) == 1 else self.for_all()
 

@@ -36,7 +36,8 @@ def admits(
         return read_time.judge(admits, route, instances, key, caller, read_time)
     lists_caller = partial(_lists, guard, actor, instances, key, caller)
     try:
-        with Listener():  # It drops the warning about a query that writes, which a guard may do.
+        # The listener drops the warning about a query that writes, which a guard may do.
+        with Listener():
             return _native.read_as(actor.cls, key, lists_caller)
     except MemoryError, StrictViolation:
         raise

@@ -25,10 +25,10 @@ class Program:
 
     app: App
     build: BuildRecord | None
-    """None if the log has not named one."""
+    """The active build, or None if the log has not named one."""
     rules: Rules
     limits: Limits
-    """With those that the build or its cluster version has raised."""
+    """The limits in force, including any that the build or its cluster version has raised."""
     seed: int
     is_watched: bool
     """Whether handlers get the slow checks of tests (warnings/strict_mode.py)."""

@@ -20,8 +20,9 @@ A record without an actor covers a divergence that only the digest still shows. 
 it resets the output digest, so that later divergences are detected.
 
 When another build of the application takes effect, quarantined actors accept messages again, with
-their current state. The exceptions are those whose state was lost: no snapshot could hold it, or
-the replicas have not agreed on one. An operator releases those (requests/quarantined_actors.py).
+their current state. The exceptions are actors whose state was lost: no snapshot could hold it, or
+the replicas have not agreed on one. An operator releases these actors
+(requests/quarantined_actors.py).
 """
 
 from collections.abc import Iterator
@@ -47,7 +48,7 @@ STATE_BYTES_MAX = FRAME_BYTES_MAX
 """The largest state that is put into the log: one entry, which holds the largest message. For a larger
 actor, each replica keeps its own."""
 PAGE_BYTES_MAX = STATE_BYTES_MAX - 4_096
-"""For the key and the items in a record. The rest is for its other fields."""
+"""The size limit for the key and the items in a record. The rest is for its other fields."""
 STAYS = frozenset({Code.LOST_STATE, Code.DIFFERENT_STATES, Code.BEFORE_RULES})
 """The codes of quarantines that a new build does not lift."""
 
@@ -132,7 +133,7 @@ def apply(app: App, state: State, body: bytes, rules: Rules) -> list[QuarantineR
     if not rules.debts_outlast_cleanups:
         state.timers.forget_dropped_of(name)
     state.first_events.remove(name)  # Replicas may disagree about whether it was ever deleted.
-    # It moves to the end, since it may not have been there on each replica.
+    # Move the actor to the end, since it may not have existed on every replica.
     instance = instances.pop(record.key, None)
     if instance is None:
         state.actors_count += 1
@@ -252,7 +253,7 @@ def unsettled(app: App, state: State, rules: Rules) -> list[QuarantineRecord]:
 
 
 def _replace_timers(state: State, record: QuarantineRecord) -> None:
-    """Replace the actor's timers with those in the record."""
+    """Replace the actor's timers with the record's."""
     for timer in state.timers.of_actor(record.actor_type, record.key):
         state.timers.take(timer.id)
     for timer in record.timers:
@@ -281,7 +282,7 @@ def end_all(state: State) -> int:
 
 
 def keep_all(state: State) -> None:
-    """Called when this file's rules take effect: it is unknown whether older quarantines may
-    end."""
+    """Keep all present quarantines when this file's rules take effect, since it is unknown whether
+    older quarantines may end."""
     for name, quarantine in state.quarantined.items():
         state.quarantined[name] = evolve(quarantine, code=str(Code.BEFORE_RULES))

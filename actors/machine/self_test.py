@@ -123,7 +123,7 @@ def _messages() -> bool:
 
 
 def _read_set() -> list[object]:
-    numbers = {8, 1}  # Its table has them in this order.
+    numbers = {8, 1}  # The set's hash table has them in this order.
     extended, added, assigned = list[int](), list[int](), list[int]()
     extended.extend(numbers)
     added += numbers
@@ -175,8 +175,10 @@ def _attributes() -> bool:
 
 
 def _freeing() -> bool:
-    """A new object at the address of a freed one must not have its owner. Python keeps some lists
-    and dicts for reuse, and those never reach the slot that frees."""
+    """Check that a new object at the address of a freed one does not inherit its owner.
+
+    Python keeps some lists and dicts for reuse, and those never reach the slot that frees.
+    """
     shapes = _open_shapes()
     shape = shapes[_Slotted]
     assert shape is not None
@@ -186,7 +188,7 @@ def _freeing() -> bool:
         holder.value = make()
         shape.adopt_loaded(holder)
         owned = _native.count_owned()
-        parts = 2 if type(holder.value) is _Plain else 1  # It has a __dict__.
+        parts = 2 if type(holder.value) is _Plain else 1  # A plain object also has a __dict__.
         del holder.value
         if owned - _native.count_owned() < parts:
             return False
@@ -213,9 +215,12 @@ GRAPH_CHECKS: dict[str, Callable[[], bool]] = {
 
 @cache
 def check_interpreter(*, with_sets: bool, with_graphs: bool) -> None:
-    """Raises RuntimeError, naming the supported versions, if a patch does not work. Sets are
-    patched only for apps that declare one. `with_graphs` is for those with undeclared values: once
-    any object has had an owner, each commit of the process has to look for owners."""
+    """Check the patches, and raise RuntimeError, naming the supported versions, if one does not
+    work.
+
+    Sets are patched only for apps that declare one. `with_graphs` is only for apps with undeclared
+    values: once any object has had an owner, each commit of the process has to look for owners.
+    """
     handler_calls.patch_interpreter()
     prepare_process()
     if with_sets:

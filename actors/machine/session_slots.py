@@ -61,7 +61,7 @@ class SessionSlots:
             if last is None:
                 status = Status.TOO_MANY_SESSIONS
             elif last < 0:
-                status = Status.SESSION_EXPIRED  # For this caller there is no such session.
+                status = Status.SESSION_EXPIRED  # The session does not exist for this caller.
             else:
                 body = LAST_REQUEST.pack(last)
         elif type_ == SlotType.CLOSE:

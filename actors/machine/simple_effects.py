@@ -1,7 +1,7 @@
 """Describes to effect_calls.c the effects that it may start, lease and finish by itself.
 
-Those are the ones without constraints whose messages C can read and write. Leaving an effect or a
-result out changes nothing but its speed.
+These are the effects without constraints whose messages C can read and write. Leaving an effect or
+a result out changes nothing but its speed.
 """
 
 from collections.abc import Mapping
@@ -25,11 +25,11 @@ SPAN_S_MAX = NEVER_NS // SECOND_NS
 NO_DEADLINE = -1
 LEASED_BY_PYTHON = -1
 WEBHOOK_MODULE = __name__.replace("machine.simple_effects", "webhook")
-"""Only an app that uses it imports it."""
+"""The module of the `Webhook` effect, which is imported only by an app that uses it."""
 
 
 def describe_effects(app: App, index: EffectIndex, numbers: Mapping[Route, int]) -> dict[str, Any]:
-    """A `struct effect_calls`. `numbers` are those by which C knows the routes."""
+    """Describe a `struct effect_calls`. `numbers` has the number by which C knows each route."""
     # Python asks the rules whether a shared effect may be started.
     own = (route for ids, route in app.results.items() if ids not in app.shared_results)
     routes = filter(_is_simple, own)

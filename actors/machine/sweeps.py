@@ -5,8 +5,9 @@ go once they are older than a quarter of the period. The rest is for the snapsho
 them too (runtime/consensus/compaction/forgetting_schedule.py).
 
 A reply loses only its content. Its request stays answered, so a retry never runs again (I9). Events
-that an exporter still needs stay. So does all that is owed: parked timers, jobs that are debts, and the
-dropped items and given-up effects of living actors. The state then says which is the oldest.
+that an exporter still needs stay. All that is owed stays too: parked timers, jobs that are debts,
+and the dropped items and given-up effects of living actors. The state then says which is the
+oldest.
 """
 
 import sys
@@ -70,7 +71,7 @@ def is_unfinished(state: State) -> bool:
 
 
 def proceed(state: State) -> None:
-    """Forget the next of those."""
+    """Forget the next expired items, if the last sweep has not finished."""
     if is_unfinished(state):
         _expire_dropped(state, _last_cutoff_ns(state.forgetting), rules_of(state.build))
 

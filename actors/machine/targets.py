@@ -62,7 +62,8 @@ class Target(NamedTuple):
     """Under older rules: checks the actor after its handler."""
 
     def for_command_loop(self, route_number: int = -1) -> dict[str, Any]:
-        """What command_loop.c needs of it. Transactions also have a route for it."""
+        """Return what command_loop.c needs of this target. Under transactions, the target also has
+        a route in C."""
         guard = self.route.guard
         return {
             "decode": self.decode,
@@ -148,7 +149,7 @@ class Targets:
         return from_clients(route, decode)
 
     def for_corrections(self, app: App) -> dict[int, Target]:
-        """By actor type."""
+        """Return the target of an operator's corrections for each actor type."""
         routes = {id: correction_route(actor) for id, actor in app.actor_types.items()}
         return {
             id: Target(
@@ -195,7 +196,7 @@ def _rows(app: App, metrics: memoryview | None) -> dict[int, int]:
     if metrics is None:
         return dict.fromkeys(ids, 0)
     rows = len(metrics) // HANDLER_WORDS
-    # A new build's rows come after those of the previous build, whose counts are kept.
+    # A new build's rows come after the previous build's, whose counts are kept.
     row_by_id = {metrics[row * HANDLER_WORDS]: row for row in range(rows)}
     free = (row for row in range(rows) if not any(metrics[row * HANDLER_WORDS :][:2]))
     taken: dict[int, int] = {}

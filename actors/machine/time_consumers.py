@@ -40,10 +40,11 @@ class Consumer(NamedTuple):
     """One part of the state."""
 
     deadline_ns: Callable[[State], int | None]
-    """The log time at which it needs an entry; None if never."""
+    """Returns the log time at which this part needs an entry, or None if never."""
     pass_time: Callable[[TimeEntry], None]
     may_be_renewed: bool = False
-    """Whether a request can keep it alive. An entry ahead of requests then leaves it alone."""
+    """Whether a request can keep this part's items alive. An entry ahead of requests then leaves
+    them alone."""
 
 
 def _in_next_expiry(state: State, clock_ns: int | None) -> int | None:

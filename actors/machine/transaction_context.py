@@ -70,8 +70,8 @@ T = TypeVar("T")
 Touched = list[tuple[ActorType, bytes, Any]]
 
 Depths = dict[tuple[int, bytes], tuple[int, int]]
-"""For actors of a recursive type: an upper bound on their depth, which saves checks, and the bound
-above which they are measured again."""
+"""Two numbers for each actor of a recursive type: an upper bound on its depth, which saves checks,
+and the bound above which it is measured again."""
 
 DEPTHS_KEPT_MAX = 100_000
 PATH_STEPS_MAX = 12
@@ -94,13 +94,14 @@ class TransactionContext(Context):
     """The actor types to which posts may return."""
     _scan_max: int = field(default=SCAN_MAX, init=False)
     _reads: set[object] | None = field(default=None, init=False)
-    """If it is a set, it gets (actor type id, key) of each actor that a query reaches, and
-    (actor type id, None) for a lookup."""
+    """If reads are recorded, this set gets (actor type id, key) of each actor that a query reaches,
+    and (actor type id, None) for a lookup."""
     _changes: set[object] | None = field(default=None, init=False)
-    """If it is a set, it gets (actor type id, key) of each actor that a transaction reaches, if that
-    transaction changes something."""
+    """If changes are recorded, this set gets (actor type id, key) of each actor that a transaction
+    reaches, provided that the transaction changes something."""
     _live_reads: Reads | None = field(default=None, init=False)
-    """If it is set, a lookup adds the ranges that it reads there, instead of its type to `_reads`."""
+    """Where a lookup adds the ranges that it reads, instead of adding its type to `_reads`. None if
+    ranges are not recorded."""
     _tracked_lookups: dict[type, Lookup] = field(factory=dict[type, Lookup], init=False)
     _on_change: Callable[[], None] | None = field(default=None, init=False)
     """See `Machine.follow_changes`."""
@@ -111,8 +112,8 @@ class TransactionContext(Context):
     """The position of the last command that had large outputs, and their bytes."""
     _depths: Depths = field(factory=Depths, init=False)
     _before: Serialized = field(factory=Serialized, init=False)
-    """In strict mode: the bytes of the actors that the transaction has reached, at its start. A
-    large actor that is not checked this time has None."""
+    """The bytes of the actors that the transaction has reached, as they were at its start. They are
+    kept only in strict mode. A large actor that is not checked this time has None."""
     _strict_schedule: StrictSchedule = field(factory=StrictSchedule, init=False)
 
     _is_watched: bool = field(default=False, kw_only=True, alias="strict")
@@ -134,7 +135,8 @@ class TransactionContext(Context):
         actors, results = self._app.actor_types, self._app.results
         if self._rules.outgoing_values_declared:
             for cls in (*self._message_shapes, *(route.message for route in results.values())):
-                may_gain_fields(cls)  # It is cached, so that no handler has to inspect the class.
+                # The result is cached, so that no handler has to inspect the class.
+                may_gain_fields(cls)
         self._indexes = self._indexes or {
             id: indexes.build(actor, self._state, self._rules) for id, actor in actors.items()
         }
@@ -385,7 +387,7 @@ class TransactionContext(Context):
         if quarantine is not None:
             raise TargetQuarantined(f"{_named(actor, key)} is quarantined: {quarantine}")
 
-    # For plain actors
+    # Support for plain actors.
 
     def _actor_type(self, cls: type) -> ActorType:
         try:
@@ -511,13 +513,14 @@ class TransactionContext(Context):
             self._outputs.append(Lifetime(actor.id, key, begins=True))
 
     def _check_actors(self, touched: Touched, growth: int, has_wrong_write: bool) -> None:
-        """Check whole actors: all of them after a wrong write, and otherwise those that may
-        have become too deep."""
+        """Check whole actors: all of them after a wrong write, and otherwise any that may have
+        become too deep."""
         violated, StateCheck.violated = StateCheck.violated, None
         with StateCheck.searching(lambda constraint: constraint is violated):
             self._check_whole(touched, growth, has_wrong_write)
         if has_wrong_write and self._app.shapes.has_constraints:
-            # That write was to an object outside the state, and those after it are unchecked.
+            # The wrong write was to an object outside the state, and the writes after it are
+            # unchecked.
             with StateCheck.searching(lambda _: True):
                 self._check_whole(touched, growth, True)
 
@@ -525,14 +528,15 @@ class TransactionContext(Context):
         shapes, depths = self._app.shapes, self._depths
         if len(depths) > DEPTHS_KEPT_MAX:
             depths.clear()
-        if self._rules.restored_actors_checked:  # Of several instances, the last may be gone.
+        # If a key has had several instances, the last may be gone.
+        if self._rules.restored_actors_checked:
             touched = [
                 (a, key, one) for a, key, one in touched if self._state.actors[a.id].get(key) is one
             ]
         for (actor, key), instance in {(visit[0], visit[1]): visit[2] for visit in touched}.items():
             name, is_recursive = (actor.id, key), shapes.is_recursive(actor.cls)
             if self._state.actors[actor.id].get(key) is not instance:
-                continue  # It was deleted, or its creation was rolled back.
+                continue  # The actor was deleted, or its creation was rolled back.
             depth, due = depths.get(name, (0, -1))
             depth += growth
             if has_wrong_write or (is_recursive and depth > due):
@@ -551,7 +555,8 @@ class TransactionContext(Context):
             if is_nested_too_deeply(str(error)) and isinstance(error.__cause__, OverflowError):
                 error.args = (self._with_remedy(str(error), LEVELS_REMEDY),)
             raise
-        if depth <= limit // 2:  # One that stays just below half is not measured at each commit.
+        # This way, an actor that stays just below half is not measured at each commit.
+        if depth <= limit // 2:
             return depth, max(limit // 2, depth + limit // 16)
         near_limit("levels of nesting", depth, limit, LEVELS_REMEDY, at=self._handler())
         return depth, limit
@@ -578,8 +583,9 @@ class TransactionContext(Context):
     def _keep_fields(
         self, error: BaseException, touched: Touched, written: list[object] | None = None
     ) -> None:
-        """Copy the fields of a rejection, which may be parts of the state, before the rollback. If a
-        calling actor may catch it, copy only those that lead to something that was `written`."""
+        """Copy the fields of a rejection, which may be parts of the state, before the rollback. If
+        a calling actor may catch it, copy only the fields that lead to something that was
+        `written`."""
         if not isinstance(error, Rejected) or not self._rules.typed_rejections:
             return
         supply_reason(error)
@@ -603,7 +609,8 @@ class TransactionContext(Context):
     def _fail_shared(
         self, actor: ActorType, key: bytes, found: tuple[object, list[Any], list[Any]]
     ) -> None:
-        """`found` has an object, and the paths to two of its places."""
+        """Fail the command for an object with two references in one actor. `found` has the object
+        and both paths."""
         shared, first, second = found
         raise _wrong_value_at(
             [*first, *second],
@@ -613,7 +620,8 @@ class TransactionContext(Context):
         )
 
     def _handler(self) -> object:
-        """For warnings: the function of the running command, timer or query; else its class."""
+        """Return what a warning should name: the function of the running command, timer or query,
+        or else the actor's class."""
         app, id, actor = self._app, self._position[2], self._actor
         route = app.commands.get(id) or app.timers.get(id)
         if route is not None and self._asking is None:
@@ -621,7 +629,7 @@ class TransactionContext(Context):
         return UNKNOWN if actor is None else actor.cls
 
     def _logged_position(self) -> tuple[int, int] | None:
-        """None in a client's query, which is not in the log."""
+        """Return the running position, or None in a client's query, which is not in the log."""
         return self.position if self._asking is None else None
 
     def _wrong_reply(self, reply: object) -> None:

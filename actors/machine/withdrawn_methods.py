@@ -60,12 +60,13 @@ def _for_pages(app: App) -> set[int]:
 
 
 def _keeps_wills(old: App, new: App, id: int) -> bool:
-    """For a guarded command that the new build does not expose."""
+    """Return whether the wills of a guarded command survive, although the new build does not expose
+    the command."""
     if id not in new.commands or not _names_callers(new, id):
         return False
-    if new.commands[id].method.leaves:  # Its author has declared it harmless.
+    if new.commands[id].method.leaves:  # The command's author has declared it harmless.
         return True
-    # Such wills can only come from a web server's own list, which no release changes.
+    # These wills can only come from a web server's own list, which no release changes.
     return id not in old.web_ids and not old.commands[id].method.leaves
 
 

@@ -16,7 +16,7 @@ Position = tuple[int, int]
 
 @define
 class Creations:
-    """In the order of creation."""
+    """The positions at which actors were created, in the order of creation."""
 
     table: Table[bytes, int] = Factory(Table[bytes, int])
 
@@ -30,7 +30,7 @@ class Creations:
         self.table.pop(pack_name(name), None)
 
     def position_of(self, name: Name) -> Position:
-        """(0, 0) if it is not recorded."""
+        """Return where an actor was created, or (0, 0) if that is not recorded."""
         return divmod(self.table.get(pack_name(name), 0), 1 << ORDINAL_BITS)
 
     def __iter__(self) -> Iterator[tuple[Name, Position]]:

@@ -32,7 +32,7 @@ DIGEST_BYTES = 16
 HEADERS_OF_ONE_CALL = frozenset(
     ("date", "idempotency-key", "traceparent", "tracestate", "x-correlation-id", "x-request-id")
 )
-"""These differ from call to call. Any other header may be a credential."""
+"""The headers that differ from call to call. Any other header may be a credential."""
 UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError)
 
 
@@ -92,7 +92,7 @@ def scope_of(name: str) -> PauseScope:
 
 
 def is_declared(group: str) -> bool:
-    """Whether it comes from `@effect(group=)`, and is no host."""
+    """Return whether a group comes from `@effect(group=)`, rather than being a host."""
     return "/" in group
 
 

@@ -1,4 +1,4 @@
-"""Finds the timers of effects, and keeps the keys of those that are ready, by receiver.
+"""Finds the timers of effects, and keeps the keys of the ready effects by receiver.
 
 The groups of a class take turns, and so do the receivers of a group (effect_groups.py). No step takes
 longer with more effects or groups, and unlike dicts, Tables grow without a stall.
@@ -35,7 +35,8 @@ class EffectIndex:
     ready: defaultdict[int, Groups] = Factory(_shelf)
     """The effects that are waiting for a worker."""
     held: defaultdict[int, Groups] = Factory(_shelf)
-    """Those that would be, but for a pause. Here a paused receiver is a group of its own."""
+    """The effects that would be ready, but for a pause. Here a paused receiver is a group of its
+    own."""
     limits: dict[int, Table[str, int]] = Factory(dict[int, Table[str, int]])
     """How many attempts may start, by the name of a pause (effect_throttles.py). No class is empty."""
     retried: Table[str, None] = Factory(Table[str, None])
@@ -43,9 +44,10 @@ class EffectIndex:
     by_class: dict[int, Table[str, None]] = Factory(dict[int, Table[str, None]])
     """The keys of the effects that are not finished, oldest first."""
     newly_given_up: Counter[int] = Factory(Counter[int])
-    """Until they are reported to the operator. Cancelled effects do not count."""
+    """How many effects were given up and not yet reported to the operator. Cancelled effects do not
+    count."""
     misfiled: dict[int, list[str]] = Factory(dict[int, list[str]])
-    """The groups whose effects may belong elsewhere, until `regroup_slice` has moved those."""
+    """The groups whose effects may belong elsewhere, until `regroup_slice` has moved them."""
     _group_fields: Mapping[int, str] = Factory(dict[int, str])
     _receivers: Table[str, str] = Factory(Table[str, str])
     """The receiver of each effect that is ready or held, by key."""
@@ -100,7 +102,8 @@ class EffectIndex:
         self._receivers[effect.key] = name
 
     def remove_ready(self, effect: PendingEffect) -> None:
-        """Record that it no longer waits for a worker, which is all that a first lease changes."""
+        """Record that an effect no longer waits for a worker, which is all that a first lease
+        changes."""
         if (name := self._receivers.pop(effect.key, None)) is None:
             return
         groups, group_name = self.ready[effect.message_id], name
@@ -117,7 +120,8 @@ class EffectIndex:
             groups.ahead[group_name] = group
 
     def _place_of(self, id: int, name: str) -> tuple[Groups, str]:
-        """Where a receiver belongs: the groups that are ready or held, and the name of its own."""
+        """Return where a receiver belongs: the ready or the held groups, and the name of its own
+        group."""
         group_name = group_in(name)
         if limits := self.limits.get(id):
             if limits.get(name) == 0:
@@ -160,7 +164,7 @@ class EffectIndex:
                 target[id].effects += group.effects
 
     def limit_of(self, id: int, name: str) -> int | None:
-        """What `set_limit` has recorded."""
+        """Return the limit that `set_limit` has recorded, if any."""
         limits = self.limits.get(id)
         return None if limits is None else limits.get(name)
 

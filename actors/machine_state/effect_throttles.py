@@ -33,12 +33,14 @@ BURST_NS = SECOND_NS // 2
 """Leases that a failover delays reach the provider together with the next ones. Two such bursts still
 fit into one second's allowance."""
 PAUSE_MAX_NS = 300 * SECOND_NS
-"""A provider that still refuses after this time gets one call, and can ask for another pause."""
+"""The longest pause. A provider that still refuses after this time gets one call, and can ask for
+another pause."""
 PAUSES_MAX = 100_000
-"""For each class. Beyond that, only the effect that has failed waits."""
+"""The most pauses for each effect class. Beyond that, only the effect that has failed waits."""
 STEP_NS = SECOND_NS
 STEPS_PER_ENTRY_MAX = 100
-"""These take a few milliseconds, on top of the entry's timers."""
+"""The most steps of pauses that one entry takes. They cost a few milliseconds, on top of the
+entry's timers."""
 GROWTH_DIVISOR = 4
 """A step adds its `Ramp.least`, divided by this. A larger number would probe a limit less often, and
 be slower to find that it has risen."""
@@ -49,7 +51,8 @@ class Ramp:
     """What decides how many attempts a pause's next step allows."""
 
     accepted: int = 0
-    """The attempts of the previous step. During the wait: those before it, less one for each refusal."""
+    """The attempts of the previous step. During the wait, it counts the attempts before the wait,
+    less one for each refusal."""
     least: int = 0
     """What this step would allow if nothing had been accepted: 1, 2, 4 and so on."""
 
@@ -69,7 +72,7 @@ class Pause:
 
     @property
     def left(self) -> int:
-        """How many more may start."""
+        """How many more attempts may start in this step."""
         return self.allowed - self.used
 
     @property
@@ -108,7 +111,7 @@ class Throttles:
     _index: EffectIndex = field(eq=False, repr=False)
     not_before_ns: dict[int, int] = field(factory=dict[int, int], init=False)
     pauses: dict[int, Table[str, Pause]] = field(factory=dict[int, Table[str, Pause]], init=False)
-    """By name. No class is empty."""
+    """The pauses of each effect class, by name. No class has an empty table."""
     _steps: list[tuple[int, int, str]] = field(
         factory=list[tuple[int, int, str]], init=False, eq=False, repr=False
     )
@@ -170,7 +173,7 @@ class Throttles:
         self.begin_step(Pause(id, name, until_ns, ramp=ramp))
 
     def begin_step(self, pause: Pause) -> None:
-        """Keep a step until its end. Those of a snapshot must come in its order."""
+        """Keep a step until its end. A snapshot's steps must be added in the snapshot's order."""
         if former := self._find(pause.message_id, pause.name):
             self._forget_step(former)
         self._keep(pause)

@@ -59,6 +59,6 @@ class Turns(Generic[T]):
 
 
 Receiver = Table[str, None]
-"""The keys of its effects, oldest first."""
+"""The keys of one receiver's effects, oldest first."""
 Group = Turns[Receiver]
 Groups = Turns[Group]

@@ -1,7 +1,7 @@
 """The position of each actor's first event that stores no callers (access/private_events.py).
 
-Such an event goes to the current audience of the actor that emitted it. An earlier one with the same
-key belongs to a deleted actor, and goes to nobody.
+An event without stored callers goes to the current audience of the actor that emitted it. An
+earlier one with the same key belongs to a deleted actor, and goes to nobody.
 
 Only actors that exist and have emitted such an event are recorded. The record starts with the event
 rather than the actor, so it does not matter which build has created or deleted the actor.
@@ -50,7 +50,8 @@ class FirstEvents:
         return None if len(self.table) > SEARCHED_MAX else {name[0] for name, _ in self}
 
     def position_of(self, name: Name) -> Position | None:
-        """None if the actor is missing, or has emitted no such event."""
+        """Return the position of an actor's first event that stores no callers, or None if the
+        actor is missing or has emitted none."""
         packed = self.table.get(pack_name(name))
         return None if packed is None else POSITION.unpack(packed)
 

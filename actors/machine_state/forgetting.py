@@ -18,16 +18,16 @@ class Mark:
     index: int = 0
     time_ns: int = 0
     clock_ns: int = 0
-    """On the session clock."""
+    """The entry's time on the session clock."""
     oldest_ns: int = 0
-    """From this entry on, the state holds nothing that was deleted before this log time."""
+    """The state from this entry on holds nothing that was deleted before this log time."""
     set_aside: dict[str, int] = Factory(dict[str, int])
     """The number of each source's latest dead letter, unless its reason had expired."""
 
 
 @define
 class Forgetting:
-    """All of it is empty while there is no period."""
+    """The replicated state of forgetting. All of it is empty while there is no period."""
 
     period_ns: int = 0
     swept: Mark = Mark()
@@ -45,7 +45,8 @@ class Forgetting:
     dropped_item: int | UnsetType = UNSET
     """The id of the dropped timer or result that kept the oldest copy, if one did."""
     given_up_effect: int | UnsetType = UNSET
-    """Likewise, the timer id of a given-up effect. Its key may be personal data."""
+    """The timer id of the given-up effect that kept the oldest copy, if one did. The effect's key
+    may be personal data, so it is not stored."""
 
     def oldest_ns_in(self, index: int) -> int:
         """The date of the oldest copy in a snapshot of this entry."""

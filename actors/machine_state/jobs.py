@@ -11,8 +11,8 @@ of the state. machine/jobs/ starts and runs them.
 A job that ends with work still owed is a *debt* (`StoredJob.is_debt`). It is kept, with its keys, until
 an operator completes or discards it. Other ended jobs expire.
 
-The running jobs that one schedule has started form a *queue*, in the order of its runs. Only those of
-the earliest run may take steps.
+The running jobs that one schedule has started form a *queue*, in the order of its runs. Only the
+jobs of the earliest run may take steps.
 """
 
 from bisect import bisect_left, insort
@@ -35,7 +35,8 @@ from .creations import Name, pack_name, unpack_name
 RUN_KEYS = 1_024
 """Keys are stored in runs of up to this many, each a msgpack array."""
 MARK_BYTES = 2
-"""A job has at most one command for each actor type, and those have ids of 16 bits."""
+"""The size of the mark that selects a key's command. A job has at most one command for each actor
+type, and actor types have ids of 16 bits."""
 MISSES_SHOWN = 5
 """A job keeps the reasons for this many misses, so that a page of jobs fits into a reply."""
 ENDED_MAX = 1_000
@@ -133,7 +134,7 @@ SINCE_9 = {"since": 9}
 """Marks a field that cluster version 8 lacks. Its default must be false, and a snapshot leaves the
 field out while it has that value."""
 SINCE_15 = {"since": 15}
-"""The same for a field that cluster version 14 lacks."""
+"""Marks a field that cluster version 14 lacks, with the same rules as SINCE_9."""
 SINCE_16 = {"since": 16}
 
 
@@ -141,10 +142,10 @@ SINCE_16 = {"since": 16}
 class StoredJob:
     """One job, running or ended.
 
-    Each of its `total` actors is counted once: as done, rejected, failed, deleted or left. The keys of
-    those that are left are in `waiting` or `unvisited`, unless cluster version 8 has forgotten them at a
-    cancellation. The keys of the rejected and the failed are in `missed`, except for the `unexamined`.
-    `check` verifies this.
+    Each of its `total` actors is counted once: as done, rejected, failed, deleted or left. The keys
+    of the actors that are left are in `waiting` or `unvisited`, unless cluster version 8 has
+    forgotten them at a cancellation. The keys of the rejected and the failed are in `missed`,
+    except for the `unexamined`. `check` verifies this.
     """
 
     id: int
@@ -217,7 +218,7 @@ class StoredJob:
 
     @property
     def backfill_rank(self) -> int:
-        """Backfills run in this order. Those of the same rank run side by side."""
+        """The rank by which backfills run in order. Backfills of the same rank run side by side."""
         return self.ancestor_id or self.id
 
     @property
@@ -345,15 +346,15 @@ class Jobs:
     queues: dict[bytes, list[StoredJob]] = Factory(dict[bytes, list[StoredJob]])
     """The running jobs of each schedule that has any, in the order of their runs."""
     queued_keys: int = 0
-    """The sum of the totals of those jobs."""
+    """The sum of the totals of the jobs in the schedules' queues."""
     deleted: Table[bytes, int] = field(factory=Table[bytes, int], eq=False)
     """The packed names of the actors that were deleted while jobs ran for their type, or while an ended
     job had missed them, oldest first. Each has the id of the newest such job."""
     _missed: dict[int, Table[bytes, bool] | None] = field(
         factory=dict[int, Table[bytes, bool] | None], eq=False
     )
-    """By the id of each ended job that can be retried or resumed: the packed names that it would visit,
-    once a deletion has needed them."""
+    """The packed names that each ended job would visit if it were retried or resumed, by the job's
+    id. They are computed once a deletion needs them."""
     _running_by_type: dict[int, set[int]] = field(factory=dict[int, set[int]], eq=False)
     """The ids of the running jobs, by the actor types that they visit."""
 
@@ -440,7 +441,8 @@ class Jobs:
         if rules.jobs_accounted:
             job.unvisited = job.without_first(job.taken, job.waiting) + job.unvisited
             job.owes_unvisited |= by_operator
-        job.waiting.clear()  # In place, since a visit may cancel its own job (visit_loop.c).
+        # Clear the list in place, since a visit may cancel its own job (visit_loop.c).
+        job.waiting.clear()
         job.taken = 0
         job.needs_timers = False
         job.is_cancelled = True
@@ -463,7 +465,8 @@ class Jobs:
         job.failed = job.unexamined
         job.retries += 1
         job.then_ran_early = False
-        if not job.cause:  # The keys of such a job's effects count its retries instead.
+        # For a job with a cause, the keys of its effects count its retries instead.
+        if not job.cause:
             job.final_starts.clear()
 
     def _restart(self, job: StoredJob, rules: Rules) -> None:

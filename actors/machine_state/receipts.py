@@ -45,7 +45,7 @@ class Receipt:
 
     @property
     def units(self) -> int:
-        """Its cost in quota units."""
+        """The receipt's cost in quota units."""
         return 1 + len(self.body) // UNIT_BYTES
 
 

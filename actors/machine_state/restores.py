@@ -23,12 +23,12 @@ class Restore:
     cluster: str
     """The id of the cluster that it has created, in hex."""
     purpose: Purpose | None
-    """None until an operator has said it."""
+    """What the restored cluster is for, or None until an operator has said so."""
     copy_id: str
     """What makes the keys of its effects differ from production's; empty unless it is a copy. The
     replacement of a copy is a copy too, with the same keys."""
 
     def with_purpose(self, purpose: Purpose | None) -> Restore:
-        """The same restore after this answer."""
+        """Return this restore with the operator's answer recorded."""
         copy_id = self.cluster if purpose == "copy" else self.copy_id
         return evolve(self, purpose=purpose, copy_id=copy_id)

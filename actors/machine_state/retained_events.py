@@ -4,7 +4,7 @@ An event has the position (index, ordinal, number); `number` counts from 1 withi
 subscriber that reconnects, to any replica, resumes after the last event that it saw. The last
 100,000 events are kept, up to 16 MiB (actors/limits.py). `floor` is the position of the newest
 event that is gone: a client that resumes from an earlier position is told that some are lost. The
-gateway knows which connection gets a new event. A private one goes only to its audience, and to
+gateway knows which connection gets a new event. A private event goes only to its audience, and to
 subscribers that asked for all private events (private_events.py).
 
 While an exporter has a hold (streams.py), all events after it are kept, plus 16 MiB before it, to
@@ -74,7 +74,7 @@ class ReaderCheck:
 
     may_read: MayRead = lambda _caller, _actor_type, _key, _event, _sender: False
     is_late: Callable[[], bool] = lambda: False
-    """Whether this step must end."""
+    """Returns whether this step has run too long, and must end."""
     skipped: Position = field(default=(0, 0, 0), init=False)
     """The subscriber gets none of the events up to here."""
     undecided: Position = field(default=(0, 0, 0), init=False)
@@ -83,8 +83,12 @@ class ReaderCheck:
     def read(
         self, read: Callable[[Position], Part], after: Position, caller: str, actors: ActorTypes
     ) -> Part | None:
-        """Like `read(after)`; None if it needs another step. It reads on until an event passes, since
-        the subscriber resumes after the last one that it has received."""
+        """Return the events from `read(after)` that the caller may see, or None if that needs
+        another step.
+
+        Reading goes on until an event passes, since the subscriber resumes after the last event
+        that it has received.
+        """
         verdicts: Verdicts = {}
         while True:
             run, _, has_more = read(max(after, self.skipped))
@@ -160,12 +164,12 @@ class RetainedEvents:
         self.kept.keep(slot)
 
     def expire(self, time_ns: int) -> None:
-        """Drop the events up to this log time, except those that a hold still needs."""
+        """Drop the events up to this log time, except for any that a hold still needs."""
         self.kept.expire(time_ns)
 
     def replace(self, slots: Mapping[bytes, bytes]) -> None:
-        """Put other slots in the place of some. This holds all events, so that none is evicted
-        meanwhile: call `Streams.protect` afterward."""
+        """Replace some of the retained slots with others. This holds all events, so that none is
+        evicted meanwhile: call `Streams.protect` afterward."""
         kept, floor = self.all(), self.floor
         self.kept.hold(None)
         self.kept.expire(END_OF_TIME_NS)

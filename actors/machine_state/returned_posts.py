@@ -1,7 +1,7 @@
 """What a cluster remembers so that it handles a returned post once, whichever side is restored.
 
-A restored receiver imports posts again, and may return one a second time. It may also return one that
-it had accepted before, so a high-water mark would not do: the sender keeps each post's stamp.
+A restored receiver imports posts again, and may return one a second time. It may also return a post
+that it had accepted before, so a high-water mark would not do: the sender keeps each post's stamp.
 
 A restored sender gets returns for posts that it has forgotten. Its log went on with a new term, later
 than all that was lost. So a post is not from this log if it is older than the term at its index.

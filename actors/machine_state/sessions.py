@@ -12,11 +12,11 @@ Age is measured in log time without the jumps at the start of a term. So no sess
 during an election or while the cluster is stopped. Old sessions are removed only at TIME entries
 and when a session is opened.
 
-When the table is full, a new session evicts the longest idle of those that were opened as evictable.
-An evicted id must never come back, since it would be empty and run its resent commands again. So each
-OPEN of an evictable id names the same log index, `since`, which precedes the first of them. If a session
-that was opened after that index has been evicted, it may have been this one, and OPEN is refused.
-The client then takes a new id.
+When the table is full, a new session evicts the evictable session that has been idle longest. An
+evicted id must never come back, since it would be empty and run its resent commands again. So each
+OPEN of an evictable id names the same log index, `since`, which precedes the id's first OPEN. If a
+session that was opened after that index has been evicted, it may have been this one, and OPEN is
+refused. The client then takes a new id.
 
 The table is in C (sessions.h), because every command needs it; actors/machine/command_loop.c admits
 requests and keeps replies. This file is its Python interface.
@@ -60,7 +60,7 @@ class Sessions:
         return f"<leftfold.actors.sessions.Sessions object at {id(self):#x}>"
 
     def __len__(self) -> int:
-        """It includes those that `expire` has yet to remove."""
+        """Count the sessions, including any that `expire` has yet to remove."""
         return len(self.table)
 
     def __iter__(self) -> Iterator[Session]:
@@ -82,21 +82,22 @@ class Sessions:
     def open_as(
         self, kind: int, id: bytes, clock_ns: int, caller: bytes, *, since: int, index: int
     ) -> int | None:
-        """As `open`, in the entry `index`, for a SessionKind and with eviction. It also returns -1
-        for an id that may have been evicted."""
+        """Open a session of this SessionKind in the entry `index`, and evict another if necessary.
+        The result is as in `open`, and is also -1 for an id that may have been evicted."""
         table, is_evictable = self.table, kind == SessionKind.EVICTABLE
         table.expire(clock_ns)
         if id in table:
             last = table.open(id, clock_ns, caller)
             if last != -1 and not is_evictable:
-                # As through an older web server. A copy of this OPEN would undo an eviction.
+                # This happens through an older web server. A copy of this OPEN would undo an
+                # eviction.
                 table.set_evictable(id, 0)
             return last
         if is_evictable and not self._evicted_index <= since < index:
             return -1
         evicted_index = table.make_room()
         self._evicted_index = max(self._evicted_index, evicted_index)
-        # It gets the evicted session's place even while the reserve is in use.
+        # The new session gets the evicted session's place even while the reserve is in use.
         may_exceed = evicted_index or kind == SessionKind.SERVICE
         last = table.open(id, clock_ns, caller, SESSIONS_RESERVE if may_exceed else 0)
         if last is not None and is_evictable:

@@ -1,4 +1,5 @@
-"""`Shelf`: dropped timers, dropped results or given-up effects, which wait for an operator.
+"""`Shelf` is a dead-letter queue: it keeps dropped timers, dropped results or given-up effects
+until an operator retries or discards them.
 
 Guarantees: the items stay in the order in which they were added, and no operation on one item or one
 actor takes longer because others have many items. Items are stored encoded, which is compact.
@@ -37,16 +38,16 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         self._encoded = Table[Name, bytes]()
         self._serial = 0
         self._first_serials = Table[bytes, int]()
-        """For each living actor that has items: the number of its first."""
+        """The serial number of the first item of each living actor that has items."""
         self._names_by_owner = Table[bytes, Name | Table[Name, None]]()
         """Orphans included. Most actors have a single item, which needs no table."""
         self._latest_ns = 0
         self._out_of_order = Table[Name, int]()
         """The deadlines of the items that were added after one with a later deadline."""
         self._unsorted_owners = Table[bytes, None]()
-        """Those that may have orphans which are not in the heap."""
+        """The deleted actors that may have orphaned items which are not in `_orphans` yet."""
         self._orphans: list[tuple[int, Name]] = []
-        """A heap of deadlines and names. It may also name items that are gone."""
+        """A min-heap of the orphans' deadlines and names. It may also name items that are gone."""
 
     def __len__(self) -> int:
         return len(self._encoded)
@@ -131,7 +132,8 @@ class Shelf(MutableMapping[Name, "Dropped"]):
             by_owner.pop(key, None)
 
     def names(self, skip: int, count: int) -> list[Name]:
-        """Some names, oldest first. It decodes no item, and counts from the nearer end."""
+        """Return `count` names after the first `skip`, oldest first. This decodes no item, and
+        counts from the nearer end."""
         left = max(0, len(self) - skip)
         count = min(count, left)
         if skip < left:
@@ -143,7 +145,8 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         return next(iter(self.values()), None)
 
     def earliest(self) -> Dropped | None:
-        """The first of the items with the earliest deadline. It looks at those that are out of order."""
+        """Return the first of the items with the earliest deadline. This scans the items that are
+        out of order."""
         first = self.oldest()
         if first is None or not self._out_of_order:
             return first
@@ -173,6 +176,7 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         self._unsorted_owners.clear()
 
     def _deadline_if_orphaned(self, name: Name) -> int | None:
-        """It spares the copy that reading an orphan makes, which takes most of the time."""
+        """Return an item's deadline if its actor was deleted, or else None. This avoids the copy
+        that reading an orphan makes, which takes most of the time."""
         serial, item = self._decode(self._encoded[name])
         return None if self._has_owner(serial, item) else item.timer.deadline_ns

@@ -22,7 +22,8 @@ from .timers import Timers
 from .wills import Wills
 
 UNKNOWN_FINGERPRINT = -1
-"""In `State.fingerprints`, for a type with a quarantine: replicas may have hashed different actors."""
+"""The value in `State.fingerprints` for a type with a quarantine, since replicas may have hashed
+different actors."""
 
 
 @frozen
@@ -45,7 +46,7 @@ class AppliedMigration:
     """What the log remembers of a migration that has run (releases/inspecting/code_reading.py)."""
 
     code: str
-    """A hash of its body; empty if that is unknown."""
+    """A hash of the migration's body, or empty if that is unknown."""
     actor_types: tuple[int, ...]
     """The actor types that the migration names."""
     attributes: tuple[str, ...]
@@ -64,7 +65,7 @@ class FormerEventClass:
     """The JSON of a schema with only this class, and the types inside it."""
 
     def is_for(self, message_id: int, version: int | None) -> bool:
-        """Whether it describes this version of a message."""
+        """Return whether this record describes the given version of a message."""
         return self.message_id == message_id and self.version == version
 
 
@@ -141,7 +142,7 @@ class State:
     fingerprints: dict[int, int] = field(factory=dict[int, int], repr=False, kw_only=True)
     # The classes of the retained events that the active build does not fully describe, oldest first.
     former_events: tuple[FormerEventClass, ...] = field(default=(), repr=False, kw_only=True)
-    # Likewise, the types of their keys.
+    # The former types of actors' keys.
     former_keys: tuple[FormerKeyType, ...] = field(default=(), repr=False, kw_only=True)
     creations: Creations = field(factory=Creations, repr=False)
     first_events: FirstEvents = field(factory=FirstEvents, repr=False, kw_only=True)

@@ -1,8 +1,8 @@
 """The replicated state of streams: a retention hold for each exporter, a position for each importer.
 
-A hold keeps the events that its exporter has not written yet, beyond those that are kept anyway. An
-operator may give a hold of events a limit in bytes or in time. One that exceeds either is dropped: it
-no longer retains anything, and stays in the list with the reason.
+A hold keeps the events that its exporter has not written yet, beyond the events that are retained
+anyway. An operator may give a hold of events a limit in bytes or in time. A hold that exceeds
+either limit is dropped: it no longer retains anything, and stays in the list with the reason.
 
 A source's position changes in the same step as the command that its message became
 (machine/requests/imports.py), so each message is applied exactly once. Its origin says where it was read
@@ -84,7 +84,8 @@ class Hold:
     bytes_max: int = HOLD_BYTES
     age_max_ns: int = HOLD_AGE_NS
     renewed_ns: int = 0
-    """On the session clock, which stops while the cluster is down."""
+    """When the hold was last renewed, on the session clock, which stops while the cluster is
+    down."""
     dropped: str = ""
 
     @property
@@ -98,7 +99,7 @@ class Hold:
         return None if self.age_max_ns == NO_LIMIT else self.age_max_ns / SECOND_NS
 
     def unlimited(self) -> Hold:
-        """The same hold, which is never dropped."""
+        """Return a copy of this hold that has no limits, and so is never dropped."""
         return evolve(self, bytes_max=NO_LIMIT, age_max_ns=NO_LIMIT, dropped="")
 
 
@@ -107,8 +108,8 @@ class DeadLetter:
     """A message that was read from a stream but not executed."""
 
     position: str
-    """Its position in the stream. After a failed retry: RETRY_MARK and the number of the retried
-    letter."""
+    """The message's position in the stream. After a failed retry, it is RETRY_MARK and the number
+    of the retried letter."""
     reason: str
 
 
@@ -117,7 +118,7 @@ class Origin:
     """Where a source was read, and what it held."""
 
     locations: list[str]
-    """Its paths or servers, the latest first."""
+    """The source's paths or servers, the latest first."""
     first_position: str
     first_checksum: Digest
     digest: Digest = 0
@@ -162,8 +163,8 @@ class Tracking:
     `set_aside`."""
 
     series: int
-    """The log time at which this began. It distinguishes these dead letters from those of another cluster, or
-    of a source of the same name that was forgotten."""
+    """The log time at which the tracking began. It distinguishes these dead letters from another
+    cluster's, and from those of a forgotten source with the same name."""
     stored: int
     """Dead letters up to this number are in the importer's file."""
     retried: int
@@ -187,7 +188,8 @@ class Streams:
     """How many sources were forgotten. A message that is imported again therefore starts effects
     with new keys."""
     tracking: dict[str, Tracking] | UnsetType = UNSET
-    """By source. While unset it is left out of snapshots, as cluster versions before 6 require."""
+    """The tracking of dead letters, by source. While unset it is left out of snapshots, as cluster
+    versions before 6 require."""
     returns: ReturnedPosts | UnsetType = field(default=UNSET, repr=False)
     """Unset before cluster version 10, for the same reason."""
 
@@ -202,7 +204,8 @@ class Streams:
         return self.sources[name].set_aside - tracking.retried if tracking else 0
 
     def sources_to_show(self) -> dict[str, Source]:
-        """At most SOURCES_MAX: those with pending dead letters, and then the most recently used."""
+        """Return at most SOURCES_MAX sources: first any with pending dead letters, and then the
+        most recently used."""
 
         def rank(name: str) -> tuple[bool, float]:
             origin = self.sources[name].origin
@@ -212,7 +215,7 @@ class Streams:
         return {name: source for name, source in self.sources.items() if name in shown}
 
     def forget_origins(self) -> None:
-        """For a cluster version that does not keep them up to date."""
+        """Forget the sources' origins, for a cluster version that does not keep them up to date."""
         for source in self.sources.values():
             source.origin = UNSET
 
@@ -228,7 +231,7 @@ class Streams:
             self.returned_posts().note_term(index, time_ns)
 
     def tracking_of(self, source: str) -> Tracking | None:
-        """None unless an importer of this source stores dead letters."""
+        """Return a source's tracking, or None unless one of its importers stores dead letters."""
         return None if self.tracking is UNSET else self.tracking.get(source)
 
     def set_tracking(self, source: str, tracking: Tracking | None) -> None:
@@ -248,7 +251,7 @@ class Streams:
         events.kept.hold(min(positions, default=None))
 
     def lift_limits_of_posts(self, events: RetainedEvents) -> None:
-        """From here on, keep every post, even if its hold was dropped."""
+        """Keep every post from now on, even if its hold was dropped."""
         for name in filter(is_hold_of_posts, self.holds):
             self.holds[name] = self.holds[name].unlimited()
         self.protect(events)

@@ -15,7 +15,7 @@ lazy from .timers import Schedule
 
 TICK_NS_MAX = SECOND_NS
 EVERY_SECOND = ("*", "*/1", "0-59")
-"""As the first of a cron expression's six fields."""
+"""The ways to write "every second" in the first of a cron expression's six fields."""
 
 
 class Tick(IntEnum):

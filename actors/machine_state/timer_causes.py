@@ -9,10 +9,10 @@ The cause has the whole message, and not its hash, so that a timer's keys are th
 cluster version. It cannot do without the message: a restored cluster gives the ids of lost timers to
 new ones.
 
-A restored cluster also sets some timers again, under other ids: those that a timer, a job, a result or
-an imported message has set. If such a timer is set for a point in time, it inherits its cause from what
-has set it. One that is set with a delay does not. After a restore it is due at a time that the lost
-history never reached, so its payment may be a new one.
+A restored cluster also sets some timers again, under other ids. These are the timers that a timer,
+a job, a result or an imported message has set. If one of them is set for a point in time, it
+inherits its cause from what has set it. A timer that is set with a delay does not. After a restore
+it is due at a time that the lost history never reached, so its payment may be a new one.
 
 The cause also has what `context.due` and `context.local_due` need besides the timer's deadline.
 
@@ -41,7 +41,7 @@ class TimerCause(NamedTuple):
     turn_delay_ns: int = 0
     """How much later than its due time the timer takes its turn, which is its deadline."""
     utc_offset_s: int = 0
-    """For a run of a schedule, the offset of that schedule's zone at the due time."""
+    """The offset of the schedule's zone at the due time, if the timer is a run of a schedule."""
 
     def encode(self) -> bytes:
         """The bytes of `Timer.cause`. Cluster version 15 lacks the last two fields."""

@@ -33,8 +33,9 @@ ORDINAL_SHIFT = 14
 INDEX_SHIFT = 13 + ORDINAL_SHIFT
 """Enough bits for all the commands in one entry."""
 LATE_INDEX = 1 << 35
-"""By this entry, half of the ids that fit into a signed 64-bit integer are used up, which may take only
-months. From here on, each command gets 16 ids, and one that needs more takes those of the next."""
+"""The entry by which half of the ids that fit into a signed 64-bit integer are used up, which may
+take only months. From here on, each command gets 16 ids, and a command that needs more takes the
+next command's."""
 FIRST_LATE_ID = LATE_INDEX << INDEX_SHIFT
 LATE_SHIFT = ORDINAL_SHIFT - 4
 """Late ids are closer together by this many bits. They last for 55 years, at 20,000 entries a second."""
@@ -45,9 +46,10 @@ PARKED_RUNS_MAX = 100
 DROPPED_MAX = 1_000
 """Before cluster version 16, only this many dropped timers were kept, and as many dropped results."""
 GIVEN_UP_MAX = 10_000
-"""Before that version, only this many given-up effects of each class were kept."""
+"""Before cluster version 16, only this many given-up effects of each class were kept."""
 SMALL_DROPPED_BYTES_MAX = 64 << 10
-"""No timer or effect was longer before cluster version 13. With its result, it had up to twice that."""
+"""The size limit of a timer or an effect before cluster version 13. With its result, an effect had
+up to twice that."""
 
 
 def position_in(id: int) -> tuple[int, int]:
@@ -72,7 +74,7 @@ class Timer:
     cause: bytes | msgspec.UnsetType = field(default=msgspec.UNSET, repr=False)
     """The encoded `TimerCause`, unless the timer is its own cause (timer_causes.py)."""
     tick: int | msgspec.UnsetType = field(default=msgspec.UNSET, repr=False)
-    """A `Tick`, if it is one (ticks.py)."""
+    """The timer's kind of `Tick`, if it is a tick (ticks.py)."""
 
     @property
     def owner(self) -> tuple[int, bytes]:
@@ -108,7 +110,8 @@ class Dropped:
     version: int | msgspec.UnsetType = msgspec.UNSET
     """The version of a timer's message, which no upgrade converts. A result holds its own."""
     is_orphaned: bool | msgspec.UnsetType = msgspec.UNSET
-    """Whether its actor was deleted. Never False, since older snapshots must not have the field."""
+    """Whether the item's actor was deleted. It is never False, since older snapshots must not have
+    the field."""
     is_given_up: bool | msgspec.UnsetType = msgspec.UNSET
     """Whether a retry runs the effect again, and not a method. Never False, for the same reason."""
 
@@ -123,7 +126,7 @@ class Schedule:
     zone: str
     catch_up: bool
     failed_runs: tuple[int, ...] = ()
-    """The ids of its runs that were parked."""
+    """The ids of the schedule's runs that were parked."""
 
 
 class TimerTable(_native.TimerTable, Mapping[int, Timer]):
@@ -204,7 +207,8 @@ class Timers:
     """The effects that were given up, by message id and key, oldest first. No class is empty."""
 
     def __repr__(self) -> str:
-        """It can reach a reply of an old cluster version, so it keeps its released form."""
+        """Keep the released form of this `repr`, since it can reach a reply of an old cluster
+        version."""
         heap = sorted(timer.deadline_ns << 80 | timer.id for timer in self.by_id.values())
         return f"Timers(next_id={self.next_id}, by_id={self.by_id!r}, _heap={heap})"
 
@@ -267,7 +271,7 @@ class Timers:
             _forget_oldest_large(shelf, small_bytes_max)
 
     def shelve(self, item: Dropped) -> Shelf[Any]:
-        """Add an item at the end of its shelf, and return that."""
+        """Append an item to the dead-letter queue for its kind, and return that queue."""
         if not item.is_given_up:
             shelf = self.dropped if item.timer.message_id == EFFECT else self.dropped_timers
             shelf.pop(item.timer.id, None)
@@ -285,7 +289,7 @@ class Timers:
         return next((kept[key] for kept in self.given_up.values() if key in kept), None)
 
     def forget_given_up(self, key: str) -> bool:
-        """Remove it, and return whether it was kept."""
+        """Remove a given-up effect, and return whether it was there."""
         for id, kept in self.given_up.items():
             if key in kept:
                 del kept[key]
@@ -295,7 +299,7 @@ class Timers:
         return False
 
     def _shelves(self) -> list[Shelf[Any]]:
-        """All dropped items, in the same order on every replica."""
+        """Return the queues of all dropped items, in the same order on every replica."""
         given_up = (self.given_up[id] for id in sorted(self.given_up))
         return [self.dropped, self.dropped_timers, *given_up]
 
@@ -335,7 +339,7 @@ class Timers:
     def forget_dropped_if(
         self, owner: tuple[int, bytes], is_chosen: Callable[[Dropped], bool]
     ) -> None:
-        """Remove some of those."""
+        """Remove one actor's dropped items for which `is_chosen` is true."""
         for shelf in self._shelves():
             for name, item in shelf.items_of(owner).items():
                 if is_chosen(item):
@@ -351,7 +355,8 @@ class Timers:
         return min(items, key=lambda item: item.timer.deadline_ns, default=None)
 
     def oldest_owed_ns(self) -> int:
-        """The earliest deadline of an item that is first on its shelf; NEVER_NS if there is none."""
+        """Return the earliest deadline among the first items of the queues, or NEVER_NS if all are
+        empty."""
         items = filter(None, (shelf.oldest() for shelf in self._shelves()))
         return min((item.timer.deadline_ns for item in items), default=NEVER_NS)
 
@@ -361,7 +366,7 @@ class Timers:
         return min((deadline_ns for deadline_ns, _ in orphans), default=NEVER_NS)
 
     def expire_orphans(self, cutoff_ns: int, count_max: int) -> None:
-        """Forget up to this many of those that were added by this time."""
+        """Forget up to `count_max` items of deleted actors that were added by this time."""
         for shelf in self._shelves():
             while count_max and (orphan := shelf.oldest_orphan()):
                 deadline_ns, name = orphan
@@ -372,8 +377,12 @@ class Timers:
         self._forget_empty_classes()
 
     def expire_owed(self, cutoff_ns: int, count_max: int) -> None:
-        """The same for living actors' items too, as before cluster version 17. Deadlines ascend on a
-        shelf, except that of a timer which failed again. That one expires after the items before it."""
+        """Forget up to `count_max` old items, including living actors' items, as before cluster
+        version 17.
+
+        Deadlines ascend within a queue, except for a timer that has failed again. That timer
+        expires after the items before it.
+        """
         for shelf in self._shelves():
             while count_max and (item := shelf.oldest()) and item.timer.deadline_ns <= cutoff_ns:
                 shelf.forget_oldest()
@@ -493,8 +502,8 @@ class Timers:
         return self.by_id.next_deadline_ns()
 
     def restore(self, timer: Timer, effect: PendingEffect | None = None) -> None:
-        """Keep a timer whose id is reserved; those of a snapshot must come in its order. `effect` is
-        the decoded body, if the caller has that."""
+        """Keep a timer whose id is reserved. A snapshot's timers must be added in the snapshot's
+        order. `effect` is the decoded body, if the caller has it."""
         self.by_id.put(timer)
         if timer.message_id == EFFECT:
             self.effects.add(timer.id, effect or decode_effect(timer.body))

@@ -1,4 +1,5 @@
-"""The public events that a class emitted before an upgrade gave it or them a rule that lists callers.
+"""The public events that were emitted before an upgrade gave them, or their class, a rule that
+lists callers.
 
 They are retained without an audience, and must not stay public. With "owner" they go to the owner. A
 function cannot say whom it would have allowed then, so they count as no longer retained. The web
@@ -15,19 +16,24 @@ from ..schema.routes import ActorType, encode_key
 Position = tuple[int, int, int]
 ActorTypes = dict[int, ActorType]
 OwnedKeys = dict[tuple[int, int], bytes | bool]
-"""By actor type and message id, whose public events a caller gets: one key's, all or none. The id 0
-stands for the events that are not listed. retained_events.c reads it."""
+"""Says which public events a caller may get, for each actor type and message id.
+
+A value is the key of the one actor whose events the caller gets, or True for all actors, or False
+for none. The id 0 stands for the events that are not listed. retained_events.c reads this table.
+"""
 
 
 class UnguardedEvents:
-    """Valid while one build is active, since a guarded class emits no more public events."""
+    """Who may still get the public events of guarded classes. It is valid while one build is
+    active, since a guarded class emits no more public events."""
 
     def __init__(self, actors: ActorTypes, kept: _native.RetainedEvents) -> None:
         self.actors = actors
         self._guarded: dict[int, dict[int, Admits]] = {}
-        """The rules of the classes that have one which lists callers, by the ids of `OwnedKeys`."""
+        """The rules of each class that has a rule which lists callers, by the same ids as in
+        `OwnedKeys`."""
         self._floors: dict[int, Position] = {}
-        """For each class, the last public event whose rule is now a function."""
+        """The position of each class's last public event whose rule is now a function."""
         for actor_type, actor in actors.items():
             rules = {0: actor.audience} | actor.event_audiences
             if any(rule.admits.names_callers for rule in rules.values()):

@@ -4,8 +4,9 @@ Web servers report at intervals who is connected, and each report moves the owne
 Deadlines are on the session clock, which pauses during an election and while the cluster is
 stopped, so neither counts as leaving.
 
-A will runs only after every request that reached the leader before its deadline. During an overload,
-the owner's last commands may be among those, or a report that would move the deadline.
+A will runs only after every request that reached the leader before its deadline. During an
+overload, those requests may include the owner's last commands, or a report that would move the
+deadline.
 
 An owner is a user or a page. Of the pages of one user that have the same will, the last one runs it.
 """
@@ -23,7 +24,7 @@ from ..post import EncodedCommand
 OWNERS_MAX = 200_000
 WILLS_PER_OWNER_MAX = 8
 WILL_BYTES_MAX = 256
-"""For key and body together."""
+"""The size limit of a will's key and body together."""
 STEP_NS = SECOND_NS // 4
 """Deadlines are rounded up to this, so that they need few TIME entries."""
 
@@ -46,8 +47,8 @@ class OnBehalf(NamedTuple):
 
     @classmethod
     def of_call(cls, caller: str, position: tuple[int, int], time_ns: int) -> OnBehalf:
-        """The cause of a call that names its caller. Its effects get keys of their own, as those of
-        any new command do."""
+        """Return the cause of a call that names its caller. Its effects get keys of their own, as
+        any new command's do."""
         return cls(caller, b"%d.%d" % position, time_ns, 0)
 
 
@@ -80,7 +81,7 @@ class Wills:
     by_owner: dict[bytes, WillOwner] = Factory(dict[bytes, WillOwner])
     _by_deadline: dict[int, set[bytes]] = Factory(dict[int, set[bytes]])
     _bequests: Counter[tuple[Bequest, bool]] = Factory(Counter[tuple[Bequest, bool]])
-    """With whether each is admitted."""
+    """How many wills there are of each `Bequest`, counted apart by whether they are admitted."""
     admitted_by_key: dict[bytes, set[bytes]] = Factory(dict[bytes, set[bytes]])
     """The owners who have an admitted will for an actor with this key."""
     running: list[WillOwner] = field(factory=list[WillOwner], init=False, eq=False)

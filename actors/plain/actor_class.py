@@ -50,7 +50,8 @@ from .methods import function_of, make_method
 
 K = TypeVar("K")
 RESERVED = ("key", "context", "at")
-"""A class may take the names of the other lookups, and then does without those."""
+"""The names that a class must not define. It may take the names of the other lookups, and then does
+without them."""
 
 
 @dataclass_transform(eq_default=False, field_specifiers=(attrs.field, dataclasses.field))
@@ -110,7 +111,7 @@ class ActorClass(ABCMeta):
         set_audience_option(defined, audience)
         guards = class_guard(defined), *(method.guard for method in methods)
         for guard in filter(None, guards) if text_key else ():
-            guard_of(guard.allow, name, tuple)  # Such a key travels as text, but is nobody's name.
+            guard_of(guard.allow, name, tuple)  # A tuple key travels as text, but is nobody's name.
         defined.at = vars(_native.ActorBase)["at"].__get__(
             None, defined
         )  # Bound once, not at each call.
@@ -142,7 +143,8 @@ class ActorClass(ABCMeta):
 
         @property
         def __signature__(cls) -> inspect.Signature:
-            """That of the constructor. `inspect` and `help` would show that of `__call__`."""
+            """The constructor's signature. Otherwise `inspect` and `help` would show the signature
+            of `__call__`."""
             return inspect.signature(MethodType(cls.__init__, cls))
 
     # On the metaclass, so that an actor may still have a field or a method of this name.
@@ -176,7 +178,8 @@ def _declare_timers(mixin: type) -> None:
 
 
 def _key_type(cls: type) -> type | None:
-    """None: it is a generic base, and a subclass names the type."""
+    """Return the type of a class's keys, or None for a generic base whose subclasses name the
+    type."""
     if not Definitions.rules.keys_follow_parameters:
         bases = (base for each in cls.__mro__ for base in vars(each).get("__orig_bases__", ()))
         firsts = (get_args(base)[0] for base in bases if isinstance(get_origin(base), ActorClass))
@@ -230,8 +233,11 @@ def _methods(cls: type, names: tuple[str, ...], key: type | None) -> Iterable[Me
 
 
 def _check_no_restriction_is_hidden(cls: type, name: str, marks: dict[type, Mark]) -> None:
-    """Each class has a copy of the methods that it inherits, which can hide a later base's override.
-    Choosing that one instead would change how old logs replay. `marks` has the nearest base last."""
+    """Refuse a class in which one base's inherited method hides a later base's stricter override.
+
+    Each class has a copy of the methods that it inherits. Choosing the override instead would
+    change how old logs replay. `marks` has the nearest base last.
+    """
     origins: dict[int, type] = {}
     for base, mark in marks.items():
         origins.setdefault(id(mark), base)

@@ -42,7 +42,8 @@ def declare_constants(cls: Any) -> None:
 
 
 def constant_findings(actors: Iterable[type]) -> dict[str, bool]:
-    """By its full name, whether each attribute that looks like a constant is one."""
+    """Return whether each attribute that looks like a constant is one, by the attribute's full
+    name."""
     bases = (base for cls in actors for base in cls.__mro__)
     found = (vars(base).get("__constant_findings__", {}) for base in bases)
     return {path: is_constant for each in found for path, is_constant in each.items()}
@@ -88,7 +89,8 @@ def _is_assigned(cls: type, name: str) -> bool:
 
 
 def _modules_around(cls: type) -> list[ModuleType]:
-    """Those of a class and its bases, and those of the app that they have imported so far."""
+    """Return the modules of a class and its bases, and the app's modules that they have imported so
+    far."""
     packages = packages_of([cls])
     homes = [sys.modules[each.__module__] for each in cls.__mro__ if each.__module__ in sys.modules]
     homes = [each for each in homes if not is_library(each, packages)]
@@ -100,8 +102,9 @@ def _modules_around(cls: type) -> list[ModuleType]:
 
 
 def _assigns(module: ast.Module, name: str, family: set[str]) -> bool:
-    """Whether it assigns the attribute through `self` in one of these classes or their subclasses, or
-    through another local variable. A name such as `fee` is too common to count there."""
+    """Return whether a module assigns the attribute through `self` in one of these classes or their
+    subclasses, or through another local variable. A name such as `fee` is too common to count in
+    that last case."""
     for statement in module.body:
         if isinstance(statement, ast.ClassDef) and not family.isdisjoint(_base_names(statement)):
             family = family | {statement.name}
@@ -125,7 +128,7 @@ def _base_names(statement: ast.ClassDef) -> Iterator[str]:
 
 
 def _functions_in(node: ast.AST, owner: str = "") -> Iterator[tuple[ast.FunctionDef, str]]:
-    """Each with the name of its class, if it has one."""
+    """Yield each function below `node`, with the name of its class if it has one."""
     for child in ast.iter_child_nodes(node):
         if isinstance(child, ast.FunctionDef):
             yield child, owner

@@ -13,13 +13,15 @@ from .mentions import is_library, packages_of
 
 
 def names_of(actors: list[type]) -> Names:
-    """What the modules of these actors define, and the app's own modules that those lead to."""
+    """Return what these actors' modules define, along with the app's own modules that they lead
+    to."""
     packages = packages_of(actors)
     return Names(actors, lambda thing: not is_library(thing, packages))
 
 
 def lazy_shapes(actors: list[type], names: Names) -> Callable[[], Shapes]:
-    """The function makes them when it is first called, which a mere client never does."""
+    """Return a function that makes the shapes when it is first called, which a mere client never
+    does."""
     for cls in filter(holds_undeclared, actors):
         _ = names.inner_functions  # The files may change later.
         if any(hasattr(cls, hook) for hook in HOOKS):
@@ -33,7 +35,8 @@ def lazy_shapes(actors: list[type], names: Names) -> Callable[[], Shapes]:
 def _shapes(actors: list[type], names: Names, admits_subclasses: bool) -> Shapes:
     shapes = Shapes(actors, names, admits_subclasses=admits_subclasses)
     if shapes.has_open_places:
-        # A release reads heaps before it runs a handler, and would copy an unmarked constant.
+        # A release reads serialized graphs before it runs a handler, and would copy an unmarked
+        # constant.
         for _, constant in names.constants.values():
             shapes.open.keep_constant(constant)
         shapes.open.keep_functions()

@@ -1,8 +1,8 @@
 """The records that an app's modules hold when its App is created.
 
 A commit copies whatever has a second reference, so no actor ever holds one of these. A command that
-stores one need not search its actor for another place of it (transaction/shared_objects.c). A record
-that is missing here gets the same verdict, only later.
+stores one need not search its actor for another reference to it (transaction/shared_objects.c). A
+record that is missing here gets the same verdict, only later.
 """
 
 import builtins
@@ -28,7 +28,8 @@ class Constants:
         self._packages = packages_of(roots)
         self._own_modules: dict[object, bool] = {}
         self.by_address = Table[int, tuple[object]]()
-        """Each is in a tuple, since a Table might store a record inline and free its address."""
+        """The constants by address. Each is in a tuple, since a Table might store a record inline
+        and free its address."""
         modules = (sys.modules.get(root.__module__) for root in roots)
         for record in self._records_in([*roots, *modules]):
             self.by_address[id(record)] = (record,)

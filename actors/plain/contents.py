@@ -58,11 +58,11 @@ class Contents:
             self._add_functions(functions)
         self.names = names_of([cls for cls, _ in self.actors])
         self.shared_events: dict[type, SharedEvents] = {}
-        """By plain actor class."""
+        """The shared events of each plain actor class."""
         if Definitions.rules.events_relayed:
             self._share_events(listed_for_web)
         self.messages = dict(pair for _, declared in self.actors for pair in _messages(declared))
-        """Each with the class or the method that its author has written."""
+        """The message classes, each with the class or the method that its author has written."""
         _check_names_differ({cls: declared.names for cls, declared in self.actors})
         _check_names_differ({cls: message_names(cls) for cls in self.messages})
         self.claims = [
@@ -124,7 +124,7 @@ def _is_function(thing: object) -> bool:
 
 
 def is_migration(thing: Any) -> bool:
-    """Whether it is a function with `@migration`."""
+    """Return whether `thing` is a function with `@migration`."""
     return _is_function(thing) and "__migration__" in vars(thing.message)
 
 
@@ -146,7 +146,8 @@ def complete_declaration(cls: type) -> Declaration:
 
 
 def possible_events(cls: type, declared: Declaration) -> tuple[type, ...]:
-    """For a client, which has no App: the events that an actor names, and those of its modules."""
+    """Return the events that an actor names, and the events of its modules. This is for a client,
+    which has no App."""
     others = defined_events(names_of([cls]), declared.emits) if declared.names else ()
     return *declared.emits, *others
 

@@ -59,8 +59,8 @@ def _last_with_slots(cls: type) -> type | None:
 
 
 def with_mixin_fields(cls: type, fields: list[Any], reserved: tuple[str, ...]) -> list[Any]:
-    """The fields that attrs found, after those that the class's mixins declare. Where several
-    classes declare one, Python's order of lookup decides."""
+    """Return the fields that the class's mixins declare, followed by the fields that attrs found.
+    Where several classes declare a field, Python's order of lookup decides."""
     known = {field.name for field in fields}
     added: dict[str, Any] = {}
     for mixin in filter(is_mixin, reversed(cls.__mro__)):
@@ -114,6 +114,7 @@ def keep_state_in_slots(cls: Any) -> None:
 
 
 def enforces_abstract_methods(cls: type) -> bool:
-    """As in plain Python, `@abstractmethod` counts only in a class that derives from an ABC."""
+    """Return whether `@abstractmethod` counts in this class. As in plain Python, it does only below
+    an ABC."""
     others = (base for base in cls.__mro__ if _native.ActorBase not in base.__mro__)
     return any(isinstance(base, ABCMeta) for base in others)

@@ -1,4 +1,5 @@
-"""Lets a method's message take `*args`, and any iterable for an `Iterable`; and its reply be one.
+"""Lets a method's message take `*args`, and lets any iterable serve as an `Iterable` argument or
+reply.
 
 The message has one field for each parameter, so `*songs: str` is `songs: tuple[str, ...]`. JSON and
 pages pass it by that name, as they do any other.
@@ -53,7 +54,7 @@ def taking_fields(function: Callable[..., Any], signature: Signature) -> Callabl
 
 
 def collected(reply: Any) -> object:
-    """A list or a dict in place of an iterator or a view, which no encoder takes."""
+    """Convert an iterator or a view, which no encoder takes, to a list or a dict."""
     cls = reply.__class__
     if cls in (list, dict):  # The abstract classes below are slow to ask.
         return reply
@@ -68,7 +69,8 @@ def _rest_of(parameters: Iterable[Parameter]) -> str:
 
 
 def _is_iterable(annotation: object) -> bool:
-    """Whether it is `Iterable[...]`, perhaps with `| None`. The annotation may be a string."""
+    """Return whether an annotation is `Iterable[...]`, perhaps with `| None`. The annotation may be
+    a string."""
     text = getattr(annotation, "__forward_arg__", annotation)
     if isinstance(text, str):
         return bool(ITERABLE_TEXT.fullmatch(text))

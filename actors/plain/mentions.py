@@ -27,13 +27,15 @@ TABLES = (*MAPPINGS, list, tuple)
 DEAD_ENDS = (str, NoneType, bool, int, MemberDescriptorType)
 """A value of these classes leads to no other. Most members of a class are such values."""
 DATA_CLASS_IDS = frozenset(map(id, (*TABLES, *DEAD_ENDS, float, bytes)))
-"""Of what large tables mostly hold. A lookup by `id` runs no code of a metaclass."""
+"""The ids of the classes that large tables mostly hold. A lookup by `id` runs no code of a
+metaclass."""
 PLACEHOLDERS = "pydantic._internal._mock_val_ser"
 """The module of what a model holds until it is complete. Reading any attribute of that raises."""
 
 
 def messages_named_by(roots: Iterable[object]) -> list[type]:
-    """The message classes that these classes and functions lead to, without those of methods."""
+    """Return the message classes that these classes and functions lead to, except for the classes
+    of methods."""
     return [cls for cls in classes_named_by(roots) if is_message(cls)]
 
 
@@ -43,8 +45,8 @@ def classes_named_by(roots: Iterable[object]) -> list[type]:
 
 
 def reached_from(roots: Iterable[object], skipped: Container[object] = ()) -> list[object]:
-    """These classes and functions, and everything that they lead to, apart from dead ends. The search
-    does not enter a command whose function is `skipped`."""
+    """Return the roots and everything that they lead to, apart from dead ends. The search does not
+    enter a command whose function is `skipped`."""
     reached: dict[int, object] = {id(root): root for root in roots}
     waiting = list(reached.values())
     packages = packages_of(waiting)
@@ -67,7 +69,8 @@ def _is_dead_end(thing: object) -> bool:
 
 
 def _is_actor_class(thing: object) -> bool:
-    """It compares no classes, and asks no module, since either may run a library's code."""
+    """Return whether `thing` is an actor class. This compares no classes and asks no module, since
+    either may run a library's code."""
     bases = () if issubclass(type(thing), ModuleType) else getattr(thing, "__mro__", ())
     return any(base is _native.ActorBase for base in bases)
 
@@ -88,7 +91,8 @@ def _module(thing: object) -> str:
 
 
 def _package(thing: object) -> str:
-    """Within leftfold it is the module, since the bundled apps are applications too."""
+    """Return the top-level package of `thing`. Within leftfold it is the module instead, since the
+    bundled apps are applications too."""
     module = _module(thing)
     return module if module.startswith(f"{OWN}.") else module.partition(".")[0]
 
@@ -128,7 +132,8 @@ def _named_by(thing: object, packages: set[str]) -> Iterator[object]:
 
 
 def _is_code(member: str) -> bool:
-    """From Python 3.14 on, a function holds a class's annotations. Only old builds count it."""
+    """Return whether a class member counts as code. From Python 3.14 on, a function holds a class's
+    annotations, and only old builds count that function."""
     if not member.startswith("__annotate"):
         return True
     return not Definitions.rules.annotations_name_no_events and (Definitions.python or 0) >= 14

@@ -62,7 +62,7 @@ Q = TypeVar("Q", bound=Command[Any])
 
 
 class OnClass(Generic[A, P, R]):
-    """For type checkers: a method, taken from its class."""
+    """The type of a method that is taken from its class. Only type checkers use it."""
 
     if TYPE_CHECKING:
 
@@ -74,7 +74,7 @@ class OnClass(Generic[A, P, R]):
 
 
 class PlainMethod(Generic[A, P, R]):
-    """For type checkers: what `@command` makes of a method."""
+    """The type of a method with `@command`. Only type checkers use it."""
 
     if TYPE_CHECKING:
 
@@ -86,7 +86,7 @@ class PlainMethod(Generic[A, P, R]):
 
 
 class Decorator(Protocol):
-    """For type checkers: `@command(...)` with its options."""
+    """The type of `@command(...)` with its options. Only type checkers use it."""
 
     @overload
     def __call__(self, method: Callable[Concatenate[A, P], R], /) -> PlainMethod[A, P, R]: ...  # type: ignore[overload-overlap]

@@ -18,7 +18,8 @@ def migrations_among(routes: Iterable[Route]) -> dict[str, Route]:
 
 
 def predecessors(migrations: Mapping[str, Route]) -> dict[str, set[str]]:
-    """For each migration, in their order, all those that it follows by `after=`, directly or not."""
+    """Return all the migrations that each one follows by `after=`, directly or not, in the order in
+    which they run."""
     current = _current_names(migrations)
     placed: dict[str, set[str]] = {}
     for first in migrations:
@@ -50,7 +51,7 @@ def check_predecessors_exist(migrations: Mapping[str, Route], past: Collection[s
 
 
 def _current_names(migrations: Mapping[str, Route]) -> dict[str, str]:
-    """Each migration's name, by that name and by its former ones."""
+    """Map each migration's current and former names to its current name."""
     return {
         alias: name for name, route in migrations.items() for alias in message_names(route.message)
     }

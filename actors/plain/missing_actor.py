@@ -50,7 +50,8 @@ class MissingActor:
 
     @property
     def __class__(self) -> type:  # pyright: ignore[reportIncompatibleMethodOverride]
-        """Once the actor exists, `isinstance` takes this object for it."""
+        """The actor's class once the actor exists, so that `isinstance` takes this object for the
+        actor."""
         cls, key = self.__target
         exists = _native.fails_lost_calls() and _native.actor_exists(cls, key)
         return cls if exists else MissingActor

@@ -1,4 +1,5 @@
-"""Lets `pickle` find the message class of a plain method, such as that of `Account.deposit(5)`.
+"""Lets `pickle` find the message class of a plain method, such as the class of
+`Account.deposit(5)`.
 
 The class has the method's name, and that name leads to the method. So a message is pickled as its
 method and its fields.

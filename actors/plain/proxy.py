@@ -70,7 +70,7 @@ def _no_method(cls: type, name: str) -> str:
 
 
 def proxy(cls: ActorType[Any, A], key: object, ask: Send, query: Send) -> A:
-    """To type checkers it is the actor itself."""
+    """Return a proxy for one actor. To type checkers, it is the actor itself."""
     if _native.ActorBase not in getattr(cls, "__mro__", ()):
         raise TypeError(
             f"`at` takes a subclass of Actor, not {cls!r}; send other actors their messages with `ask`"

@@ -1,7 +1,7 @@
 """Which of the app's events each plain actor may emit, wherever they were built.
 
-The app's events are those that its own modules define. An actor *names* some of them in its code
-(mentions.py), and *borrows* all others. Declarations alone decide whether it may emit one:
+The app's events are the events that its own modules define. An actor *names* some of them in its
+code (mentions.py), and *borrows* all others. Declarations alone decide whether it may emit one:
 
 - The event's own guard must suit the actor's keys.
 - An event for pages needs a guard, and must say whether they may learn the actors' keys.
@@ -29,8 +29,11 @@ from ..schema.routes import Objection, SharedEvents
 
 
 def defined_events(names: Names, taken: Iterable[type]) -> list[type]:
-    """The events of these modules, besides the messages in `taken`. One that shares a name or an id
-    with another message is left out, since it must be of another app, and so is an incomplete one."""
+    """Return the events of these modules, except for the messages in `taken`.
+
+    An incomplete event is left out. So is an event that shares a name or an id with another
+    message, since it must belong to another app.
+    """
     taken = set(taken)
     events = [cls for _, cls in sorted(names.classes.items()) if is_event(cls) and cls not in taken]
     marks = Counter(mark for cls in (*taken, *events) for mark in _marks_of(cls))
@@ -39,7 +42,8 @@ def defined_events(names: Names, taken: Iterable[type]) -> list[type]:
 
 
 def _is_complete(event: type) -> bool:
-    """Whether all of its types are defined, and not only for type checkers."""
+    """Return whether all of an event's types are defined at run time, and not only for type
+    checkers."""
     try:
         prepare_annotations(event)
     except NameError:
@@ -48,7 +52,7 @@ def _is_complete(event: type) -> bool:
 
 
 def _marks_of(message: type) -> set[str | int | None]:
-    """What tells it from other messages, in a log and for pages."""
+    """Return the names and the id that tell a message from others, in a log and for pages."""
     return {*message_names(message), message_id(message), message.__name__} - {None}
 
 
@@ -58,14 +62,15 @@ class Emitter:
 
     cls: type
     declared: Declaration
-    """With the events that it names."""
+    """The class's declaration, with the events that its code names."""
     listed: tuple[type, ...]
-    """Those in `emits=`, which the App's checks refuse where others would be withheld."""
+    """The events in `emits=`. The App's checks refuse these where other events would only be
+    withheld."""
     is_keyless: bool
     listed_for_web: Collection[type]
 
     def share_of(self, events: Iterable[type]) -> tuple[tuple[type, ...], SharedEvents]:
-        """Those of the app's events that it may emit, and what restricts it."""
+        """Return the app's events that this class may emit, and what restricts it."""
         named = self.declared.emits
         objections = {each: self._objection(each) for each in named if each not in self.listed}
         kept = (each for each in named if not objections.get(each))

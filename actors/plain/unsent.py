@@ -86,7 +86,8 @@ def _may_build_messages(thing: object) -> bool:
 
 
 def _remedy(called: Any, arguments_count: int) -> str | None:
-    """None: it may be a call, such as `Base.deposit(self, cents)`."""
+    """Return the call that the author probably meant, or None if this may already be a call, such
+    as `Base.deposit(self, cents)`."""
     if not isinstance(called, _native.Method):
         return None
     if vars(called.message)["__is_keyless__"]:

@@ -9,12 +9,13 @@ from .slot_layout import EntryKind
 
 @frozen(kw_only=True)
 class BuildBody:
-    """It has a record, a rollback or a refusal. In the first release's logs, it has only names."""
+    """The decoded body, which has a record, a rollback or a refusal. In the first release's logs,
+    it has only names."""
 
     text: bytes
     """The record as the state holds it, or else the whole body."""
     record: BuildRecord | None = None
-    """With all its sources, and without the history id and the entropy."""
+    """The record with all its sources, and without the history id and the entropy."""
     history_id: bytes = b""
     entropy: bytes = b""
     may_drop: bool = False

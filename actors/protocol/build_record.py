@@ -67,9 +67,9 @@ class BuildRecord:
     sources: bytes = b""
     """The application's sources, packed; empty if they cannot be stored."""
     history_id: bytes = field(default=b"", eq=False, repr=False, kw_only=True)
-    """Only in an entry. It is no part of the build."""
+    """The id of the log's history. It appears only in an entry, and is no part of the build."""
     entropy: bytes = field(default=b"", eq=False, repr=False, kw_only=True)
-    """Only in an entry that has a history id."""
+    """Random bytes, which appear only in an entry that has a history id."""
 
     @classmethod
     def read(cls, body: bytes) -> BuildRecord | None:
@@ -109,7 +109,8 @@ class BuildRecord:
         return self.names.partition("\n")[0]
 
     def is_called(self, name: str) -> bool:
-        """Whether this is one of its names. A later leftfold may put another one first."""
+        """Return whether `name` is one of the build's names. A later leftfold may put another name
+        first."""
         return bool(name) and (name in self.names.split("\n") or name == self.data_name)
 
     def differs_only_in_data(self, other: BuildRecord) -> bool:
@@ -176,7 +177,7 @@ def refusing(names: str, reason: str) -> bytes:
 
 
 def refusal_in(body: bytes) -> tuple[str, str] | None:
-    """The names and the reason in such a body; None for any other."""
+    """Return the names and the reason in the body of a refusal, or None for any other body."""
     if not body.startswith(REFUSING) or END_OF_NAMES in body:
         return None
     reason, _, names = body.removeprefix(REFUSING).decode(errors="replace").partition("\n")
@@ -194,7 +195,7 @@ class Environment:
     zones: dict[str, bytes] = field(factory=dict[str, bytes])
     """The rules of the time zones (clock/zones.py), if the build may have schedules."""
     zone_files: bytes = b""
-    """The whole files of those zones (zone_files.py), if the build may use `ZoneInfo`."""
+    """The whole files of the time zones (zone_files.py), if the build may use `ZoneInfo`."""
 
 
 @lru_cache(4)

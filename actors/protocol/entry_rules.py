@@ -16,7 +16,8 @@ from .zone_files import ZoneFiles
 
 @define
 class EntryRules:
-    """The defaults are those of a client, which has no machine."""
+    """The rules under which an entry is applied. The defaults suit a client, which has no
+    machine."""
 
     rules: Rules = Rules(NEWEST)  # noqa: RUF009 (it is frozen)
     sorts_sets: bool = False
@@ -48,7 +49,7 @@ RUNNING_ENTRY = EntryRules()
 
 @define(eq=False)
 class Turn:
-    """A block that begins under these rules, and then puts back those that it has found.
+    """A block that begins under these rules, and afterwards restores the rules that it found.
 
     The rules of zones stay, or a datetime that the block has hashed might not be found afterwards.
     """
@@ -66,13 +67,14 @@ class Turn:
 
 
 def restoring_rules() -> Turn:
-    """For a block whose new machines put their own rules in force."""
+    """Return a block that restores the current rules, for code whose new machines put their own in
+    force."""
     return Turn(RUNNING_ENTRY)
 
 
 @contextmanager
 def making_utc(makes_utc: bool) -> Generator[None]:
-    """For the checks of an App, which no machine runs yet."""
+    """Set `makes_utc` within this block, for the checks of an App that no machine runs yet."""
     before, RUNNING_ENTRY.makes_utc = RUNNING_ENTRY.makes_utc, makes_utc
     try:
         yield

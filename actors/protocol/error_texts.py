@@ -25,7 +25,8 @@ def would_drop_values(refusal: str) -> bool:
 
 
 def values_dropped(refusal: str) -> str:
-    """The values that such a refusal names, without the remedy that follows them."""
+    """Return the values that a refusal to drop values names, without the remedy that follows
+    them."""
     _, _, details = refusal.partition(f"{DROPS}: ")
     values, _, _ = details.partition(". ")
     return values

@@ -1,8 +1,8 @@
-"""Keeps the session ids of guests apart from those of users.
+"""Keeps guests' session ids apart from users' session ids.
 
-A page may name any id, which could be that of a user's session. So a guest's id that lacks the mark
-gets an *alias*. While the alias is open, the id cannot be opened without a caller, as a web server
-before 0.8.0 would have done.
+A page may name any id, even the id of a user's session. So a guest's id that lacks the mark gets an
+*alias*. While the alias is open, the id cannot be opened without a caller, as a web server before
+0.8.0 would have done.
 """
 
 from hashlib import blake2b

@@ -18,7 +18,7 @@ def str_of(value: object) -> str:
     """`str(value)`, for a value of the application, whose `__str__` may fail in any way."""
     try:
         return str(value)
-    except MemoryError, KeyboardInterrupt:  # These depend on the process, not on the value.
+    except MemoryError, KeyboardInterrupt:  # These errors depend on the process, not on the value.
         raise
     except BaseException:  # noqa: BLE001 (such as SystemExit)
         return "(no text)"

@@ -2,9 +2,9 @@
 
     reason in UTF-8 │ 0xFF │ msgpack: [the names of the class and of its bases, its fields by name]
 
-No UTF-8 text holds that byte. Gateways and web servers cut the details off for clients that have not
-asked for them, so those of older releases get the reason alone. replies/rejections.py converts between
-details and exceptions.
+No UTF-8 text holds that byte. Gateways and web servers cut the details off for clients that have
+not asked for them, so clients of older releases get the reason alone. replies/rejections.py
+converts between details and exceptions.
 """
 
 from typing import NamedTuple
@@ -31,12 +31,12 @@ def reason_in(body: bytes) -> str:
 
 
 def without_details(body: bytes) -> bytes:
-    """Such a body, as older releases expect it."""
+    """Cut the details off the body of a REJECTED reply, as older releases expect."""
     return body.partition(DETAILS_FOLLOW)[0]
 
 
 def details_in(body: bytes) -> Details | None:
-    """None for a plain `Rejected`."""
+    """Return the details in the body of a REJECTED reply, or None for a plain `Rejected`."""
     try:
         details = _decode(body.partition(DETAILS_FOLLOW)[2])
     except msgspec.DecodeError:

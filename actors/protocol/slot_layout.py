@@ -140,7 +140,8 @@ LAST_REQUEST: Final = Struct("<Q")
 
 SUBSCRIBE_FROM_NOW: Final = 1
 SUBSCRIBE_ALL_PRIVATE: Final = 2
-"""The subscriber wants every private event, not only those addressed to its caller."""
+"""The flag of a subscriber that wants every private event, and not only the ones addressed to its
+caller."""
 AUDIENCE_SHIFT: Final = 16
 
 # slot_layout.h draws the bits of `unanswered`.
@@ -180,7 +181,7 @@ class RawEvent(NamedTuple):
     version: int
     body: bytes
     audience: bytes = b""
-    """As private_events.py encodes it; empty for a public event."""
+    """The event's audience as private_events.py encodes it, or empty for a public event."""
 
 
 def parse_event(run: bytes, at: int = 0) -> RawEvent:

@@ -21,7 +21,7 @@ def words(
     visit: Callable[[ast.AST], None] = lambda _: None,
 ) -> Iterator[str]:
     """`imported` gives the words for adjacent imports, and `visit` sees every other node."""
-    # Without recursion: a sum of a thousand terms is a thousand nodes deep.
+    # Use a stack instead of recursion: a sum of a thousand terms is a thousand nodes deep.
     stack: list[object] = [statements]
     while stack:
         node = stack.pop()

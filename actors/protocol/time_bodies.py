@@ -18,8 +18,8 @@ from attrs import field, frozen
 from .rules import NEWEST, Rules
 
 Pace = dict[int, int]
-"""By message id, how many timers of one handler fill an entry; at least 1. With counts of 4 and 100,
-an entry has room for 2 of the first kind and 50 of the second."""
+"""How many timers of one handler fill an entry, by message id. Each count is at least 1. With
+counts of 4 and 100, an entry has room for 2 of the first kind and 50 of the second."""
 UNLISTED_COUNT = 4
 """The count of a handler that a pace does not name, since its cost is not known yet."""
 
@@ -155,12 +155,12 @@ class TimersOnly(TimeBody):
 
     counts: Pace = field(factory=Pace)
     rooms: int = 1
-    """How many entries' worth of timers it may fire."""
+    """How many entries' worth of timers this entry may fire."""
     stops_session_clock: bool = False
     """Whether requests have waited for timers since the entry before. That time ages nothing."""
     skips_backlog: bool = False
-    """Whether it fires nothing while a timer is due for which an earlier entry had no room. The
-    leader cannot tell, since that entry may not be applied yet."""
+    """Whether this entry fires nothing while a timer is due for which an earlier entry had no room.
+    The leader cannot tell, since the earlier entry may not be applied yet."""
 
     @classmethod
     def all_due(cls, widest: Pace) -> Self:
@@ -175,7 +175,8 @@ class TimersOnly(TimeBody):
 
     @classmethod
     def during_wait(cls, pace: Pace, *, is_first: bool) -> Self:
-        """While requests wait for a backlog. The time before the first such entry was no wait."""
+        """Make the body of an entry for the time in which requests wait for a backlog. The time
+        before the first such entry was no wait."""
         return cls(pace, stops_session_clock=not is_first)
 
     @classmethod

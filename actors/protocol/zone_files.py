@@ -1,8 +1,9 @@
 """The time zones that every replica knows, and their rules, as TZif files (RFC 8536).
 
-A build that may use `ZoneInfo` records the files of the package tzdata, and its entries get those on each
-replica and in each replay. One that has recorded none, as in a test, gets the installed package's. The
-system's own files never count: they differ between machines, and have names such as `localtime`.
+A build that may use `ZoneInfo` records the files of the package tzdata, and its entries get these
+files on each replica and in each replay. A build that has recorded none, as in a test, gets the
+installed package's. The system's own files never count: they differ between machines, and have
+names such as `localtime`.
 """
 
 import zlib
@@ -22,19 +23,19 @@ from .rules import Rules
 
 @define(slots=False)
 class ZoneFiles:
-    """Those of one release of tzdata."""
+    """The zone files of one release of tzdata."""
 
     packed: bytes = field(repr=False)
-    """As a build records them; empty for the installed ones."""
+    """The files as a build records them, or empty for the installed ones."""
     _loaded: dict[str, ZoneInfo] = field(factory=dict[str, ZoneInfo], init=False, eq=False)
 
     @cached_property
     def names(self) -> frozenset[str]:
-        """Such as "Europe/Berlin"."""
+        """The names of the zones, such as "Europe/Berlin"."""
         return frozenset(self._recorded or _tzdata_file("zones").decode().split())
 
     def file(self, name: str) -> bytes:
-        """For one of the names."""
+        """Return the TZif file of one of the zones."""
         return self._recorded[name] if self.packed else _tzdata_file(f"zoneinfo/{name}")
 
     def rules_of(self, zone: ZoneInfo) -> ZoneInfo:
@@ -55,7 +56,8 @@ INSTALLED_ZONES = ZoneFiles(b"")
 
 
 def zone_files_of(build: bytes, rules: Rules) -> ZoneFiles | None:
-    """Those for the entries of a build; None under rules that leave `ZoneInfo` to the system."""
+    """Return the zone files for a build's entries, or None under rules that leave `ZoneInfo` to the
+    system."""
     if not rules.zones_kept:
         return None
     packed = environment_of(build).zone_files
@@ -63,8 +65,9 @@ def zone_files_of(build: bytes, rules: Rules) -> ZoneFiles | None:
 
 
 def pack_zone_files(by_name: dict[str, bytes]) -> bytes:
-    """As a build records them. All zones take about 70 KB."""
-    in_order = sorted(by_name.items(), key=lambda item: (item[1], item[0]))  # Aliases then meet.
+    """Pack zone files as a build records them. All zones take about 70 KB."""
+    # Sorting by content puts aliases next to each other, where they compress well.
+    in_order = sorted(by_name.items(), key=lambda item: (item[1], item[0]))
     return zlib.compress(msgspec.msgpack.encode(dict(in_order)))
 
 

@@ -36,7 +36,8 @@ Catalogs = dict[tuple[int, ...], dict[str, list[FunctionType]]]
 
 
 class _Stopped(KeyboardInterrupt):
-    """It passes through a handler's `except Exception`, and through the machine."""
+    """Stops a handler that runs too long. It passes through the handler's `except Exception`, and
+    through the machine."""
 
 
 class Lines:
@@ -54,7 +55,8 @@ class Lines:
         functions = [function for app in apps if app for function in _handlers_of(app)]
         handlers = {id(function.__code__) for function in functions}
         modules = {function.__module__ for function in functions}
-        homes = {function.__globals__.get("__name__") for function in functions}  # Of wrappers too.
+        # This includes the modules of wrappers.
+        homes = {function.__globals__.get("__name__") for function in functions}
         libraries: set[str | None] = set()
 
         def tracer(*sets: set[Line]) -> TraceFunction:
@@ -124,16 +126,16 @@ class Code:
             for value in _values_in(code, names, actor, set())
         ]
         self.constants: dict[type, list[Any]] = {cls: [] for cls in CONSTANT_TYPES}
-        """By type and in order: the literals and the global constants."""
+        """The literals and the global constants in the code, by type and in order."""
         for cls, value in {(value.__class__, value) for value in found if _is_constant(value)}:
             self.constants[cls].append(value)
         for values in self.constants.values():
             values.sort()
         found += (value for each in self._reachable for value in times_written_in(*each))
         self.durations = sorted({value for value in found if type(value) is timedelta})
-        """The app's constant durations, and those that it writes in place."""
+        """The app's durations, both named constants and literals."""
         self.moments = sorted({as_moment(at) for at in found if type(at) in (date, datetime)})
-        """The app's constant dates and times, and those that it writes in place."""
+        """The app's dates and times, both named constants and literals."""
 
     @classmethod
     def of(cls, *apps: App | None) -> Code:
@@ -151,8 +153,8 @@ class Code:
 
     @cached_property
     def may_loop_in_c(self) -> bool:
-        """Whether it may reach something like `set(range(n))` or `2 ** n`, which nothing could stop
-        for a huge n."""
+        """Whether the code may reach something like `set(range(n))` or `2 ** n`, which nothing
+        could stop for a huge n."""
         return not LOOPS_IN_C.isdisjoint(self.names) or any(
             operation.argrepr in ("**", "**=") and operand.opname not in LOADS_CONSTANT
             for code, _ in self._reachable
@@ -171,7 +173,7 @@ class Code:
 
     @cached_property
     def may_never_end(self) -> bool:
-        """Whether it has a loop that is not over a collection."""
+        """Whether the code has a loop that is not over a collection."""
         for code, _ in self._reachable:
             by_offset = {at.offset: at for at in dis.get_instructions(code)}
             for jump in (at for at in by_offset.values() if "JUMP_BACKWARD" in at.opname):
@@ -181,12 +183,12 @@ class Code:
 
     @property
     def reads_time(self) -> bool:
-        """Whether its outcome may depend on when it runs."""
+        """Whether the code's outcome may depend on when it runs."""
         return "now" in self.names or "time_ns" in self.names
 
     @cached_property
     def keys(self) -> dict[str, list[Any]]:
-        """By the name of a class, the constant keys in calls such as `Bank.at("main")`."""
+        """The constant keys in calls such as `Bank.at("main")`, by the name of the class."""
         found: dict[str, set[Any]] = {}
         for code, names in self._reachable:
             loads = [at for at in dis.get_instructions(code) if at.opname != "PUSH_NULL"]
@@ -203,8 +205,8 @@ class Code:
         return {name: sorted(keys, key=repr) for name, keys in found.items()}
 
     def comparisons(self) -> dict[str, list[str | int]]:
-        """For each attribute or variable, the others and the integers that share a line with it, if
-        that line compares or subtracts."""
+        """What each attribute or variable is compared with: the other names and the integers on any
+        line where it is compared or subtracted."""
         found: dict[str, dict[str | int, None]] = {}
         for code, names in self._reachable:
             by_line = groupby(
@@ -226,7 +228,8 @@ class Code:
         return {name: list(others) for name, others in found.items()}
 
     def lines_outside(self, reached: set[Line]) -> list[Line]:
-        """Its other lines, in order. A cached function may have run before the simulation."""
+        """Return the lines that were not reached, in order. Cached functions are left out, since
+        they may have run before the simulation."""
         return sorted(
             {
                 (code.co_filename, number)
@@ -240,7 +243,8 @@ class Code:
 
 
 def as_moment(value: date) -> datetime:
-    """One without a zone counts as UTC, which is what a handler's naive clock shows."""
+    """Convert a date or a datetime to an aware datetime. A value without a zone counts as UTC,
+    which is what a handler's naive clock shows."""
     moment = value if isinstance(value, datetime) else datetime.combine(value, time())
     return moment if moment.tzinfo else moment.replace(tzinfo=UTC)
 
@@ -263,7 +267,7 @@ def _reachable_functions(
     if module_ids not in catalogs:
         catalogs[module_ids] = _functions_by_name(list(modules.values()))
     by_name = catalogs[module_ids].copy()
-    for code, names in found:  # It grows during the loop.
+    for code, names in found:  # The list grows during the loop.
         found += [(inner, names) for inner in code.co_consts if isinstance(inner, CodeType)]
         for name in code.co_names:
             found += [(each.__code__, each.__globals__) for each in by_name.pop(name, ())]

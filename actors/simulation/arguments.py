@@ -34,7 +34,8 @@ PROVEN_MAX = 16
 FUTILE = 1e-5
 """The promise of a command that the machine is sure to refuse."""
 NUMBER_MAX, STORED_LOOP_MAX, LOOP_MAX = 10**15, 100_000, 10_000
-"""No source gives a larger number. The others apply if some handler, or this one, may loop that often."""
+"""The limits on numbers. No source gives more than NUMBER_MAX. If some handler may loop as often as
+a number says, the limit is STORED_LOOP_MAX, and for that handler's own arguments it is LOOP_MAX."""
 HARD_REFUSALS = 20
 """A command that is refused so often before its first success may need a larger one."""
 DAY = timedelta(days=1)
@@ -57,8 +58,10 @@ class Arguments:
         self._rng, self._has_edges, self._callers = rng, has_edges, values.callers
         self._classes = [each for each in run.setup.app.actor_types.values() if not each.is_keyless]
         self._width = rng.choice((1, 2, 2, 3, 3))  # The keys of each class that it makes up.
-        self._focus = rng.choice((0.3, 0.6, 0.9))  # How often it stays with what it has just used.
-        self._smallness = rng.choice((0.5, 4, 30))  # With 1, 2 and 3, limits are soon reached.
+        # How often a history stays with what it has just used.
+        self._focus = rng.choice((0.3, 0.6, 0.9))
+        # With small numbers such as 1, 2 and 3, limits are soon reached.
+        self._smallness = rng.choice((0.5, 4, 30))
         self._shares_keys = rng.random() < 0.2
         self._used: dict[tuple[str, type], list[Any]] = {}
         self._seen: set[Any] = set()
@@ -67,7 +70,7 @@ class Arguments:
         self._situation: list[Tally] = []
         self._sources: list[Tally] = []
         self._chosen: list[Any] = []
-        self._actors = [ABSENT]  # Its own, and those that its arguments name.
+        self._actors = [ABSENT]  # The command's own actor, and the actors that its arguments name.
 
     def candidates(self, routes: Mapping[Route, float], count: int) -> list[Candidate]:
         """Some commands and queries, mostly promising ones for actors that were used recently."""
@@ -106,7 +109,8 @@ class Arguments:
         return next(id for id in ids if id not in self._seen)
 
     def existing_keys(self, actor: ActorType) -> list[Key]:
-        """The actors of a class that may get commands. Those that were touched last come last."""
+        """Return the keys of a class's actors that may get commands, the most recently touched
+        last."""
         listed = self._values.keys.get(actor.name)
         return [key for key in self._keys_of(actor) if not listed or key in listed]
 
@@ -123,7 +127,7 @@ class Arguments:
         ]
 
     def may_invent_keys(self, actor: ActorType) -> bool:
-        """Whether any id will do as the key of such an actor."""
+        """Return whether any id will do as a key of this class."""
         is_prescribed = actor.name in self._values.keys or actor.name in self._app_code.keys
         return not is_prescribed and not actor.has_text_keys and not actor.is_keyless
 
@@ -143,11 +147,11 @@ class Arguments:
         return self.candidate(self._run.setup.route_of(step), step.key, step, keeps)
 
     def _targets(self, actor: ActorType) -> list[Target]:
-        """Some actors of a class. The key None stands for a new one."""
+        """Choose some actors of a class as targets. The key None stands for a new actor."""
         keys = self.existing_keys(actor)
         weight = 1 if not keys else 0.5 if len(keys) < self._width else 0.2 / len(keys)
         if any(key in keys for key in self._app_code.keys.get(actor.name, ())):
-            weight /= 10  # It is probably the only one that matters.
+            weight /= 10  # The actor with a constant key is probably the only one that matters.
         targets: list[Target] = [(None, ABSENT, weight, self._guide.absent_promises)]
         for at, key in enumerate(keys and [*keys[:-3:-1], self._rng.choice(keys)]):
             described = self._run.described(actor.name, key)
@@ -161,8 +165,8 @@ class Arguments:
         model: Ask | None = None,
         keeps: Callable[[Any], bool] = lambda _: False,
     ) -> Candidate:
-        """A command for this actor, or for a new one. With a `model`, it has those of the model's
-        values that it `keeps`."""
+        """Make a command for this actor, or for a new one. If there is a `model`, reuse each of its
+        values for which `keeps` is true."""
 
         def kept_or_drawn(value: Any, name: str, notes: Sequence[Any]) -> Any:
             if keeps(value) or value.__class__ not in LEAVES:
@@ -222,7 +226,8 @@ class Arguments:
         return key if is_key(key := self._draw("key", sources)) else made_up
 
     def _made_up(self, actor: ActorType) -> Key:
-        """Each class usually has keys of its own, so that an argument names only one actor."""
+        """Make up a key. Each class usually has keys of its own, so that an argument names only one
+        actor."""
         names = [each.name for each in self._classes if each.key is actor.key]
         place = 0 if self._shares_keys or actor.name not in names else names.index(actor.name)
         return _id(actor.key, place * KEYS_PER_CLASS + self._rng.randrange(self._width))
@@ -255,7 +260,8 @@ class Arguments:
             sources.append(("offset", 3, partial(self._moment, cls, siblings[-1:])))
         elif constants := self._code.constants.get(cls):
             sources.append(("constant", 0.3, partial(rng.choice, constants)))
-        with suppress(ArithmeticError, ValueError):  # It was derived from an extreme value.
+        # The value may have been derived from an extreme value.
+        with suppress(ArithmeticError, ValueError):
             drawn = self._draw((name, cls), sources)
             is_id = drawn in self._run.ids.get(cls, ())
             value = (
@@ -382,7 +388,8 @@ class Arguments:
         target, compare = self._actors[0], self._run.surveyor.compare
         roles = target.roles.get(value, ())
         facts: list[Hashable] = [*roles, (target.kind, *roles), value in self._chosen]
-        if type(value) not in NUMBERS:  # It may be a seat of the show that another argument names.
+        # The value may be, say, a seat of the show that another argument names.
+        if type(value) not in NUMBERS:
             for named in self._actors[1:]:
                 facts += (("named", role) for role in named.roles.get(value, ()))
         for actor in self._actors if type(value) in NUMBERS else ():

@@ -1,4 +1,5 @@
-"""The first steps of a history, which follow a known way (landmarks.py) or a fixture.
+"""The first steps of a history, which follow a fixture or a known *way*: a sequence of steps that
+reaches a landmark (landmarks.py).
 
 Chance seldom gets through a long set-up, and most bugs lie close to a way that works. So a way is
 followed as it is, or with a few changes, or together with a second way whose actors meet its own.
@@ -19,7 +20,7 @@ from .steps import Advance, Ask, Finish, History, Pause, RunJobs, Step, Upgrade,
 from .walk import Choices, Walk
 
 DETOURS = 2.5
-"""On average, a varied way has so many commands inserted."""
+"""The average number of commands that are inserted into a varied way."""
 REDRAWN = 0.3
 """The share of a varied way's commands that get other numbers."""
 OMITTED = 0.03
@@ -195,7 +196,7 @@ class _Follower:
         yield from self._walk.insist()
 
     def _choose_actor(self, route: Route, step: Ask, shares: bool) -> None:
-        """At an actor's first command, decide whether it is one that the run already has."""
+        """Decide, at an actor's first command, whether to use an actor that the run already has."""
         actor = route.actor
         arguments = self._walk.arguments
         if (actor.name, step.key) in self._met:

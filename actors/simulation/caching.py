@@ -23,7 +23,7 @@ class CachedLookup(Lookup):
     """The lookups of one actor type. Its owner clears `results` when such an actor changes."""
 
     changes_count: Callable[[], int]
-    """Of the running transaction."""
+    """Returns how many changes the running transaction has made."""
     results: dict[str, Any] = field(factory=dict[str, Any])
 
     def find(
@@ -45,7 +45,8 @@ class CachedLookup(Lookup):
         return self.results[question]
 
     def _question(self, method: str, filters: dict[str, Any], *others: Any) -> str | None:
-        """None if the invariant has written to the state, or `repr` may not identify a value."""
+        """Return a lookup's cache key, or None if the invariant has written to the state, or `repr`
+        may not identify a value."""
         for value in (*filters.values(), *others):
             for item in value if type(value) in (list, tuple, set) else (value,):
                 if item.__class__ not in PLAIN_TYPES and not isinstance(item, Enum):

@@ -15,9 +15,9 @@ from uuid import UUID
 from ..access.web_options import Unbounded
 
 HISTORY_PERIOD = 5
-"""One history in so many has edges."""
+"""One history in this many has extreme values."""
 SHARE = 0.25
-"""Of the values in such a history's commands."""
+"""The share of extreme values in the commands of a history that has any."""
 
 EDGES: dict[type, Sequence[Any]] = {
     int: (-(2**63), -(10**30), 2**63 - 1, 10**30),
@@ -38,8 +38,8 @@ NOT_FINITE: dict[type, Sequence[Any]] = {
 
 
 def edges_of(cls: type, notes: Sequence[object], tests: Mapping[str, Any]) -> list[Any]:
-    """The edges of a type with this metadata, and the largest value that its constraints (`tests`)
-    allow. The machine refuses those that violate one."""
+    """Return the extreme values of a type with this metadata, and the largest value that its
+    constraints (`tests`) allow. The machine refuses any value that violates a constraint."""
     edges = [*EDGES[cls]]
     if any(note is Unbounded for note in notes):
         edges += NOT_FINITE.get(cls, ())

@@ -45,7 +45,7 @@ from .steps import (
 )
 
 LOGGED_CALLS = ("connect", "ask_system")
-"""Any other `Call` leaves a state that the log does not explain."""
+"""The calls that the log records. Any other `Call` leaves a state that the log does not explain."""
 
 
 def starting_from(fixture: object, setup: Setup) -> Setup:
@@ -154,7 +154,7 @@ class _Reader:
         return FireTimers() if is_timeless or self._copy.has_backlog else None
 
     def _advance(self) -> Advance:
-        """One call of `advance` ends with an entry at which no timer is due."""
+        """Read one call of `advance`, which ends with an entry at which no timer is due."""
         copy = self._copy
         began_ns = copy.time_ns
         for entry in self._fixture.log[len(copy.log) :]:
@@ -188,7 +188,8 @@ class _Reader:
         if command.opens_session:
             if self._is_followed_by_command(position, command.session):
                 return self._command_at(position + 1)
-            return Call("connect", (caller,))  # For a query, which is not in the log.
+            # The session is opened for a query, which is not in the log.
+            return Call("connect", (caller,))
         if command.message_id == SYSTEM:
             return self._request(DECODERS[command.version](command.body))
         app = self._copy.app
@@ -201,7 +202,8 @@ class _Reader:
         return Ask(key, message, caller)
 
     def _is_followed_by_command(self, position: int, session: bytes) -> bool:
-        """Such a command opens its session by itself."""
+        """Return whether a command of this session comes next, which would open the session by
+        itself."""
         log = self._fixture.log
         following = position + 1
         if following == len(log) or (self._noted and self._noted[0].position == following):

@@ -48,7 +48,8 @@ COMBINED = 0.25
 TWINS = 0.4
 """The share of the second ways that are the same as the first."""
 PATIENCE = (4, 6, 12, 30)
-"""After its beginning, a history ends once so many steps in a row have reached nothing rare."""
+"""How many steps in a row may reach nothing rare, after a history's beginning, before the history
+ends."""
 TRIES_PER_STEP = 2
 """A history ends early if its successful steps take more tries than this, on average."""
 ENDING_STEPS_MAX = 20
@@ -88,13 +89,13 @@ class Generator:
         self._repetitions = deque[tuple[Beginning, bool]]()
         """The repetitions still to run, each with whether it begins with the previous version."""
         self._repetition_steps = 0
-        """The steps of those that have been planned."""
+        """The total steps of the repetitions that have been planned."""
         self._openings = Openings()
         self._late_steps = 0
-        """What the late histories have spent."""
+        """The steps that the late histories have spent."""
         self._late_choices = Counter[Hashable]()
         self._known_steps = 0
-        """So many steps of the current history follow a way on which the invariants have held."""
+        """How many steps of the current history follow a way on which the invariants have held."""
 
     def history(self, number: int, steps_max: int) -> tuple[list[Step], Scenario, Exception | None]:
         """Generate and run the next history. It ends at the first step that raises."""
@@ -116,7 +117,7 @@ class Generator:
                 self._known_steps = 0
             is_new = len(history) >= self._known_steps
             try:
-                with limit if is_new else nullcontext():  # For the invariants.
+                with limit if is_new else nullcontext():  # The limit is for the invariants.
                     run.take(step, is_checked=is_new, is_traced=is_new)
             except PauseTooBusy:  # The history ends before it: no test could repeat half a pause.
                 self.guide.spend(run)
@@ -134,14 +135,14 @@ class Generator:
             if isinstance(step, Ask) and run.scenario.refusal is None:
                 arguments.remember(step)
         is_long_fixture = number == 0 and len(self._fixture) > USUAL_LENGTH
-        if not is_long_fixture:  # That alone could use up the budget.
+        if not is_long_fixture:  # A long fixture alone could use up the budget.
             self.guide.spend(run)
             self.shortfalls.note_history(run, was_too_busy=False)
         try:
             self._repeat_strictly(history, upgrades, has_edges)
         except Exception as error:  # noqa: BLE001 - as above
             return self._replayed(history, upgrades, error)
-        if sys.gettrace() is not None:  # For the debugger or coverage tool.
+        if sys.gettrace() is not None:  # A debugger or a coverage tool is active.
             steps.replay(history, self.setup, is_limited=False)
         return history, run.scenario, None
 
@@ -230,7 +231,7 @@ class Generator:
         run = self._new_run(Upgrade() in history)
         taken: list[Step] = []
         renaming = Renaming(run, self.values)
-        with suppress(Exception):  # It ends where it fails.
+        with suppress(Exception):  # The history ends where it fails.
             for step in history:
                 taken.append(renaming.apply(step))
                 run.take(taken[-1], is_checked=False, is_traced=False)

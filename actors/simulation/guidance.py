@@ -33,11 +33,11 @@ BUDGET_STEPS_MAX = 8_000
 OVERTIME_FACTOR = 1.5
 """The largest budget grows by this factor for as long as some command has never succeeded."""
 ENTRIES_PER_STEP = 2
-"""So many entries of a long pause take about as long as a step."""
+"""How many entries of a long pause take about as long as a step."""
 USUAL_LENGTH = 60
 """The default budget is for this `steps_max`, and grows in proportion to a larger one."""
 GOAL_PATIENCE = 10
-"""After so many histories without progress, a goal is pursued less and less often."""
+"""The number of histories without progress after which a goal is pursued less and less often."""
 GATHERED_WAYS = (1, 2, 3, 5, 8)
 """The numbers of other set-ups that a history may add to the way to its goal."""
 RELATED_MAX = 4
@@ -54,7 +54,7 @@ class Tally:
     tries: int = 0
     successes: int = 0
     novelty: float = 1.0
-    """It shrinks with each step that `learn` counts."""
+    """How new this kind of step still is. It shrinks with each step that `learn` counts."""
 
     def odds(self, tries_per_success: float) -> float:
         """The chance of another try, if a success is worth so many."""
@@ -88,7 +88,7 @@ class Goal:
     attempt: Ask
     """The attempt that has got furthest."""
     lines_count: int
-    """How many lines ran before it was refused."""
+    """How many lines ran before the furthest attempt was refused."""
     way: list[Step]
     """The steps that led to the attempt."""
     other_ways: Sequence[list[Step]] = ()
@@ -102,20 +102,23 @@ class Guide:
         routes = (*app.commands.values(), *app.queries.values())
         self.outcomes = {route.message: Tally() for route in routes if is_external(app, route)}
         self.tallies = defaultdict[Hashable, dict[Hashable, Tally]](lambda: defaultdict(Tally))
-        """By the name of a step, or by that and an argument; then by fact. None has all steps."""
+        """The tallies, by a step's name or by its name and an argument, and then by fact. The fact
+        None counts all steps."""
         self.absent_promises: dict[str, float] = {}
-        """As `Description.promises`, for the actors that do not exist."""
+        """The promise of each step for actors that do not exist, like `Description.promises` for
+        those that do."""
         self.unchecked: list[int] = []
-        """The positions of the current history's steps that strict mode has not seen the like of."""
+        """The positions of the current history's steps of a kind that strict mode has not checked
+        yet."""
         self.proven = defaultdict[Hashable, dict[Any, None]](dict)
-        """By command, argument and type: the first values with which it has succeeded."""
+        """The first values with which each command has succeeded, by command, argument and type."""
         self._app = app
         self._code = code
         self.steps_spent = 0
         self._obstacles: dict[Hashable, Obstacle] = {}
         self._goals: dict[type, Goal] = {}
         self._fewest_lines: dict[type, int] = {}
-        """By command, how many lines ran before the earliest of its refusals."""
+        """How many lines ran before the earliest refusal of each command."""
         self._pursuits = Counter[type]()
         """How many histories have had a command as their goal since it last got further."""
         self._writers: set[str] = set()
@@ -157,7 +160,8 @@ class Guide:
             tries, successes = tally.tries, tally.successes
             if successes < tries and successes + 1 < odds * (tries * rate + 1):
                 odds = (successes + 1) / (tries * rate + 1)
-        # Or commands with many facts, and those that always succeed, would crowd out the others.
+        # Otherwise commands with many facts, and commands that always succeed, would displace the
+        # others.
         novelty /= len(situation) ** 0.5 * (1 + total.successes / 20) ** 0.5
         odds = odds**1.5 * ((alike.successes + 2) / (alike.tries + 2)) ** 0.3
         gain, kept = self._prospects.of(name, actor.kind)
@@ -181,13 +185,14 @@ class Guide:
         return chance * rarity * kept**caution
 
     def obstacle(self, run: Run) -> Obstacle:
-        """What has refused the run's last step."""
+        """Return the obstacle that has refused the run's last step."""
         status = str(run.scenario.refusal).partition(":")[0]
         key = name_of(run.history[-1]), status, frozenset(run.lines.path)
         return self._obstacles.setdefault(key, Obstacle(len(run.lines.path)))
 
     def is_rare(self, rng: Random, chosen: Candidate) -> bool:
-        """Whether a step has so seldom succeeded with such an actor that it deserves retries."""
+        """Return whether a step has so seldom succeeded with this kind of actor that it deserves
+        retries."""
         alike = self.tallies[chosen.name][chosen.actor.kind]
         return rng.random() < 3 / (3 + alike.successes)
 
@@ -202,8 +207,8 @@ class Guide:
         return True
 
     def varies(self, rng: Random, name: str) -> bool:
-        """Whether to follow a command with more of its like. Rare commands get their share, and
-        so do those whose repetitions have met a limit."""
+        """Decide whether to follow a command with variations of it. Rare commands get their share,
+        as do commands whose repetitions have met a limit."""
         fruitless = self._variations[name] / (1 + self.limits_met[name])
         varies = rng.random() < 1 / (3 + fruitless**2)
         self._variations[name] += varies

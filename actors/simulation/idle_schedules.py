@@ -32,7 +32,8 @@ class IdleSchedules:
         self._entries, self._state = 0, None
 
     def delay_ns(self, machine: Machine, deadline_ns: int, end_ns: int) -> int:
-        """By how much to delay the entry for this deadline, in a pause that lasts until `end_ns`."""
+        """Return how long to delay the entry for this deadline, in a pause that lasts until
+        `end_ns`."""
         schedules = machine.state.timers.schedules
         if not schedules:
             return 0
@@ -67,7 +68,7 @@ class IdleSchedules:
 
 
 def _state_of(machine: Machine) -> object:
-    """All that a run can change. The digest covers events and posts."""
+    """Return all that a schedule's run can change. The digest covers events and posts."""
     state, types = machine.state, machine.app.actor_types
     actors = [
         types[id].encode(each) for id, table in state.actors.items() for each in table.values()

@@ -35,12 +35,12 @@ class Landmark:
 
     steps: list[Step]
     names: set[str]
-    """The names of those steps."""
+    """The names of the steps."""
     kinds: list[Kind]
     histories: set[int]
     """The numbers of the histories that have reached it."""
     starts: int = 0
-    """How often it has been chosen."""
+    """How often this landmark has been chosen."""
 
 
 class Landmarks:
@@ -51,7 +51,7 @@ class Landmarks:
         self._by_sort: dict[str, dict[Hashable, Landmark]] = {sort: {} for sort in SORTS}
         self._history = 0
         self._depths: dict[str, int] = {}
-        """By the name of a step, the length of the shortest way to its success."""
+        """The length of the shortest way to each step's success, by the step's name."""
         self.discoveries = deque[tuple[list[Step], set[Line]]]()
         """The ways to new code that no history has followed yet, with the new lines."""
         self.last_rare_step = 0
@@ -123,7 +123,8 @@ class Landmarks:
         room = steps_max - length
         rarity = 1 / (len(landmark.histories) * (1 + landmark.starts))
         depth = max(self._depths.get(name, 1) for name in landmark.names)
-        # Most steps beyond those that the deepest one needs are there by chance.
+        # If a way is longer than its deepest step needs, most of the extra steps are there by
+        # chance.
         directness = 1 / (4 + max(0, length - depth)) ** 2.5
         prospect = self._prospects.best(landmark.kinds) ** 0.5
         return room * rarity * depth**DEPTH * directness * prospect

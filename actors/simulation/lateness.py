@@ -27,9 +27,11 @@ T = TypeVar("T")
 
 BEFORE_OPENING_BELOW = 0.65
 AFTER_OPENING_BELOW = 0.8
-"""One roll decides where the outage begins. Above these, it comes earlier, or before the release."""
+"""The thresholds of the one roll that decides where the outage begins. Above both, it comes
+earlier, or before the release."""
 BACKLOG_SHARE = 0.7
-"""Of the outages. After the others, all timers and jobs run before the next request."""
+"""The share of the outages that leave a backlog. After the others, all timers and jobs run before
+the next request."""
 OWN_TIMER_SHARE = 0.8
 LATE_PERIODS = (1, 1, 2, 2, 3, 5, 12)
 """How many periods after its deadline a timer fires. Two missed runs already see the same time."""
@@ -89,7 +91,7 @@ class LateWalk:
         rng = self._rng
         timer = self._late_timer(rest[0] if rest else None)
         seconds = self._length_s(timer)
-        if rest and isinstance(pause := rest[0], Advance):  # The outage takes its place.
+        if rest and isinstance(pause := rest[0], Advance):  # The outage replaces this pause.
             del rest[0]
             seconds = max(seconds, rng.choice((0, pause.seconds)))
         if not rest and rng.random() >= BACKLOG_SHARE:

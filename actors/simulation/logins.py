@@ -1,9 +1,9 @@
 """Looks for a caller who may send a command that has been refused to everyone so far.
 
 A role is given early in a history, and often only once: whoever signs up first appoints the others.
-Later histories inherit that step, so chance seldom corrects it. This tries the other roles in such
-steps, and then sends the command as everyone whom the state or the code names. Its trials draw no
-random numbers, and change the search only if one gets further.
+Later histories inherit that step, so chance seldom corrects it. This tries the other roles in the
+steps that give roles, and then sends the command as everyone whom the state or the code names. Its
+trials draw no random numbers, and change the search only if one gets further.
 """
 
 from collections.abc import Callable, Iterator
@@ -23,7 +23,7 @@ SEARCH_AT_REFUSALS = (16, 48, 144)
 """Chance gets past most checks sooner. A later search knows more set-ups."""
 SET_UPS_MAX = 40
 CALLERS_MAX = 12
-"""These keep a search to the time of a few dozen histories."""
+"""These two limits keep a search to the time of a few dozen histories."""
 
 
 @define
@@ -72,7 +72,8 @@ class Logins:
             self._due[cls] = code
 
     def search(self) -> list[Step]:
-        """A way on which such a command gets further than before; empty if none is found."""
+        """Return a way on which an always-refused command gets further than before, or [] if none
+        is found."""
         while self._due:
             cls, code = self._due.popitem()
             if not self._is_untested(cls):

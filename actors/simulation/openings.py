@@ -1,4 +1,4 @@
-"""The places at which an outage may matter, as the random histories come across them.
+"""The steps at which an outage may matter, as the random histories come across them.
 
 An opening is a step that has succeeded while timers were pending: a request that may have a deadline,
 or a pause in which they fired. Late histories (lateness.py) repeat it after an outage.
@@ -19,7 +19,8 @@ WAYS_MAX = 6
 @define(eq=False)
 class _Opening:
     ways: list[list[Step]] = Factory(list[list[Step]])
-    """Each ends with the step. They differ in their values, such as how close they are to a limit."""
+    """The ways that end with this step. They differ in their values, such as how close they are to
+    a limit."""
     sightings: int = 0
     tries: int = 0
 
@@ -29,7 +30,8 @@ class Openings:
 
     def __init__(self) -> None:
         self._by_step: dict[Hashable, dict[Hashable, _Opening]] = {}
-        """By the name of the step and of its actors' timers, and then by the lines that it ran."""
+        """The openings, by the names of the step and of its actors' timers, and then by the lines
+        that the step ran."""
 
     def __bool__(self) -> bool:
         return bool(self._by_step)

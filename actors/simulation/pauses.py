@@ -17,7 +17,8 @@ from .values import PAUSES_S
 
 WAIT_MAX_S = 400 * 86_400
 PERIODS = (*[1] * 100, *[2, 3, 5] * 4, 10, 10, 20, 100)
-"""A pause is a multiple of the wait for the nearest timer: that one may repeat, and fire each time."""
+"""The multiples of the wait for the nearest timer that a pause may last. That timer may repeat, and
+fire each time."""
 LEG_PERIODS = 16
 LEGS_MAX = 4
 """A long pause is taken in legs, each at most LEG_PERIODS times the wait for the nearest timer. So

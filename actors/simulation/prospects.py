@@ -27,8 +27,8 @@ class Prospects:
         self._added += 1
 
     def of(self, name: str, kind: Kind) -> tuple[float, float]:
-        """On average: the prospect to which such a step has led if it was progress, and the share of
-        the former prospect that it has kept."""
+        """Return two averages for this step from this kind of state: the prospect to which it has
+        led if it was progress, and the share of the former prospect that it has kept."""
         return self._of_steps.get((name, kind), (0.0, 1.0))
 
     def best(self, kinds: list[Kind]) -> float:

@@ -27,7 +27,7 @@ class Renaming:
             self._ids[old] = new
 
     def learn(self, earlier: Step, repetition: Step) -> None:
-        """Pair the ids of a step with those of its repetition in this run."""
+        """Pair the ids of a step with the ids of its repetition in this run."""
         unpaired = list(repetition.ids)
         for origin, old in earlier.ids:
             for at, (new_origin, new) in enumerate(unpaired):

@@ -17,11 +17,12 @@ from .walk import Choices, Walk
 
 Beginning = Callable[[Walk], Choices]
 CROWD = 3
-"""So many twins at once exceed a small limit, such as the open orders of one customer."""
+"""How many duplicates of a step are tried at once. This many exceed a small limit, such as the open
+orders of one customer."""
 
 
 def repeated_items(way: History, values: Values) -> Iterator[Beginning]:
-    """For each list in the way's commands: the way with an item of that list twice."""
+    """Yield variants of the way, each with one item doubled in one list of its commands."""
     for at, step in enumerate(way):
         if isinstance(step, Ask):
             for message in values.with_an_item_twice(step.message):
@@ -30,9 +31,12 @@ def repeated_items(way: History, values: Values) -> Iterator[Beginning]:
 
 
 def repeated_steps(way: History) -> Iterator[Beginning]:
-    """For each command of the way: the way with a twin of that command, and of the later steps that
-    use what it has created. Commands that create something come first. At the end, each of those is
-    tried with CROWD twins."""
+    """Yield variants of the way, each with one command duplicated, along with the later steps that
+    use what the command has created.
+
+    Commands that create something come first. At the end, each of them is tried with CROWD
+    duplicates.
+    """
     positions = [at for at, step in enumerate(way) if isinstance(step, Ask)]
     for at in sorted(positions, key=lambda at: not way[at].ids):
         yield partial(_side_by_side, way=way, first=at)
@@ -65,7 +69,7 @@ def _one_after_the_other(walk: Walk, way: History, first: int) -> Choices:
 
 
 class _Twins:
-    """Takes steps of a run again, for the actors that the earlier twins have created."""
+    """Duplicates the steps of a run, for the actors that the earlier duplicates have created."""
 
     def __init__(self, walk: Walk) -> None:
         self._run = walk.run
@@ -73,7 +77,8 @@ class _Twins:
         self._renaming = Renaming(walk.run, walk.values)
 
     def begin(self, step: Step) -> Choices:
-        """If the command has created its actor, the twin creates another."""
+        """Yield the first duplicate. If the original command created its actor, the duplicate
+        creates another."""
         assert isinstance(step, Ask)
         actor = self._run.setup.route_of(step).actor
         if (actor.name, step.key) in step.ids and self._arguments.may_invent_keys(actor):
@@ -81,13 +86,13 @@ class _Twins:
         return self.repeat(step)
 
     def is_affected(self, step: Step) -> bool:
-        """Whether the step uses an id that has a twin."""
+        """Return whether the step uses an id that has a duplicate."""
         if isinstance(step, Finish) and step.owner is not None:
             name, key = step.owner
             return self._renaming.key(name, key) != key and self._run.owner_of(step) is not None
         return self._renaming.apply(step) != step
 
     def repeat(self, step: Step) -> Choices:
-        """The twin of a step."""
+        """Yield the duplicate of a step."""
         yield self._renaming.apply(step)
         self._renaming.learn(step, self._run.history[-1])

@@ -44,9 +44,10 @@ class Change:
 
     step: Step
     touched: list[Address]
-    """The actors that its handlers have reached, and those whose facts have changed with the time."""
+    """The actors that the step's handlers have reached, and the actors whose facts have changed
+    with the time."""
     read: list[Address]
-    """All that its outcome may depend on."""
+    """All actors on which the step's outcome may depend."""
     written: list[Address]
 
 
@@ -56,7 +57,7 @@ class AwaitedEffect:
 
     cls: type
     number: int
-    """Its position among those of its class, as in `Finish`."""
+    """The effect's position among the pending effects of its class, as in `Finish`."""
     key: str
     owner: tuple[int, bytes]
 
@@ -84,7 +85,7 @@ class Trial(steps.BoundedScenario):
     _checks_strictly = False
     lines: AbstractContextManager[None] = nullcontext()
     changed: set[tuple[int, bytes]] | None = None
-    """Once it is a set, it collects the actors that the entries touch."""
+    """The actors that the entries touch. They are collected only once this is a set."""
     checks_invariants = True
     checked_ns = -1
     _cached: tuple[object, dict[type, Lookup]] = None, {}
@@ -153,11 +154,11 @@ class Run:
         self.touched: list[Address] = []
         """The actors that the last step has reached."""
         self.former: dict[Address, Description] = {}
-        """What each of those actors was like before the step."""
+        """What each of the reached actors was like before the step."""
         self.actors: dict[str, dict[Key, Description]] = {}
-        """By class and key. Those that were touched last come last."""
+        """The actors' descriptions, by class and key. The most recently touched come last."""
         self.ids: dict[type, list[Key]] = {}
-        """By type, oldest first."""
+        """The ids that the run has produced, by type, oldest first."""
         self._stored: set[Key] = set()
         self.written: list[Address] = []
         """What the last step has changed."""
@@ -191,7 +192,7 @@ class Run:
         if isinstance(step, Ask) and scenario.app.id_of(cls := step.message.__class__):
             actor = scenario.app.route_for(cls).actor
             is_query = scenario.app.is_query(cls)
-            if not is_query:  # It may have set a timer, and changed no field.
+            if not is_query:  # A command may have set a timer, and changed no field.
                 changed.add((actor.id, actor.encode_key(step.key)))
         if not is_query and scenario.checked_ns != scenario.time_ns:
             scenario.check_invariants()
@@ -223,7 +224,8 @@ class Run:
         return sum(1 for _ in self.scenario.machine.state.jobs)
 
     def named_by(self, step: Ask) -> list[Address]:
-        """The actors that a command may ask about. The machine does not report those of `exists`."""
+        """Return the actors that a command may ask about. The machine does not report the actors
+        that `exists` is asked for."""
         route = self.setup.route_of(step)
         code = self.surveyor.code.of_route(route)
         named = [(route.actor.name, step.key)]
@@ -247,7 +249,7 @@ class Run:
         return self.address_of(*alike[min(step.number, len(alike) - 1)].owner)
 
     def dated_actors(self) -> list[Address]:
-        """Of each class, the actor that was touched last, if it holds a date."""
+        """Return the last-touched actor of each class, if that actor holds a date."""
         return [
             (name, key)
             for name, actors in self.actors.items()

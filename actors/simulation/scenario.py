@@ -96,7 +96,7 @@ class Scenario(Folded):
             time_ns = instant_ns(now, "now")
         self.refusal: str | None = None
         """Why the last `attempt` was rejected or refused; None if it succeeded."""
-        # With these and the log, `simulate` can repeat the scenario (fixtures.py).
+        # With these attributes and the log, `simulate` can repeat the scenario (fixtures.py).
         self.started_ns = time_ns
         self.added_invariants = tuple(invariants)
         self.noted_calls: list[NotedCall] = []
@@ -240,7 +240,8 @@ class Scenario(Folded):
         self._returned += 1
         stamp = self._returned, 0, 0, 0
         last = self.machine.state.streams.senders.get(post.to)
-        if last is not None and last >= stamp:  # After `carry`, it would pass for a duplicate.
+        # After `carry`, this stamp would pass for a duplicate.
+        if last is not None and last >= stamp:
             time_ns, index, ordinal, number = last
             stamp = time_ns, index, ordinal, number + 1
         back = evolve(post, failure=reason, stamp=stamp, posted=post.stamp[1:3])
@@ -318,7 +319,7 @@ class Scenario(Folded):
         shape = self.app.shapes.classes[type_.cls]
         with self._turn():
             if not type_.heaps.is_always and shape.needs_heap(actor):
-                shape.adopt_anew(actor)  # Only a graph is written as a heap.
+                shape.adopt_anew(actor)  # Only a graph is stored in the serialized graph format.
         instances[encoded] = actor
         self._invariants = None
         self.restart()

@@ -55,13 +55,14 @@ class Shortener:
         shorter = self._taken(rest, goal, name_of(removed))
         if shorter is None and isinstance(removed, Advance):
             for position in range(at, len(rest)):
-                if isinstance(pause := rest[position], Advance):  # It makes up for the lost time.
+                # A later pause makes up for the time of the removed step.
+                if isinstance(pause := rest[position], Advance):
                     rest[position] = evolve(pause, seconds=pause.seconds + removed.seconds)
                     return self._taken(rest, goal)
         return shorter
 
     def _taken(self, way: list[Step], goal: set[Line], removed: str = "") -> list[Step] | None:
-        """The way with its current ids, unless it misses the goal."""
+        """Take the way, and return it with its current ids, or None if it misses the goal."""
         run = self._new_run(Upgrade() in way)
         renaming = Renaming(run, self._values)
         for count, step in enumerate(way, 1):

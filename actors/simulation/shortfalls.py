@@ -9,7 +9,7 @@ from .run import Run
 ENDED_SHARE = 0.25
 """Some histories end early in any search. From this share on, the author is told."""
 BUDGET_SHARE = 0.5
-"""The same for the share of the budget that has gone into timers."""
+"""The share of the budget that may go into timers before the author is told."""
 TIMER_REMEDY = (
     "If runs of its schedule may be skipped, give it `catch_up=False`: `simulate` then skips those that "
     "change nothing. Otherwise use a fixture with shorter pauses, or a longer period in tests."
@@ -25,7 +25,7 @@ class Shortfalls:
         self._busy_pauses = 0
         self._failures_before_upgrade = 0
         self._timer_steps = Counter[str]()
-        """By timer method, the steps' worth of budget that its pauses have taken."""
+        """The budget that each timer method's pauses have taken, in steps."""
 
     def note_history(self, run: Run, *, was_too_busy: bool) -> None:
         """A history has ended, perhaps at a pause in which too many timers fired."""

@@ -1,4 +1,5 @@
-"""Shrinks a failing history: removes steps, then simplifies those that are left, until neither helps."""
+"""Shrinks a failing history: removes steps, then simplifies the remaining ones, until neither
+helps."""
 
 from collections.abc import Callable, Iterator
 from itertools import combinations
@@ -36,7 +37,8 @@ def shrink(history: History, fails: Callable[[History], bool], generator: Genera
 
 @define
 class _Shrinker:
-    """Each pass goes on after a success, since what it has tried in vain would mostly fail again."""
+    """Shrinks one history. Each pass goes on after a success, since what it has tried in vain would
+    mostly fail again."""
 
     history: History
     fails: Callable[[History], bool]
@@ -91,7 +93,7 @@ class _Shrinker:
                 at += 1
 
     def _replace(self, start: int, count: int, *steps: Step) -> bool:
-        if start >= len(self.history):  # With its current ids, a history may fail sooner.
+        if start >= len(self.history):  # A history may fail sooner with its current ids.
             return False
         return self.adopt([*self.history[:start], *steps, *self.history[start + count :]])
 

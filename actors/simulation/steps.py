@@ -28,12 +28,12 @@ from .scenario import Scenario
 from .source import FunctionText
 
 CALLERS = ("", "a", "b")
-"""Unless the user lists others. With these, names from the state call too."""
+"""The callers, unless the user lists others. With these defaults, names from the state call too."""
 DEFAULT_SEED = 1
 DEFAULT_REASON = "rejected"
 PAUSE_ENTRIES_MAX = 2_000
-"""This allows a daily job for more than a year, and takes about a second. It also limits the late
-timers of an outage, of which one entry may fire many."""
+"""The most entries in one pause. This allows a daily job for more than a year, and takes about a
+second. It also limits the late timers of an outage, of which one entry may fire many."""
 
 Address = tuple[str, Key]
 """The name of an actor's class, which all versions of the App share, and its key."""
@@ -87,7 +87,8 @@ class Advance(_Step):
 
     seconds: float
     skips_idle: bool = field(default=True, kw_only=True, eq=False, repr=False)
-    """As in `Scenario.advance`. A fixture's own pauses have skipped nothing."""
+    """Whether idle schedules skip runs, as in `Scenario.advance`. A fixture's own pauses have
+    skipped nothing."""
 
 
 @frozen
@@ -100,7 +101,7 @@ class Outage(_Step):
 
 @frozen
 class FireTimers(_Step):
-    """This many of the overdue timers fire, or all of them."""
+    """A step in which `count` of the overdue timers fire, or all of them."""
 
     count: int | None = None
 
@@ -172,7 +173,8 @@ class BoundedScenario(Scenario):
     _late_timers_left: float = inf
 
     def _turn(self) -> AbstractContextManager[None]:
-        """Its rules stay in force, since the search also works on the state between entries."""
+        """Put the machine's rules in force and leave them so, since the search also works on the
+        state between entries."""
         RUNNING_ENTRY.become(self.machine.entry_rules)
         return nullcontext()
 
@@ -193,12 +195,12 @@ class BoundedScenario(Scenario):
 
     @property
     def has_skipped_runs(self) -> bool:
-        """Whether a pause has skipped any of their runs."""
+        """Whether a pause has skipped any runs of idle schedules."""
         return self._idle.has_skipped
 
     def pause(self, step: Pause, entries_max: int) -> None:
-        """Let time pass. Raises PauseTooBusy if that takes more than `entries_max` entries. So does
-        any step that fires more than that many of an outage's late timers."""
+        """Let time pass. Raises PauseTooBusy if that takes more than `entries_max` entries. A later
+        step also raises it if it fires more than that many of an outage's late timers."""
         self._entries_max = len(self.log) + entries_max
         duration = timedelta(seconds=step.seconds)
         try:

@@ -21,7 +21,7 @@ from .app_code import Code, as_moment
 from .source import fields_of, is_record
 
 ITEMS_MAX = 12
-"""Of one collection."""
+"""The most items of one collection that are surveyed."""
 DEPTH_MAX = 6
 COUNT_MAX = 4
 """Larger collections are alike, unless the code compares their length."""
@@ -42,16 +42,17 @@ class Description:
     """One actor at one moment."""
 
     outline: dict[str, None]
-    """The coarse facts, whose combination is its kind."""
+    """The coarse facts, whose combination is the actor's kind."""
     details: dict[str, None]
     values: dict[type, dict[str, list[Any]]]
-    """Its scalars, by type and by the path to them."""
+    """The actor's scalars, by type and by the path to them."""
     roles: dict[Any, dict[str, None]]
-    """For each id or number: the paths to it, and the outline of the item that it identifies."""
+    """The roles of each id or number: the paths to it, and the outline of the item that it
+    identifies."""
     sizes: dict[str, Any]
     """The numbers and lengths that the code compares, by the name of their field."""
     promises: dict[str, float]
-    """What guidance.py has computed for it, by command."""
+    """What guidance.py has computed for this actor, by command."""
     repeats: dict[tuple[str, Kind], float]
     """How often each command has been sent to the actor, by the kind that it had then."""
     kind: Kind = frozenset()
@@ -59,11 +60,11 @@ class Description:
     content: Hashable = None
     """Equal for actors with the same fields, timers and effects."""
     pending: Sequence[str] = ()
-    """The names of its timers and effects."""
+    """The names of the actor's timers and effects."""
 
     @property
     def is_dated(self) -> bool:
-        """Whether its facts may change as time passes."""
+        """Whether the actor's facts may change as time passes."""
         return datetime in self.values or date in self.values
 
 
@@ -81,11 +82,11 @@ class Surveyor:
         self._comparisons = code.comparisons()
         self._fields: dict[type, list[str]] = {}
         self._kinds: dict[Kind, Kind] = {}
-        """One object for each, so that comparing two is quick."""
+        """The interned kinds: one object for each, so that comparing two is quick."""
         self._now = datetime.min
 
     def describe(self, actor: object, pending: Sequence[str], now: datetime) -> Description:
-        """`pending` names its timers and effects."""
+        """Describe an actor. `pending` names its timers and effects."""
         content = type(actor), encode_unfolded(actor), *pending
         known = self._known.get(content) or self._known.get((content, now))
         if known is None:

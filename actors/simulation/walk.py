@@ -45,7 +45,8 @@ RESULT_CHANCE = 0.7
 """High, since an actor that awaits a result can do little else."""
 TIMER_CHANCE = 0.3
 MOMENT_CHANCE = 0.4
-"""Pauses until a timer, and until a time that an actor holds. Lower: they cannot be taken back."""
+"""The chances of a pause until a timer, and until a time that an actor holds. They are low, since a
+pause cannot be taken back."""
 NEXT_TIMER_SHARE = 0.5
 """The other pauses aim at any timer, so that frequent ones do not hide a distant one."""
 OLD_CLIENT_SHARE = 0.2
@@ -57,11 +58,12 @@ NEGLECTED_WEIGHT = 0.1
 QUERY_WEIGHT = 0.2
 """A query can fail, but leads to no new state. A favored command has the weight 1."""
 ANSWER_WEIGHT = 3
-"""Of each type of result, where GaveUp has 1: giving up usually ends a workflow."""
+"""The weight of each type of result, where GaveUp has 1: giving up usually ends a workflow."""
 ANSWER_FIRST_SHARE = 0.9
-"""In an ending, results mostly come before the next timer. The others are late."""
+"""The share of an ending's results that come before the next timer. The others are late."""
 SAME_COMMAND_SHARE = 0.6
-"""Of the variations. These exceed an actor's own limits; copies for other ids exceed shared ones."""
+"""The share of variations that repeat the same command, which exceeds an actor's own limits. Copies
+for other ids exceed shared limits."""
 
 CANDIDATES = 2
 """The commands that compete for a step. Each takes time to draw, and only one is sent."""
@@ -124,8 +126,8 @@ class Walk:
                 yield from self._promising_step()
 
     def probe(self, occasion: Hashable, *, is_detour: bool = False) -> Choices:
-        """A command for one of the latest actors that has seldom been sent on this occasion. Rare
-        commands come first, and above all those that have never succeeded."""
+        """Yield a command that has seldom been sent on this occasion, for one of the latest actors.
+        Rare commands come first, above all any that have never succeeded."""
         run = self.run
         tallies = self.guide.tallies[occasion]
         options: list[tuple[Route, Key]] = []
@@ -144,7 +146,8 @@ class Walk:
             yield from self._variations()
 
     def change_one_of(self, addresses: list[Address]) -> Choices:
-        """A command for one of these actors, or for one that was named and does not exist yet."""
+        """Yield a command for one of these actors, or for an actor that was named and does not
+        exist yet."""
         options: list[tuple[Route, Key]] = []
         for route in self._changing_routes():
             existing = self.arguments.existing_keys(route.actor)
@@ -159,8 +162,8 @@ class Walk:
         return self._choose([self.arguments.retry(refused) for _ in range(RETRIES_MAX)])
 
     def insist(self) -> Choices:
-        """If the last command was refused, try it with other arguments or at a later time, for as
-        long as that has helped against such a refusal before."""
+        """Retry a refused last command with other arguments or at a later time, for as long as that
+        has helped against this kind of refusal before."""
         run = self.run
         best = run.history[-1]
         if not isinstance(best, Ask) or not run.is_refused():
@@ -322,7 +325,7 @@ class Walk:
                 yield self.guide.candidate(name_of(step), step, run, address)
 
     def _results(self, count: int) -> list[Candidate]:
-        """So many results for the pending effects, if there are any."""
+        """Draw `count` results for the pending effects, if there are any."""
         run = self.run
         effects = pending_effects(run.scenario)
         if not effects:

@@ -21,11 +21,11 @@ TIMER_OPTIONS = "after", "every", "at"
 
 
 def times_written_in(code: CodeType, names: dict[str, Any]) -> Iterator[timedelta | date]:
-    """Yield those of one function, which has these globals."""
+    """Yield the durations and dates that one function writes out. `names` has its globals."""
     if NAMES.isdisjoint(code.co_names):
         return
     for call in _calls_in(code):
-        with suppress(Exception):  # It uses a local variable, or is invalid.
+        with suppress(Exception):  # The call may use a local variable, or be invalid.
             function = _evaluate(call.func, names)
             if getattr(function, "__self__", function) in CLASSES:
                 yield _evaluate(call, names)

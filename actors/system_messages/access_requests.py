@@ -20,9 +20,9 @@ class AccessRules:
     """The rules of one build, as far as they do not depend on the state."""
 
     calls: dict[int, Admits]
-    """By the message id of each command and query."""
+    """The rule of each command and query, by message id."""
     events: dict[int, Admits]
-    """By actor type."""
+    """The rule for the events of each actor type."""
     exposed: list[int]
     """The ids of the messages that pages may use."""
     need_key: list[int]
@@ -31,11 +31,12 @@ class AccessRules:
     """The ids of the commands with `leaves=True`."""
     deny_by_default: bool
     stamp: int = 0
-    """For the requests that these rules admit (machine/withdrawn_methods.py); 0 before version 13."""
+    """The stamp for the requests that these rules admit (machine/withdrawn_methods.py). It is 0
+    before cluster version 13."""
     build: int = 0
-    """The checksum of that build."""
+    """The checksum of the build that has these rules."""
     event_guards: dict[int, dict[int, Admits]] = field(factory=dict[int, dict[int, Admits]])
-    """By actor type and message id, the rules of the events that have their own guard."""
+    """The rules of the events that have their own guard, by actor type and message id."""
 
     def readers(self, actor_type: int, message_id: int) -> Admits:
         """The rule for one event of a class."""
@@ -50,16 +51,16 @@ class ReadAccessRules(Command[AccessRules]):
 @system_message()
 class AdmittedReaders:
     callers: list[list[str]]
-    """For each actor of the request."""
+    """The admitted callers for each actor of the request."""
     is_outdated: bool = False
     """Whether another build is active, or one of their classes no longer has a function to ask.
     `callers` is then empty."""
     first_events: tuple[tuple[int, int, int] | None, ...] = ()
-    """For each actor, the position of its first event that stores no callers, if it has one."""
+    """The position of each actor's first event that stores no callers, if it has one."""
     undecided: tuple[int, ...] = ()
     """The numbers of the actors whose audience needs a newer time than the leader can write."""
     obstacle: str = ""
-    """Why it cannot."""
+    """Why the leader cannot write a newer time."""
     doubtful: tuple[tuple[int, str], ...] = ()
     """The number of an actor and a caller, where nobody can tell whether the audience still has them."""
 
@@ -71,11 +72,13 @@ class CheckReaders(Command[AdmittedReaders]):
     actors: list[tuple[Uint16, bytes, list[str]]]
     """An actor type, a key and the callers."""
     build: int | None = None
-    """The checksum of the build whose rules have let them subscribe. No other build answers."""
+    """The checksum of the build whose rules have let the readers subscribe. No other build
+    answers."""
     events: tuple[Uint16, ...] = ()
-    """For each actor, the id of the event if that has its own guard, or else 0."""
+    """The id of each actor's event if that event has its own guard, or else 0."""
     senders: tuple[str | None, ...] = ()
-    """For each actor, the sender that its events store, if they do. An actor comes once per sender."""
+    """The sender that each actor's events store, if they store one. An actor is listed once per
+    sender."""
 
 
 @system_message()

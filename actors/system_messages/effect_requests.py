@@ -1,7 +1,7 @@
-"""An operator's requests about whole classes of effects, about those that were given up, and about
-whether a restored cluster may run any.
+"""An operator's requests about whole classes of effects, about given-up effects, and about whether
+a restored cluster may run any.
 
-They are system requests like those of system_requests.py, which has the requests of workers.
+They are system requests as described in system_requests.py, which has the requests of workers.
 """
 
 from typing import Annotated
@@ -25,23 +25,24 @@ class EffectCount:
     message_id: int
     name: str
     pending: int = 0
-    """Without those whose result only waits for its actor."""
+    """How many effects are pending, not counting any whose result only waits for its actor."""
     next_ready: str = ""
     """The key that a worker would take next, if there is one."""
     oldest_ns: int = 0
-    """When the oldest pending one was started."""
+    """When the oldest pending effect was started."""
     period_ns: int = 0
-    """How long after its start that one, or a new one, is given up: the shorter time. 0: never."""
+    """How long after its start the oldest effect, or a new one, is given up, whichever is shorter.
+    0 means never."""
     lease_ns: int = 0
     given_up: int = 0
-    """How many are kept for a retry."""
+    """How many given-up effects are kept for a retry."""
     groups: int = 0
     """How many groups have effects that are ready."""
     pauses: int = 0
     paused: int = 0
     """How many effects the pauses hold back. With a pause of the whole class, all that are pending."""
     per_second: float = 0
-    """0: it has no rate."""
+    """The rate limit of the class, or 0 if it has none."""
     turn_ns: int = 0
     """When the rate allows another attempt. 0 if workers do not use all of it, or if the oldest effect
     has failed: then the rate does not explain its age."""
@@ -53,7 +54,7 @@ class EffectCount:
 
     @property
     def outlasts_period(self) -> bool:
-        """Whether some will be given up before their turn."""
+        """Whether some effects will be given up before their turn."""
         return 0 < self.period_ns / SECOND_NS < (self.backlog_s or 0)
 
 
@@ -80,7 +81,7 @@ class ListEffectsOf(Command[EffectRows]):
 
 @system_message(152, since=11)
 class ListGivenUp(Command[EffectRows]):
-    """A query: the same for those that were given up, and are kept."""
+    """A query: a page of the effects of one class that were given up, and are kept."""
 
     message_id: int
     skip: Count

@@ -55,7 +55,7 @@ class ListJobs(Command[JobRows]):
 
     skip: Count = 0
     id: int | None = None
-    """List only this one."""
+    """The id of the only job to list, or None for all."""
 
 
 @system_message(81, since=8)
@@ -87,7 +87,7 @@ class StartJob(Command[JobRow]):
     version: int
     body: bytes
     attribution: Attribution | None = None
-    """With it, the command may be internal."""
+    """Who starts the job, and why. With an attribution, the command may be internal."""
 
 
 @system_message(85, since=9)

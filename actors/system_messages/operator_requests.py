@@ -47,7 +47,8 @@ class Attribution:
     """Who does what, and why. It is encoded first, since the audit log gets only a request's start."""
 
     action: str
-    """Such as `set Account`, `call Account.refund` or `job Account.refund`. It is checked."""
+    """The action, such as `set Account`, `call Account.refund` or `job Account.refund`. The machine
+    checks it against the request."""
     by: Annotated[str, Meta(max_length=NAME_MAX)]
     reason: Annotated[str, Meta(max_length=REASON_MAX)]
 
@@ -63,14 +64,15 @@ class CallAsOperator(Command[None]):
 
 @attrs.define
 class Change:
-    """A new value for one place in an actor. Each row of a file makes one, and a frozen class would
-    take three times as long for that."""
+    """A new value for one location in an actor. The class is not frozen: each row of a file makes
+    an instance, which would then take three times as long."""
 
     path: list[Step]
     expected: bytes
-    """A digest of the value that it must still have; empty for a key that must be missing."""
+    """A digest of the value that the location must still have, or empty for a key that must be
+    missing."""
     value: bytes | None
-    """Encoded as a list of one item. None removes the place."""
+    """The new value, encoded as a list of one item. None removes the item at this location."""
 
 
 OUT_OF_TURN = "the source is not at the row before this one"
@@ -86,7 +88,7 @@ class RowProgress(NamedTuple):
     digest: Count
     rows: Uint32
     skipped: Uint32
-    """How many of those rows are left undone."""
+    """How many of these rows are left undone."""
 
 
 @system_message(103, since=8)
@@ -98,7 +100,8 @@ class Correct(Command[Done]):
     key: bytes
     type_id: Uint16
     progress: RowProgress | None = added(since=16, default=None, repr=False)
-    """For a row of a file. The row is consumed even if its changes fail."""
+    """The progress through a file, if this request is one of its rows. The row is consumed even if
+    its changes fail."""
 
 
 @system_message(183, since=16)
@@ -108,13 +111,14 @@ class PassRows(Command[Done]):
     progress: RowProgress
 
 
-# From text, and back
+# Conversions from text, and back.
 
 
 @system_message()
 class PreparedCall:
     command: EncodedCommand | None
-    """None if the words name no method: then `method` is the class, if they name one."""
+    """The encoded command, or None if the words name no method. `method` is then the class, if they
+    name one."""
     method: str
     is_query: bool = False
     is_internal: bool = False
@@ -126,14 +130,14 @@ class PrepareCall(Command[PreparedCall]):
 
     words: list[str]
     has_key: bool = True
-    """False for a job."""
+    """Whether the words include a key. They do not for a job."""
 
 
 @system_message()
 class Json:
     text: str
     compressed: bytes = b""
-    """In place of a text that is too long for an answer: zlib's form of it."""
+    """The text compressed with zlib, if it is too long for an answer. It then replaces `text`."""
 
 
 @system_message(105, since=8)
@@ -147,7 +151,8 @@ class ShowReply(Command[Json]):
 
 @system_message(108, since=8)
 class ShowAnswer(Command[Json]):
-    """A query: run one of the application's, whose answer may be too large for a `ShowReply`."""
+    """A query: run one of the application's queries, whose answer may be too large for a
+    `ShowReply`."""
 
     command: EncodedCommand
 
@@ -205,7 +210,7 @@ class PreparedCorrection:
 
 @system_message(107, since=8, role="operator")
 class PrepareCorrection(Command[PreparedCorrection]):
-    """A query: encode assignments such as `holds["h1"].cents=5`, and removals of such places."""
+    """A query: encode assignments such as `holds["h1"].cents=5`, and removals of items."""
 
     actor: str
     key: str
@@ -213,7 +218,7 @@ class PrepareCorrection(Command[PreparedCorrection]):
     removals: list[str]
 
 
-# The same for the rows of a file
+# Conversions for the rows of a file.
 
 
 class CellKind(StrEnum):
@@ -236,23 +241,25 @@ class Columns:
 
 @system_message(184, since=16, role="operator")
 class DescribeColumns(Command[Columns]):
-    """A query: the fields of a class of actors, and the kinds of its key and of these places."""
+    """A query: the fields of a class of actors, and the kinds of its key and of the locations in
+    `places`."""
 
     actor: str
     places: list[str]
 
 
 class Cell(NamedTuple):
-    """A value for one place, as the file has it. None is an empty field of a CSV file."""
+    """A value for one location in an actor, as the file has it. None is an empty field of a CSV
+    file."""
 
     place: str
     value: str | None
     expected: tuple[str | None] | None = None
-    """The value that the place must hold now, if the file says so."""
+    """The value that the location must hold now, if the file says so."""
 
 
 class CellOutcome(StrEnum):
-    """What a cell would do to its place."""
+    """What a cell would do to its location in the actor."""
 
     SET = "set"
     ALREADY_SET = "already_set"
@@ -279,12 +286,12 @@ class PreparedRows:
 
 @system_message(120, since=8, role="operator")
 class PrepareRows(Command[PreparedRows]):
-    """A query: encode the cells that are to be set. Without an expected value, that takes a place
-    which holds its default, unless the request `overwrites`."""
+    """A query: encode the cells that are to be set. A cell without an expected value is set only if
+    its location holds the default, unless the request `overwrites`."""
 
     actor: str
     rows: list[tuple[str, list[Cell]]]
-    """Each with its actor's key."""
+    """The rows, each with its actor's key."""
     is_json: bool
     """Whether the values are JSON, or else fields of a CSV file."""
     overwrites: bool = False

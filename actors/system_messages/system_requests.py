@@ -27,13 +27,14 @@ SYSTEM = 0
 """The message id of these requests and of their replies."""
 NO_KEY = b""
 REQUESTS: dict[int, type] = {}
-"""By number."""
+"""The class of each system request, by number."""
 FIRST_VERSIONS: dict[int, int] = {}
-"""By number: the cluster version that introduced a request, unless it is one of the first."""
+"""The cluster version that introduced each request, by number. The original requests are not
+listed."""
 Role = Literal["read", "gateway", "worker", "operator"]
 ROLES: dict[int, Role] = {}
-"""By number: the role that a token needs for a request (runtime/gateway/tokens.py). For those that
-are not listed, a query needs `read` and a command `operator`."""
+"""The role that a token needs for each request, by number (runtime/gateway/tokens.py). If a request
+is not listed, a query needs `read` and a command `operator`."""
 
 Uint32 = Annotated[int, Meta(ge=0, lt=1 << 32)]
 Count = Annotated[int, Meta(ge=0, le=NEVER_NS)]
@@ -88,17 +89,18 @@ class ReadyGroup:
     """The name of the group, which need not be a host (machine_state/effect_groups.py)."""
     keys: list[str]
     receiver: str = ""
-    """The name of their receiver, if the group is a host. Older releases do not tell them apart."""
+    """The name of the effects' receiver, if the group is a host. Older releases do not tell
+    receivers apart."""
 
 
 @system_message()
 class Keys:
     keys: list[str]
     groups: tuple[ReadyGroup, ...] = ()
-    """Instead of `keys`, for a request with `full_hosts`."""
+    """The keys by group, which replace `keys` if the request has `full_hosts`."""
     suspects: tuple[ReadyGroup, ...] = ()
-    """For a request with `with_suspects`: the effects that may have killed their workers, one in each
-    group, the least tried first. They are not in `groups`."""
+    """The effects that may have killed their workers, if the request has `with_suspects`. There is
+    one in each group, the least tried first. They are not in `groups`."""
     has_advanced: bool = False
     """Whether the request's `passed` has made way for other effects, so that it is worth asking on."""
 
@@ -133,9 +135,9 @@ class LeaseEffect(Command[Lease]):
 
     key: str
     is_alone: bool = added(since=8, default=False)
-    """Whether its worker runs nothing else."""
+    """Whether the worker runs nothing else."""
     renews: bool = added(since=14, default=False)
-    """Whether its worker will send RenewLeases."""
+    """Whether the worker will send RenewLeases."""
 
 
 @system_message(3, role="worker")
@@ -167,7 +169,8 @@ RENEWALS_MAX = 500
 
 @system_message(157, since=14, role="worker")
 class RenewLeases(Command[Done]):
-    """These attempts, each a key with its number, are still running."""
+    """Renew the leases of attempts that are still running. Each is an effect's key with the
+    attempt's number."""
 
     attempts: Annotated[list[tuple[str, int]], Meta(max_length=RENEWALS_MAX)]
 
@@ -214,9 +217,9 @@ class EffectRow:
     obstacle: str = ""
     """Why an effect that was given up cannot be retried now; empty if it can."""
     held_by: str = ""
-    """What keeps one that is ready from starting: `rate`, or the `PauseScope` of a pause."""
+    """What keeps a ready effect from starting: `rate`, or the `PauseScope` of a pause."""
     held_until_ns: int = 0
-    """When that allows further attempts."""
+    """When the rate or the pause allows further attempts."""
 
 
 @system_message()
@@ -271,14 +274,14 @@ class Affected:
 
 @system_message(61, since=6)
 class RetryParked(Command[Affected]):
-    """Make one of them due again; with None, all."""
+    """Make one parked timer or result due again, or all of them if `id` is None."""
 
     id: int | None
 
 
 @system_message(62, since=6)
 class DiscardParked(Command[Affected]):
-    """Remove one of them; with None, all."""
+    """Remove one parked timer or result, or all of them if `id` is None."""
 
     id: int | None
 
@@ -291,12 +294,13 @@ class ListDropped(Command[ParkedRows]):
 
 
 DROPPED_PER_REQUEST = 1_000
-"""Before cluster version 16, no more were kept."""
+"""The most dropped items that one request handles. Before cluster version 16, no more were kept."""
 
 
 @system_message(64, since=7)
 class RetryDropped(Command[Affected]):
-    """Deliver one of those again; with None, all that can be of the next DROPPED_PER_REQUEST."""
+    """Deliver one dropped result again. If `id` is None, deliver all that can be delivered among
+    the next DROPPED_PER_REQUEST."""
 
     id: int | None
     skip: Count = added(since=16, default=0, repr=False)
@@ -305,7 +309,7 @@ class RetryDropped(Command[Affected]):
 
 @system_message(65, since=7)
 class DiscardDropped(Command[Affected]):
-    """Forget one of those; with None, the oldest DROPPED_PER_REQUEST."""
+    """Forget one dropped result, or the oldest DROPPED_PER_REQUEST if `id` is None."""
 
     id: int | None
 
@@ -319,7 +323,7 @@ class ListDroppedTimers(Command[ParkedRows]):
 
 @system_message(111, since=8)
 class RetryDroppedTimers(Command[Affected]):
-    """Like `RetryDropped`, for those."""
+    """Deliver dropped timers again, as `RetryDropped` does for results."""
 
     id: int | None
     skip: Count = added(since=16, default=0, repr=False)
@@ -327,7 +331,7 @@ class RetryDroppedTimers(Command[Affected]):
 
 @system_message(112, since=8)
 class DiscardDroppedTimers(Command[Affected]):
-    """Like `DiscardDropped`, for those."""
+    """Forget dropped timers, as `DiscardDropped` does for results."""
 
     id: int | None
 
@@ -402,7 +406,8 @@ class ReadEvents(Command[Events]):
     private: bool = False
     """Include private events. Exporters of older releases do not ask: they cannot decode them."""
     wait_ms: Count = 0
-    """As in ReadyEffects."""
+    """How long the replica may hold the query while it has nothing to return, as in
+    ReadyEffects."""
     read_ahead: bool = False
     """Ask for a larger answer. Older replicas ignore this."""
 
@@ -421,7 +426,7 @@ class FormerClass:
 
 @system_message()
 class FormerClasses:
-    """Each list has the oldest class first."""
+    """The former classes of events and of actors. Each list has the oldest class first."""
 
     events: list[FormerClass]
     actors: list[FormerClass]
@@ -432,13 +437,14 @@ class ReadFormerClasses(Command[FormerClasses]):
     """A query: the classes of earlier builds whose events can be exported without their code."""
 
     with_active: bool = False
-    """Also those of the active build, for its events so far. Older replicas ignore this."""
+    """Whether to add the active build's classes, for its events so far. Older replicas ignore
+    this."""
 
 
 @system_message()
 class HoldPosition:
     position: Position | None
-    """None if there is a gap, and nothing has changed."""
+    """The hold's position, or None if there is a gap and nothing has changed."""
 
 
 @system_message(9, role="worker")
@@ -448,12 +454,13 @@ class KeepHold(Command[HoldPosition]):
     name: str
     position: Position
     accept_gap: bool
-    """If events after the position are gone, hold the remaining ones."""
+    """Whether to hold the remaining events if some after the position are gone."""
     sink_end: SinkEnd | None
     bytes_max: Annotated[int, Meta(ge=1, le=HOLD_BYTES_MAX)]
     age_max_ns: Count
     limits_bytes: bool = added(since=16, default=True, repr=False)
-    """If not, `bytes_max` is only for older cluster versions, whose holds need a limit."""
+    """Whether `bytes_max` is a limit. If not, it is only for older cluster versions, whose holds
+    need one."""
 
 
 @system_message(10)
@@ -483,7 +490,8 @@ class ImportMessage(Command[Done]):
     sender: str = ""
     unreadable: str = ""
     tracked: bool = added(since=6, default=False)
-    """Take it only if there is room for another dead letter that is not stored yet."""
+    """Whether to take the message only if there is room for another dead letter that is not stored
+    yet."""
     ordinal: Count = added(since=6, default=0)
     """How many messages the stream has had up to this one; 0 if its positions imply that."""
 
@@ -497,7 +505,7 @@ class ForgetSource(Command[Done]):
 class SourceState:
     source: Source
     schema_checksum: int
-    """Of the active build."""
+    """The checksum of the active build's schema."""
     can_track: bool = False
     """Whether the cluster version is one that tracks dead letters."""
     tracking: Tracking | None = None
@@ -515,7 +523,7 @@ class ReadSource(Command[SourceState]):
 @system_message()
 class FoundSources:
     candidates: dict[str, Source]
-    """Without their dead letters."""
+    """The sources that match, without their dead letters."""
     at_location: str
     """The name of the last one that was read at this location; empty if there is none."""
     sources_begun: int
@@ -523,12 +531,13 @@ class FoundSources:
 
 @system_message(180, since=16)
 class FindSources(Command[FoundSources]):
-    """A query: the sources with this location or first message, and those without an origin."""
+    """A query: the sources with this location or first message, and any sources without an
+    origin."""
 
     location: str
     first_checksum: Uint32
     stream: str = ""
-    """Also those of a stream with this name, whose first messages may have expired since."""
+    """A stream's name. Its sources are found too, since their first messages may have expired."""
 
 
 @system_message()
@@ -574,7 +583,8 @@ class StoredDeadLetters(Command[Done]):
 
 @system_message(43, since=6, role="worker")
 class RetryDeadLetter(Command[Done]):
-    """Run a dead letter, if it is the next that waits. The last fields are those of ImportMessage."""
+    """Run a dead letter, if it is the next that waits. The last fields are the same as in
+    ImportMessage."""
 
     source: str
     series: int
@@ -605,10 +615,11 @@ class Overview:
     holds: dict[str, Hold]
     held_bytes: dict[str, int]
     sources: dict[str, Source]
-    """Those of `Streams.sources_to_show`, without their origins and earlier dead letters."""
+    """The sources from `Streams.sources_to_show`, without their origins and earlier dead
+    letters."""
     floor: Position
     dead_letters: dict[str, int] = attrs.field(factory=dict[str, int])
-    """By source, how many wait for a retry."""
+    """How many dead letters wait for a retry, by source."""
 
 
 @system_message(14)
@@ -629,11 +640,11 @@ class CheckKey(Command[Done]):
 
 @system_message()
 class Ids:
-    """By name (assigned_ids.py)."""
+    """The ids of actor types and messages, by name (assigned_ids.py)."""
 
     assigned: dict[str, int]
     expected: dict[str, int]
-    """For the names that the log does not know: the ids that the next build would give them."""
+    """The ids that the next build would give to the names that the log does not know."""
 
 
 @system_message(20, since=6)

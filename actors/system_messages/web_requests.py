@@ -43,7 +43,7 @@ class RunOnce(Command[Outcome]):
 
     key: Digest
     fingerprint: Digest
-    """Of the request. The key is refused with any other."""
+    """A digest of the request. The key is refused with any other request."""
     keys_max: Count
     """The quota of the session's caller."""
     command: EncodedCommand
@@ -81,7 +81,7 @@ class SetWill(Command[Done]):
     command: EncodedCommand
     cancel: bool = False
     former_owner: bytes = added(since=7, default=b"")
-    """This owner loses its will of the same message and key."""
+    """A former owner, who loses its will of the same message and key."""
     is_presence: bool = added(since=8, default=False)
     """Whether the will is for leaving a presence. If its command is marked `leaves=True`, and the
     guard admits the caller now, it will not be asked again."""
@@ -91,10 +91,10 @@ class SetWill(Command[Done]):
 
 @system_message(34, since=6, role="gateway")
 class KeepPresent(Command[Done]):
-    """These owners are connected: their grace period starts again."""
+    """Restart the grace period of these owners, who are connected."""
 
     owners: bytes
-    """Concatenated."""
+    """The owners' ids, concatenated."""
     grace_ns: Grace
 
 
@@ -132,7 +132,7 @@ class Tracked:
 
 @system_message(35, since=6, role="gateway")
 class TrackQuery(Command[Tracked]):
-    """A query: run one of the application's, and report what its answer depends on.
+    """A query: run one of the application's queries, and report what its answer depends on.
 
     With the id SYSTEM, the body is a `FindActor`, and the outcome says only whether the caller may
     send its message, or with message 0 receive the actor's events.
@@ -144,12 +144,12 @@ class TrackQuery(Command[Tracked]):
     body: bytes
     caller: str
     with_details: bool = added(since=7, default=False)
-    """As for `RunOnce`."""
+    """Whether the web server can read the details of a rejection, as in `RunOnce`."""
     with_ranges: bool = False
     """Whether the web server follows ranges. If not, a lookup reads its whole type."""
     other_callers: tuple[str, ...] = ()
     stamp: int = 0
-    """As for `RunOnce`."""
+    """The stamp of the rules that have admitted the query, as in `RunOnce`."""
 
 
 @system_message()
@@ -162,7 +162,7 @@ class SharedUsage:
     wills: int = 0
     memory: int = 0
     sessions: int = 0
-    """Only those that cannot be evicted."""
+    """The share that is used by sessions which cannot be evicted."""
 
 
 @system_message()
@@ -176,10 +176,10 @@ class Changes:
     created_index: int
     """The last log index at which a command created an actor for a caller, or any was deleted."""
     entries: tuple[tuple[int, list[bytes] | None], ...] = ()
-    """For each changed index that a query has read: its number, and the entries that were added or
+    """The number of each changed index that a query has read, with the entries that were added or
     removed, or None if they are too many."""
     usage: SharedUsage | None = None
-    """If it was asked for. Replicas before 0.8.0 leave it out."""
+    """The usage of the shared limits, if it was asked for. Replicas before 0.8.0 leave it out."""
 
 
 @system_message()
@@ -196,9 +196,10 @@ class ReadChanges(Command[Changes]):
     """A query: which actors the entries after this index have changed."""
 
     after: Count | None
-    """None: the actors are of no interest, so the replica need not record them."""
+    """The index after which changes are wanted. None means that the actors are of no interest, so
+    the replica need not record them."""
     load: WebLoad | None = None
-    """For the replica's metrics."""
+    """What the web server is serving, for the replica's metrics."""
     with_usage: bool = False
 
 
@@ -208,7 +209,7 @@ class ReadChanges(Command[Changes]):
 @system_message()
 class BuildPart:
     build: int
-    """As in `Changes`."""
+    """The checksum of the build, as in `Changes`."""
     part: bytes
     size: int
 
@@ -236,7 +237,8 @@ class FindActor(Command[Existence]):
     actor_type: Uint16
     key: bytes
     message_id: Uint16 = 0
-    """Of that command, whose `allow=` is checked for `caller`. A live query may name an event too."""
+    """The id of the command whose `allow=` is checked for `caller`. A live query may name an event
+    too."""
     caller: str = ""
 
 
@@ -249,8 +251,8 @@ class Creations:
     deleted: tuple[int, ...] | None = ()
     """The hashes of the actors that handlers may have deleted; None if they are too many."""
     targets: tuple[tuple[str, int, int], ...] = ()
-    """As `counts`, for the new actors that the commands were addressed to. Replicas before 0.9.0
-    report none."""
+    """The counts of the new actors that the commands were addressed to, in the form of `counts`.
+    Replicas before 0.9.0 report none."""
     more_targets_after: tuple[int, int] | None = None
 
 
@@ -260,4 +262,4 @@ class ReadCreations(Command[Creations]):
 
     after: tuple[Count, Uint32]
     targets_after: tuple[Count, Uint32] | None = None
-    """The same for `targets`; None if they are of no interest."""
+    """The position after which `targets` are wanted, or None if they are of no interest."""

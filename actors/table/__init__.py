@@ -48,17 +48,17 @@ class _View:
 
 
 class TableKeys(_View, KeysView[K]):
-    """Like a dict's view."""
+    """A view of a Table's keys, which behaves like a dict's."""
 
 
 class TableValues(_View, ValuesView[V]):
-    """Like a dict's view."""
+    """A view of a Table's values, which behaves like a dict's."""
 
     _part = VALUES
 
 
 class TableItems(_View, ItemsView[K, V]):
-    """Like a dict's view."""
+    """A view of a Table's items, which behaves like a dict's."""
 
     _part = ITEMS
 

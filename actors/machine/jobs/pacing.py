@@ -32,15 +32,18 @@ CHANGE_MAX = 2
 """One batch changes an estimate by at most this factor, since it may only have lost its core, or met
 unusual actors."""
 OVERRUN_MAX = 4
-"""But an estimate always rises so far that a batch like the last one overruns by at most this factor."""
+"""The most that a batch like the last one may overrun. An estimate always rises far enough for
+this, despite CHANGE_MAX."""
 HOLD_SHARE = 4
 """Jobs wait while 1/N of a hold's limit is used. That leaves the rest to clients' commands."""
 UNLIMITED_SHARE_BYTES = 64 << 20
-"""Without a limit, they wait at this backlog, so that no job outruns an exporter until memory is full."""
+"""The backlog at which jobs wait for a hold without a limit, so that no job outruns an exporter
+until memory is full."""
 SILENT_NS = 300 * SECOND_NS
 """An exporter that has not renewed its hold for this long may never return."""
 SHORT_MEMORY_PERCENT = 80
-"""Jobs wait for such a one only if its hold has a limit, or once memory is this full."""
+"""Jobs wait for an exporter that may never return only if its hold has a limit, or once memory is
+this full."""
 
 
 def _share_of(hold: Hold) -> int:
@@ -97,8 +100,9 @@ class Pacer:
     def plan(
         self, app: App, waits: Waits, memory_percent: int = 0, *, must_free: bool = False
     ) -> Plan:
-        """Fill a batch from the jobs whose turn it is. With `must_free`, take only those that may run
-        while memory is full. A job with no actors left, as after a cancellation, is always taken."""
+        """Fill a batch from the jobs whose turn it is. With `must_free`, take only the jobs that
+        may run while memory is full. A job with no actors left, as after a cancellation, is always
+        taken."""
         if app is not self._app:
             self._app = app
             self.forget()

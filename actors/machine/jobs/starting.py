@@ -88,8 +88,12 @@ class JobStarter:
         return job
 
     def _check_overtakes_no_backfill(self) -> None:
-        """Backfills run in their order, but filters are applied at once. The judge of a release
-        (releases/judging/migration_rules.py) sees only the backfills of other migrations."""
+        """Refuse a backfill whose filters would be applied before an earlier backfill of the same
+        migration has run.
+
+        Backfills run in their order, but filters are applied at once. The judge of a release
+        (releases/judging/migration_rules.py) sees only the backfills of other migrations.
+        """
         if not self.rules.lost_work_noticed or self.running_job is not None:
             return
         jobs = (each for each in self.outputs if type(each) is StoredJob)

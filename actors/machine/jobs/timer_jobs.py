@@ -1,12 +1,12 @@
 """The jobs that timers start: which schedule they belong to, and what happens if there is no room.
 
-After an outage, timers start jobs much faster than those can end. A timer that finds no room is rolled
-back and *postponed*: it is parked with its due time, and is woken when jobs have ended. So no run is
-dropped, and like any parked timer it holds up neither other timers nor requests. A schedule is parked
-as a whole, so its runs stay in order.
+After an outage, timers start jobs much faster than the jobs can end. A timer that finds no room is
+rolled back and *postponed*: it is parked with its due time, and is woken when jobs have ended. So
+no run is dropped, and like any parked timer it holds up neither other timers nor requests. A
+schedule is parked as a whole, so its runs stay in order.
 
-Timers leave room for the jobs of clients, and for those that running jobs start. Otherwise the first
-job of a queue could fail for lack of the room that the others take while they wait for it.
+Timers leave room for the jobs of clients, and for the jobs that running jobs start. Otherwise the
+first job of a queue could fail for lack of the room that the others take while they wait for it.
 """
 
 from collections.abc import Iterable
@@ -22,10 +22,12 @@ from ...machine_state.timers import Timer, Timers
 TIMERS_SHARE = JOBS_MAX * 3 // 4
 """No timer starts a job while this many are running."""
 QUEUES_SHARE = JOBS_MAX // 2
-"""The same for a schedule whose earlier jobs have not ended. It is less, so that one schedule that has
-fallen behind leaves room for the others."""
+"""A schedule whose earlier jobs have not ended starts no job while this many are running. The
+number is below TIMERS_SHARE, so that one schedule that has fallen behind leaves room for the
+others."""
 QUEUED_KEYS_MAX = 10_000_000
-"""Each job holds the keys of its actors, so such a schedule also waits while queues hold this many."""
+"""A schedule whose earlier jobs have not ended also waits while the queues hold this many keys,
+since each job holds the keys of its actors."""
 NO_ROOM = "too many jobs are running: it runs by itself when there is room for its job"
 QUEUE_FULL = "the jobs of its earlier runs are far behind: it runs by itself when they have ended"
 
@@ -87,7 +89,7 @@ def wake_all(timers: Timers) -> None:
 
 def _wake(timers: Timers, ids: Iterable[int], reason: str) -> None:
     for id in list(ids):
-        # It may have been cancelled, or have failed after an operator's retry.
+        # The timer may have been cancelled, or have failed after an operator's retry.
         parked = timers.parked.get(id)
         if parked is not None and parked.failure == reason:
             timers.unpark(id)

@@ -1,8 +1,9 @@
-"""Applies a batch: visits the next actors of some jobs, and calls the final methods of those that end.
+"""Applies a batch: visits the next actors of some jobs, and calls the final methods of the jobs
+that end.
 
-Each step is a transaction with an ordinal of its own. One that is rolled back is counted, and its key
-is kept for a retry. visit_loop.c runs the visits that succeed; this file must behave identically, and
-a test compares the two.
+Each step is a transaction with an ordinal of its own. A step that is rolled back is counted, and
+its key is kept for a retry. visit_loop.c runs the visits that succeed; this file must behave
+identically, and a test compares the two.
 """
 
 import sys
@@ -101,8 +102,8 @@ class Visits:
         self._waits = Waits(self.state, self.executor.committer.timers_max)
 
     def run(self, batch: Batch) -> Batch:
-        """Take the steps of a batch, and return those that were taken. They may be fewer, since a job
-        may have ended or begun to wait since the leader named it."""
+        """Take the steps of a batch, and return the steps that were taken. They may be fewer, since
+        a job may have ended or begun to wait since the leader named it."""
         taken: Batch = []
         try:
             for id, steps in batch:
@@ -186,8 +187,11 @@ class Visits:
         job.pass_keys(visited, len(run))
 
     def _note_skip(self, job: StoredJob) -> None:
-        """One visit that hangs or crashes may be its actor's fault. After a second, the job is
-        cancelled, since each of its actors might stop the cluster until an operator skips it."""
+        """Record that an operator has skipped a visit, and cancel the job at the second skip.
+
+        One visit that hangs or crashes may be its actor's fault. After a second, each of the job's
+        actors might stop the cluster until an operator skips it.
+        """
         if job.has_skipped_visit:
             self.state.jobs.cancel(job.id, self.rules, by_operator=True)
         job.has_skipped_visit = True

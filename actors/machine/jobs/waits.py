@@ -1,9 +1,10 @@
 """Says which running jobs must not take a step, and why.
 
-A backfill waits for the earlier ones, and the job of a schedule for those of its earlier runs. A job
-whose visits add timers or effects waits while their table is nearly full, and one whose visits start
-jobs waits while many are running. All of this follows from the state alone, and a batch that names such
-a job leaves it alone. So it holds whatever the leader had planned, and in `Folded` too.
+A backfill waits for the earlier ones, and a schedule's job waits for the jobs of its earlier runs.
+A job whose visits add timers or effects waits while their table is nearly full, and a job whose
+visits start jobs waits while many are running. All of this follows from the state alone, and a
+batch that names such a job leaves it alone. So it holds whatever the leader had planned, and in
+`Folded` too.
 """
 
 from bisect import bisect_right
@@ -69,7 +70,7 @@ class Waits:
     def reason(self, job: StoredJob) -> str:
         """Return the words that follow "it waits", or "" if this running job may take a step."""
         if job.is_cancelled and not job.waiting:
-            return ""  # It has to end, so that an operator can discard it.
+            return ""  # A cancelled job has to end, so that an operator can discard it.
         if self._awaits_backfill(job):
             earlier = self._first_backfill
             return f"until job {earlier.id}, an earlier backfill, is complete or discarded"

@@ -7,7 +7,7 @@ from enum import IntEnum
 from typing import NamedTuple
 
 FIRST_ACTIVITY_ID = 1 << 16
-"""The id of the first activity's row. Those of methods are message ids, which are lower."""
+"""The id of the first activity's row. The rows of methods have message ids, which are lower."""
 
 
 class Activity(IntEnum):
@@ -29,7 +29,7 @@ class Activity(IntEnum):
 
     @property
     def id(self) -> int:
-        """The id of its row."""
+        """The id of this activity's row."""
         return FIRST_ACTIVITY_ID + self
 
 
@@ -52,14 +52,15 @@ class TimeRow(NamedTuple):
     id: int = 0
     calls: int = 0
     spent_ns: int = 0
-    """Without the methods that it has called, which have their own rows."""
+    """The time spent here, without the methods that were called from here, which have their own
+    rows."""
     max_ns: int = 0
-    """The longest call, including those methods."""
+    """The longest call, including the methods that it has called."""
     live_ns: int = 0
     """The part of `spent_ns` that was for live queries."""
     slow_calls: int = 0
     running_since_ns: int = 0
-    """By the monotonic clock; 0 unless it is running."""
+    """When the running call began, by the monotonic clock, or 0 if none is running."""
     recent_ns: int = 0
     """What a recent call took."""
     answer_bytes: int = 0
@@ -79,7 +80,7 @@ class SlowLap(NamedTuple):
     took_ns: int
     cpu_ns: int
     burst_calls: int
-    """That row's calls in the burst; 0 if this is no burst."""
+    """How many calls of this lap's row the burst had, or 0 if this is no burst."""
     burst_calls_ns: int
     is_ongoing: bool
     answer_bytes: int

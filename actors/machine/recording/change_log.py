@@ -19,14 +19,15 @@ REPORTED_MAX = 4_000
 ENTRIES_MAX = 1_024
 """An index stops collecting at this many changed entries, since nobody may be asking any more."""
 ENTRIES_BYTES_MAX = 24 * 1024
-"""The entries in one report. With its actors, it must still fit into an answer of one part."""
+"""The size limit for the entries in one report. With its actors, a report must still fit into an
+answer of one part."""
 ENTRY_OVERHEAD_BYTES = 3
 """What MessagePack adds to an entry."""
 BATCHES_MAX = 256
 WEB_SERVERS_MAX = 1_024
 
 Entries = dict[int, list[bytes] | None]
-"""By the number of an index: its changed entries, or None if they are too many."""
+"""The changed entries of each index by its number, or None if they are too many."""
 
 
 @frozen
@@ -46,11 +47,12 @@ class ChangeLog:
     changed: set[tuple[int, bytes]] | None = None
     """What the executor has added since the last batch; None until the first request."""
     web_loads: dict[bytes, WebLoad] = field(factory=dict[bytes, WebLoad], init=False)
-    """What its readers have said about themselves since the metrics last looked."""
+    """What the web servers have said about themselves since the metrics last looked."""
     _known_after: int | None = field(default=None, init=False)
     _batches: deque[Batch] = field(factory=deque[Batch], init=False)
     _followed: dict[tuple[int, str], tuple[int, set[bytes]]] = field(factory=dict, init=False)
-    """By actor type and name: the number of an index, and what it has collected since the last batch."""
+    """The number of each followed index, and what it has collected since the last batch, by actor
+    type and index name."""
 
     def follow(self, actor_type: int, name: str, index: _native.Index) -> int:
         """Record the changed entries of an index from now on. Returns its number in reports."""

@@ -1,9 +1,9 @@
 """How many actors recent commands have created, for the quotas of web servers.
 
 A web server sees only the actor that a command addresses, its *target*, and cannot always tell
-beforehand whether that is new. So all creations are recorded here, by caller. So are deletions, since a
-web server remembers which actors exist.
-This is not replicated state, but every replica records it, so a failover loses nothing.
+beforehand whether that is new. So all creations are recorded here, by caller. Deletions are
+recorded too, since a web server remembers which actors exist. This is not replicated state, but
+every replica records it, so a failover loses nothing.
 """
 
 from bisect import bisect_right
@@ -19,7 +19,7 @@ RECORDS_MAX = 16_384
 REPORTED_MAX = 128
 """Pairs of a caller and a command in one answer, which has to fit into a frame."""
 DELETIONS_MAX = 2_048
-"""They have to fit into the same answer."""
+"""The most deletions in one answer, which they share with the creations."""
 
 Position = tuple[int, int]
 Total = tuple[str, int, int]
@@ -49,7 +49,8 @@ class CreationLog:
     deletions: deque[tuple[int, tuple[int, bytes]]] = field(
         factory=lambda: deque(maxlen=DELETIONS_MAX), init=False
     )
-    """Each is a log index, and an actor's type and key. The committer appends them."""
+    """The recent deletions, each a log index with an actor's type and key. The committer appends
+    them."""
 
     @property
     def last_index(self) -> int:

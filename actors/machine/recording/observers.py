@@ -57,7 +57,7 @@ class Observers:
         on_change = self.on_change
         if on_change is None or rules.transactions:
             return self._watch
-        # Without commits, an execution ends where the next begins.
+        # Older rules have no commits, so an execution ends where the next begins.
         return lambda _: on_change()
 
 

@@ -1,8 +1,9 @@
 """Tells a tool about the executions that neither an entry's slots nor its replies describe.
 
-A timer has no slot and no reply, and a command inside a system request is answered in that request's
-terms. A witness only listens: nothing that it does may change the state or the outputs. Replicas use
-this class, which ignores everything; those that take notes are in tools/history.
+A timer has no slot and no reply, and a command inside a system request is answered in that
+request's terms. A witness only listens: nothing that it does may change the state or the outputs.
+Replicas use this class, which ignores everything; the subclasses that take notes are in
+tools/history.
 """
 
 from collections.abc import Sequence
@@ -44,7 +45,7 @@ class Witness:
         cancels no timers may not be reported."""
 
     def migrated(self, position: Position, routes: Sequence[Route]) -> None:
-        """These migrations have run, as one transaction."""
+        """Receive the migrations that have just run, as one transaction."""
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
         """What is at this position did not take effect. Only the first call for it names the

@@ -4,7 +4,7 @@ A handler's error reaches its reply, so the class keeps the name `Context`, and 
 words that Python itself used when the attribute or the argument did not exist.
 
 This class is the old side of the rules `calendar_time`, `effects_cancelled` and `private_events`.
-Nothing asks for those by name: they came with `transactions`, which chooses the context.
+Nothing asks for these rules by name: they came with `transactions`, which chooses the context.
 """
 
 from collections.abc import Iterable

@@ -29,7 +29,7 @@ def _take(timers: DueTimers, count_max: int) -> list[Timer]:
 
 
 def _take_paced(timers: DueTimers, pace: Pace) -> list[Timer]:
-    """Like `_take`, but only until the entry is full at this pace."""
+    """Take due timers as `_take` does, but only until the entry is full at this pace."""
     sizes, unlisted_size = sizes_at(pace)
     due: list[Timer] = []
     room = ENTRY_ROOM

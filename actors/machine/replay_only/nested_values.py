@@ -26,7 +26,8 @@ OWN_ACTORS = __name__.removesuffix("machine.replay_only.nested_values")
 
 
 def shapes_of(cls: type) -> dict[str, Shape]:
-    """The fields of an actor class that are checked here: those that its MessageCodec leaves out."""
+    """Return the shapes of an actor class's fields that are checked here, which are the fields that
+    its MessageCodec leaves out."""
     if cls.__module__.startswith(OWN_ACTORS):
         return {}
     parts: dict[type, dict[str, Shape]] = {}
@@ -73,7 +74,7 @@ def _shape(info: inspect.Type, parts: dict[type, dict[str, Shape]]) -> Shape:
             return dict.fromkeys(map(type, info.values))
         case inspect.FloatType():
             return {float: None, int: None}
-        case inspect.DateTimeType():  # These cluster versions never checked one.
+        case inspect.DateTimeType():  # These cluster versions never checked a datetime.
             return None
         case _:
             return {cls: None} if (cls := scalar_class(info)) else None

@@ -32,7 +32,7 @@ class SavedActors:
             or len(state.streams.holds) >= HOLDS_MAX + HOLDS_RESERVE // 2
         )
         self._bodies: dict[tuple[ActorType, bytes], bytes | None] = {}
-        """None: the actor did not exist."""
+        """Each actor's encoded state, or None if the actor did not exist."""
 
     def add(self, actor: ActorType, key: bytes, *, of_any_size: bool = False) -> bool:
         """Save an actor whose handler runs next. Returns whether it was saved."""

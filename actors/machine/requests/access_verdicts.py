@@ -41,7 +41,7 @@ STRANGER = "\0"
 """The name of no user."""
 
 Verdicts = dict[str, bool | None]
-"""By caller."""
+"""The verdict for each caller."""
 
 _decode = msgspec.msgpack.Decoder(FindActor).decode
 
@@ -56,11 +56,11 @@ class AccessRequests:
     _for_any_sender: dict[tuple[int, bytes], set[str]] = field(
         factory=dict[tuple[int, bytes], set[str]], init=False
     )
-    """By actor, whom an @audience method has named without asking for the sender."""
+    """Whom each actor's @audience method has named without asking for the sender."""
     _hears_anyone: dict[tuple[int, bytes, str], bool] = field(
         factory=dict[tuple[int, bytes, str], bool], init=False
     )
-    """By actor and reader, the result of `_hears_some_sender`, which can take many runs."""
+    """The result of `_hears_some_sender`, which can take many runs, by actor and reader."""
 
     def read_rules(self, _: requests.ReadAccessRules) -> requests.AccessRules:
         """The rules of the active build."""
@@ -245,8 +245,9 @@ def _hears_some_sender(
 ) -> bool:
     """Whether an @audience method would name the reader for some sender.
 
-    It tries the reader, and then the users that the method names itself, or else a stranger. It never
-    runs without a caller, since an app may give the events of timers and back ends a wider audience.
+    It tries the reader, and then the users that the method names itself, or else a name that
+    belongs to no user. It never runs without a caller, since an app may give the events of timers
+    and back ends a wider audience.
     """
     senders, tried, names_count = deque([reader]), {reader}, 0
     while senders and names_count < NAMES_MAX:
@@ -269,7 +270,7 @@ def _audience_of(
     named: set[str] = set()
 
     def collect(instance: object) -> None:
-        with suppress(Exception):  # It need not expect this sender.
+        with suppress(Exception):  # The method may not expect this sender.
             named.update(
                 [name for name in audience.names(instance) if isinstance(name, str) and name]
             )

@@ -1,4 +1,5 @@
-"""Reads a cell of a file as the type of its place, for `set --from` and `import`.
+"""Reads a cell of a file as the type of the field or item that it is for, in `set --from` and
+`import`.
 
 A cell is what `leftfold sql` writes, which differs from the JSON of `leftfold state` in its
 timestamps, intervals and named tuples. Unlike on a command line, the text for a string is that
@@ -37,7 +38,7 @@ KINDS: dict[type, CellKind] = {
 
 
 def kind_of(info: inspect.Type, labels: Sequence[str] = ()) -> CellKind:
-    """What a value of this type holds, or the place inside it that the labels lead to."""
+    """Return the kind of a value of this type, or of the part inside it that the labels lead to."""
     if not labels:
         kinds = {KINDS.get(type(each), CellKind.TEXT) for each in _members(info)}
         if kinds == {CellKind.INTEGER, CellKind.NUMBER}:

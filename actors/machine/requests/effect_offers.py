@@ -52,7 +52,8 @@ def _only_receiver(state: State, id: int) -> Receiver | None:
 
 
 def _open_groups(state: State, id: int, full: Collection[str]) -> Iterator[tuple[str, Group]]:
-    """The groups of a class in the order of their turns, without those that a worker has left out."""
+    """Yield the groups of a class in the order of their turns, except for any that a worker has
+    left out."""
     groups = state.timers.effects.ready[id]
 
     def is_open(name: str) -> bool:
@@ -75,7 +76,7 @@ class _Turn(NamedTuple):
     most: int
 
     def offer(self, keys: list[str]) -> ReadyGroup:
-        """Some of its effects, as a worker gets them."""
+        """Describe some of this turn's effects as a worker gets them."""
         receiver = "" if self.name == self.group else self.name
         return ReadyGroup(self.message_id, self.group, keys, receiver)
 

@@ -53,7 +53,8 @@ def row_of(app: App, names: Mapping[int, str], timer: Timer) -> EffectRow:
 
 
 def pending_row_of(app: App, state: State, names: Mapping[int, str], timer: Timer) -> EffectRow:
-    """Like `row_of`, with the rate or the pause that the effect waits for."""
+    """Return an effect's row as `row_of` does, with the rate or the pause that the effect waits
+    for."""
     held_by, until_ns = _hold_on(app, state, decode_effect(timer.body))
     return evolve(row_of(app, names, timer), held_by=held_by, held_until_ns=until_ns)
 

@@ -62,7 +62,7 @@ from .lease_grace import GRACE_NS, put_off
 from .pages import page_of
 
 ROWS_MAX = 64
-"""This many fit in one answer."""
+"""The most rows that fit in one answer."""
 LEASE_ENDED = "no worker reported a result before the lease ended"
 LEASES_ENDED = "no worker reported a result before the lease ended, several times in a row"
 TRIED_ALONE = "it is being tried alone, since its workers have died"
@@ -108,7 +108,8 @@ class Effects:
         timer, effect = pending
         if effect.phase is not READY:
             return requests.Lease(None)
-        if effect.give_up_ns <= now_ns:  # Its timer is late, or waits for a quarantined actor.
+        # The effect's timer is late, or waits for a quarantined actor.
+        if effect.give_up_ns <= now_ns:
             self._keep(timer, evolve(effect, phase=Phase.BACKOFF), effect.give_up_ns)
             return requests.Lease(None)
         options = self._options(effect)
@@ -156,7 +157,8 @@ class Effects:
 
     def finish(self, request: requests.FinishEffect) -> Done:
         """Give the actor the result."""
-        self.state.timers.forget_given_up(request.key)  # Its work is done after all.
+        # A given-up effect's work may be done after all.
+        self.state.timers.forget_given_up(request.key)
         pending = self._find(request.key)
         if pending is None:
             return Done(False)
@@ -249,7 +251,7 @@ class Effects:
         return Done(pending is not None)
 
     def retry_many(self, request: effect_requests.RetryEffects) -> requests.Affected:
-        """End their backoffs. A running attempt keeps its lease."""
+        """End the backoffs of these effects. A running attempt keeps its lease."""
         count = 0
         for key in request.keys:
             if (pending := self._find(key)) and pending[1].phase is Phase.BACKOFF:
@@ -272,7 +274,7 @@ class Effects:
         return self._page(keys, request.skip, request.count)
 
     def counts(self, _: effect_requests.CountEffects) -> effect_requests.EffectCounts:
-        """For operators, and for workers that lack a function."""
+        """Count the effects of each class, for operators and for workers that lack a function."""
         counts = count_effects(self.app, self.state)
         return effect_requests.EffectCounts(counts, awaits_purpose(self.state))
 
@@ -302,7 +304,11 @@ class Effects:
     def _refusing_truth_tests(
         self, message: object, result: GaveUp
     ) -> AbstractContextManager[None]:
-        """Without a result of its own, an effect's only true outcome is a failure, so that test is right."""
+        """Return a block in which a `GaveUp` refuses to be tested for truth, if the effect has a
+        result of its own.
+
+        For an effect without a result, the only true outcome is a failure, so such a test is right.
+        """
         has_result = reply_types(type(message)) != (NoneType,)
         is_refused = has_result and self.executor.rules.lost_work_noticed
         return without_truth(result) if is_refused else nullcontext()
@@ -415,7 +421,8 @@ class Effects:
             return
         failure = self.executor.run_result(timer.actor_type, timer.key, message, result, effect.key)
         if failure is not None:
-            if effect.phase is not Phase.FINISHED:  # It was abandoned: no worker may take it.
+            # The effect was abandoned, so no worker may take it.
+            if effect.phase is not Phase.FINISHED:
                 effect = evolve(effect, phase=Phase.BACKOFF)
             self.executor.committer.park_effect(timer, effect, failure)
 

@@ -1,7 +1,7 @@
 """Describes classes to an exporter whose code lacks them, so that it can write their events as stored.
 
-They are those of earlier builds, and those of the active one: before a release, exporters already run
-the next build.
+The classes come from earlier builds, and from the active one too: before a release, exporters
+already run the next build.
 """
 
 from collections.abc import Iterator
@@ -29,7 +29,7 @@ class EventClasses:
         """The classes of events, and of the actors that emit them."""
         events, actors = [*self._former_events()], [*self._former_actors()]
         if request.with_active:
-            next_index = self.state.index + 1  # That entry may change the build.
+            next_index = self.state.index + 1  # The next entry may change the build.
             events += self._active_events(next_index)
             actors += (
                 FormerClass(id, next_index, actor.cls.__name__, key_type=actor.key.__name__)

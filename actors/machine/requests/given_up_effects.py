@@ -44,7 +44,7 @@ class GivenUpEffects:
         return requests.EffectRows(rows, len(shelf))
 
     def retry(self, request: effect_requests.RetryGivenUp) -> requests.Affected:
-        """Retry abandoned effects. Those that cannot run stay, and a request for only such an
+        """Retry given-up effects. Any that cannot run stay, and a request that names only one such
         effect is rejected."""
         count = 0
         for key in request.keys:
@@ -59,7 +59,7 @@ class GivenUpEffects:
         return requests.Affected(count)
 
     def discard(self, request: effect_requests.DiscardGivenUp) -> requests.Affected:
-        """Forget them."""
+        """Forget the given-up effects with these keys."""
         return requests.Affected(sum(map(self.state.timers.forget_given_up, request.keys)))
 
     def _obstacle(self, item: Dropped) -> str:

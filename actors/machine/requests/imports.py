@@ -7,8 +7,8 @@ post, it goes back to its sender with the reason; any other is dead-lettered. On
 letters are kept, so if an importer stores them, no message is accepted that could evict one that is
 not stored yet.
 
-Posts are also counted by their sender, so one that arrives again through another stream is skipped.
-So is the second return of one post (machine_state/returned_posts.py).
+Posts are also counted by their sender, so a post that arrives again through another stream is
+skipped. So is the second return of one post (machine_state/returned_posts.py).
 """
 
 from zlib import crc32
@@ -93,8 +93,8 @@ class Imports:
         return Done(was_there)
 
     def name_cluster(self, request: NameCluster) -> Done:
-        """Under a second name, the cluster's posts would be mistaken for those of another
-        sender."""
+        """Name this cluster, and refuse a second name, under which its posts would be mistaken for
+        another sender's."""
         before = self.state.streams.cluster_name
         if not CLUSTER_NAME.fullmatch(request.name):
             raise Rejected(CLUSTER_NAME_RULE)
@@ -180,7 +180,8 @@ class Imports:
         """Return what identifies a message in the keys of its effects. A restored cluster may have
         other dead letters than the lost one had, so a retry has the cause of the first attempt."""
         if isinstance(request, RetryDeadLetter) and not request.position:
-            return request.source, request.series, request.number  # As before cluster version 9.
+            # This is the cause as it was before cluster version 9.
+            return request.source, request.series, request.number
         return request.source, request.position, request.checksum, self.state.streams.forgotten
 
     def _execute(self, request: ImportMessage | RetryDeadLetter, source: Source) -> str | None:
@@ -249,7 +250,8 @@ class Imports:
     def _return_once(
         self, post: Post, cause: object, source: Source, *, is_retry: bool
     ) -> str | None:
-        """Like `_return_post`, unless this return is only the consequence of a restore."""
+        """Return a post to its sender as `_return_post` does, unless this return is only the
+        consequence of a restore."""
         if post.original is UNSET:
             return self._return_post(post, cause)
         returns = self.state.streams.returned_posts()
@@ -298,7 +300,8 @@ class Imports:
             if failure is None:
                 quarantine = state.quarantined.get(sender)
                 return None if quarantine is None else str(quarantine)
-        is_dropped = failure is not None and failure.code is Code.DROPPED  # That takes no room.
+        # A dropped post takes no room.
+        is_dropped = failure is not None and failure.code is Code.DROPPED
         if len(state.timers.by_id) >= self.executor.committer.timers_max and not is_dropped:
             if is_orphan:
                 return f"{ORPHANED}, and there is no room to park it"

@@ -166,7 +166,7 @@ class JobRequests:
     def _name(self, actor_type: int, key: bytes) -> str:
         """Name an actor of a job. A later build may have removed its class."""
         if actor := self.app.actor_types.get(actor_type):
-            with suppress(ValueError):  # Its class has another type of key by now.
+            with suppress(ValueError):  # The actor's class may have another type of key by now.
                 return named(actor, key)
         return "a removed actor"
 

@@ -1,8 +1,9 @@
 """Gives workers time to report after an outage, before their silence counts against an effect.
 
-No result or renewal arrives during an outage, and overdue timers fire before those that were waiting. So
-the timer of an effect whose result may be on the way is put off until a *grace period* has passed. That
-period begins with an election, or with such a timer that fires late, which shows a stall.
+No result or renewal arrives during an outage, and overdue timers fire before the reports that were
+waiting. So the timer of an effect whose result may be on the way is put off until a *grace period*
+has passed. That period begins with an election, or with such a timer that fires late, which shows a
+stall.
 
 Lateness alone does not keep a dead worker's lease: a timer that was put off to the end of the latest
 grace period fires, however late it is then.

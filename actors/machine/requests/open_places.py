@@ -28,12 +28,12 @@ class Attribute(str):
 
 
 def is_open(info: inspect.Type) -> bool:
-    """Whether a place of this type is."""
+    """Return whether this type accepts undeclared values."""
     return isinstance(alternatives(info)[0], inspect.AnyType)
 
 
 def attributes(value: object) -> dict[str, Any]:
-    """Those of a stored object; none for any other value."""
+    """Return the attributes of a stored object, or an empty dict for any other value."""
     if not _native.has_owner(value):
         return {}
     owners = kinds.slot_owners(type(value))
@@ -45,7 +45,7 @@ def attributes(value: object) -> dict[str, Any]:
 
 
 def set_attribute(holder: object, name: str, value: object) -> None:
-    """No property and no `__setattr__` runs."""
+    """Set an attribute directly, without running a property or a `__setattr__`."""
     if name in kinds.slot_owners(type(holder)):
         object.__setattr__(holder, str.__str__(name), value)
     else:
@@ -53,7 +53,7 @@ def set_attribute(holder: object, name: str, value: object) -> None:
 
 
 def has_parts(value: object) -> bool:
-    """Whether a path can go on inside it."""
+    """Return whether a path can go on inside this value."""
     return isinstance(value, list | deque | dict) or bool(attributes(value))
 
 

@@ -1,4 +1,4 @@
-"""Pages of an operator's lists, such as that of parked timers."""
+"""Pages of an operator's lists, such as the list of parked timers."""
 
 from collections.abc import Iterable
 from itertools import islice
@@ -6,7 +6,7 @@ from typing import TypeVar
 
 T = TypeVar("T")
 PAGE_ROWS = 32
-"""This many fit in an answer for an older client."""
+"""The most rows that fit in an answer for an older client."""
 ROWS_MAX = 1_000
 
 

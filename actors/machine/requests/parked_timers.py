@@ -42,7 +42,8 @@ class ParkedTimers:
     executor: Executor
 
     def rows(self, request: requests.ListParked) -> requests.ParkedRows:
-        """One replica answers a query, so a row may have the exception's message."""
+        """Return a page of the parked timers. One replica answers a query, so a row may have the
+        exception's message."""
         timers = self.state.timers
         items = (
             (evolve(timers.by_id[parked.timer_id], deadline_ns=parked.deadline_ns), parked.failure)
@@ -62,14 +63,14 @@ class ParkedTimers:
         return requests.ParkedRows(rows, len(dropped))
 
     def retry(self, request: requests.RetryParked) -> requests.Affected:
-        """Make them due."""
+        """Make the chosen parked timers due."""
         ids = _chosen(request.id, self.state.timers.parked)
         for id in ids:
             self.state.timers.unpark(id)
         return requests.Affected(len(ids))
 
     def discard(self, request: requests.DiscardParked) -> requests.Affected:
-        """Remove them."""
+        """Remove the chosen parked timers."""
         ids = _chosen(request.id, self.state.timers.parked)
         for id in ids:
             self.state.timers.take(id)
@@ -78,7 +79,8 @@ class ParkedTimers:
     def retry_dropped(
         self, request: requests.RetryDropped | requests.RetryDroppedTimers
     ) -> requests.Affected:
-        """Make them due. Those that cannot be delivered stay, and asking for one is rejected."""
+        """Make the chosen dropped items due. Any that cannot be delivered stay, and asking for one
+        of them by its id is rejected."""
         dropped, count = self._dropped(request), 0
         for id in _chosen_dropped(request.id, dropped, request.skip):
             try:
@@ -94,7 +96,7 @@ class ParkedTimers:
     def discard_dropped(
         self, request: requests.DiscardDropped | requests.DiscardDroppedTimers
     ) -> requests.Affected:
-        """Forget them."""
+        """Forget the chosen dropped items."""
         dropped = self._dropped(request)
         ids = _chosen_dropped(request.id, dropped)
         for id in ids:
@@ -106,7 +108,7 @@ class ParkedTimers:
         return timers.dropped_timers if isinstance(request, ABOUT_TIMERS) else timers.dropped
 
     def _deliverable(self, item: Dropped) -> Timer:
-        """Its timer, as the active build takes it. Raises Rejected."""
+        """Return a dropped item's timer as the active build takes it, or raise Rejected."""
         timer, timers, app = item.timer, self.state.timers, self.app
         if item.is_orphaned or timer.key not in self.state.actors.get(timer.actor_type, ()):
             raise Rejected("its actor was deleted")
@@ -119,7 +121,7 @@ class ParkedTimers:
                 return timer
             if app.timers[timer.message_id].actor.id != timer.actor_type:
                 raise LookupError
-            # Under newer rules, a build that loses a value of it has made it unreadable.
+            # Under newer rules, a build that loses a value of the message has made it unreadable.
             is_checked = self.executor.rules.stored_values_checked
             decode = app.decode if is_checked else app.decode_whole
             _, body = app.encode(decode(timer.message_id, timer.body, item.version or 0))
@@ -128,7 +130,8 @@ class ParkedTimers:
         except Exception:  # noqa: BLE001 (a validator may raise anything)
             raise Rejected(wordings.NO_METHOD_FOR_TIMER.text(self.executor.rules)) from None
         id = timer.id
-        if id in timers.by_id:  # It is the run of a schedule, which goes on.
+        # This is a run of a schedule, and the schedule goes on under this id.
+        if id in timers.by_id:
             id = timers.reserve(self.executor.context.position, self.executor.rules)
         return timer.rewritten(id, body, self.executor.rules)
 

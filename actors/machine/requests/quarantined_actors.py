@@ -1,7 +1,7 @@
 """An operator's requests about quarantined actors: to list them, and to put one back into service.
 
-A new build releases only those whose state is certain (quarantines.py). For the others, the operator
-decides whether the actor continues with the state that it has, or is deleted.
+A new build releases only the actors whose state is certain (quarantines.py). For the others, the
+operator decides whether the actor continues with the state that it has, or is deleted.
 """
 # pyright: reportPrivateUsage=false
 
@@ -27,14 +27,14 @@ from .pages import page_of
 
 @define(eq=False)
 class QuarantinedActors:
-    """Lists and releases them."""
+    """Lists and releases quarantined actors."""
 
     app: App
     state: State
     executor: Executor
 
     def rows(self, request: requests.ListQuarantined) -> requests.QuarantinedRows:
-        """A page of them."""
+        """Return a page of the quarantined actors."""
         quarantined = self.state.quarantined
         page = page_of(quarantined.items(), request.skip)
         rows = [self._row(*name, quarantine) for name, quarantine in page]

@@ -20,7 +20,7 @@ def mark(state: State, entry: Restored, rules: Rules) -> None:
 
 
 def read(state: State, _: ReadRestore) -> RestoreState:
-    """For workers and operators."""
+    """Return the cluster's restore, for workers and operators."""
     return RestoreState(state.restore)
 
 

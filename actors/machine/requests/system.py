@@ -101,7 +101,7 @@ def answer(
         return OK, SYSTEM, record_codec(type(reply)).encode(reply) or encode_64_bits(reply)
     if isinstance(reply, Refusal):
         return reply.status, 0, reply.body
-    if owner is TrackedQueries:  # It needs none of the app's conversions.
+    if owner is TrackedQueries:  # This request needs none of the app's conversions.
         return OK, SYSTEM, encode_64_bits(reply)
     encoded = encode_body(reply)
     if owner in (TerminalQueries, RowQueries) and len(encoded) > ANSWER_BYTES_MAX:
@@ -234,7 +234,8 @@ class Keys:
         self._app = app
 
     def check(self, request: requests.CheckKey) -> Done:
-        """Whether an actor takes the message."""
+        """Return whether an actor takes the message, and reject the request if its keys have
+        another type."""
         id = request.message_id
         route = self._app.commands.get(id) or self._app.queries.get(id)
         if route is not None and route.actor.key.__name__ != request.key_type:
@@ -248,9 +249,9 @@ class Keys:
 Methods = dict[
     type, tuple[Callable[[App, State, Executor], object] | None, Callable[[Any, Any], object]]
 ]
-"""By request: the class and the method that answer it, or None and a function of the state. The
-instance lives for one request: a long-lived one and the executor would refer to each other, and a
-machine that is replaced has to be freed without a garbage collection."""
+"""What answers each request: a class and its method, or None and a function of the state. The
+class's instance lives for one request. A long-lived one and the executor would refer to each other,
+and a machine that is replaced has to be freed without a garbage collection."""
 
 COMMANDS: Methods = {
     requests.LeaseEffect: (Effects, Effects.lease),

@@ -69,7 +69,7 @@ class TrackedQueries:
     def _note_own_actor(self, request: TrackQuery) -> None:
         route, actors = self.app.queries.get(request.message_id), self.executor.live_reads.actors
         if route is not None and route.actor.is_keyless:
-            # It has no state, but every function touches it.
+            # The keyless actor has no state, but every function touches it.
             actors.discard((route.actor.id, request.key))
         elif route is not None:
             actors.add((route.actor.id, request.key))

@@ -31,8 +31,8 @@ NOT_RUN = {
     Status.QUARANTINED,
     Status.FORBIDDEN,
 }
-"""No handler has seen the command, so a retry with the same key may still run it. The exception is
-a handler that has raised `Forbidden`."""
+"""The statuses after which no handler has seen the command, so a retry with the same key may still
+run it. The exception is a handler that has raised `Forbidden`."""
 
 
 @define(eq=False)
