@@ -8,6 +8,7 @@ annotated_constants.py  tells `MAX: int = 5` from a field
 inheritance.py   mixins and abstract bases
 pickling.py      lets `pickle` find those classes
 mentions.py      finds the events and effects that an actor's code names
+defining_packages.py  tells an app's own base classes from a library's
 shared_events.py   which of the app's other events it may emit
 constants.py     the records that an app's modules hold, and so no actor does
 app_shapes.py    the shapes and the names of an app's classes

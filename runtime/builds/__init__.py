@@ -6,6 +6,7 @@ later_imports.py      keeps the modules that a long-running client has not impor
 environment_reads.py  finds the environment variables that it reads
 app_build.py          which version of the application's code this is
 code_hash.py          the hash of that code, which names the build
+library_bases.py      recognizes the libraries that are no part of that code
 source_warnings.py    the mistakes that only the source files show
 login_calls.py        what a release changes for the web server's caller function
 first_release/        recognizes and replays builds of the first release, whose logs have no sources

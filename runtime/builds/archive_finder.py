@@ -13,7 +13,7 @@ import re
 import sys
 from collections.abc import Mapping, Sequence
 from importlib.abc import InspectLoader, MetaPathFinder
-from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from importlib.machinery import ExtensionFileLoader, ModuleSpec, PathFinder, SourceFileLoader
 from importlib.util import spec_from_loader
 from pathlib import Path
 from types import CodeType, ModuleType
@@ -147,7 +147,7 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
         if module is None:
             if fullname not in self.archive.packages:
                 self._refuse_later_module(fullname)
-                return None
+                return self._find_compiled(fullname)
             shared = PathFinder.find_spec(fullname, path)
             if shared is not None and shared.loader is None:
                 self.imported.add(fullname)
@@ -160,6 +160,21 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
             spec.submodule_search_locations = [str(file.parent)]
         self.imported.add(fullname)
         return spec
+
+    def _find_compiled(self, name: str) -> ModuleSpec | None:
+        """Find a compiled module within one of the build's packages. The log keeps no such module, so
+        it comes from the package that is installed."""
+        top, *inner = name.split(".")
+        if top == OWN or name.rpartition(".")[0] not in {
+            *self.archive.modules,
+            *self.archive.packages,
+        }:
+            return None
+        for entry in (self.directory, *sys.path):
+            spec = PathFinder.find_spec(name, [str(Path(entry, top, *inner[:-1]))])
+            if spec is not None and isinstance(spec.loader, ExtensionFileLoader):
+                return spec
+        return None
 
     def _refuse_later_module(self, name: str) -> None:
         """A module next to the offered application may be new, and so absent from this build."""

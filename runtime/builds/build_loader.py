@@ -29,6 +29,7 @@ from attrs import define, field
 from ...actors import _native
 from ...actors._native import STACK_CALLS_MIN
 from ...actors.app import App
+from ...actors.plain.defining_packages import defining_packages
 from ...actors.protocol.build_parts import NAMES_BYTES, PART_BYTES_MAX, PARTS_MAX, part_bytes_for
 from ...actors.protocol.build_record import BuildRecord
 from ...actors.protocol.rules import FIRST, NEWEST, Rules, define_classes_alike
@@ -38,11 +39,12 @@ from ..protocol.build_names import Build
 from ..protocol.release import VERSION
 from .app_build import build_of
 from .archive_finder import ArchiveFinder
-from .code_hash import INSTALLED, Code, matches_first_release, real_name
+from .code_hash import Code, classes_of, matches_first_release, real_name
 from .data_files import DataFiles, files_read, name_within
 from .first_release.first_build import first_name
 from .import_effects import DjangoState, in_child
 from .libraries import changes_since
+from .library_bases import INSTALLED
 from .load_app import import_of, resolve_annotations
 from .passed_builds import free_build
 from .source_archive import BYTES_MAX, DecimalContext, SourceArchive
@@ -197,7 +199,7 @@ class BuildLoader:
             free_build(passed)
         known = set(_native.message_classes())
         try:
-            app = self._import(build, archive, version)
+            app = self._import_logged(build, archive, version)
         except ImportError as error:
             self._unload()
             raise BuildUnavailable(
@@ -250,6 +252,24 @@ class BuildLoader:
             self._unload()
             return None
         return BuildRecord(named.text, FIRST, sources) if first.is_same_as(named) else None
+
+    def _import_logged(self, build: Build, archive: SourceArchive, rules: int) -> App:
+        """Import an App from the log. Raises ImportError.
+
+        Up to 0.12.0, a build took in the library of every base class. If those sources no longer work
+        with what is installed, the installed library replaces them, unless it has fields or handlers.
+        """
+        try:
+            return self._import(build, archive, rules)
+        except ImportError:
+            if not (libraries := archive.stored_libraries):
+                raise
+            self._unload()
+            with suppress(ImportError):
+                app = self._import(build, archive.without(libraries), rules)
+                if libraries.isdisjoint((*defining_packages(classes_of(app)), *app.packages)):
+                    return app
+            raise
 
     def _import(self, build: Build, archive: SourceArchive, rules: int = NEWEST) -> App:
         """Import an App from its sources. Raises ImportError, whatever the modules raise."""

@@ -15,14 +15,15 @@ code reads, and modules that it imports by computed names later. If these matter
 build of its own, `App(build="2026-11-23.4")`. Only the libraries behind `context.schedule` count, by
 their versions, in apps that call it.
 
-For an installed app (in site-packages), only its own package is hashed. Bundled apps are
-represented by their numbers in SHIPPED, so that their code can be rewritten.
+For an installed app (in site-packages), only its own package is hashed. So is the package of an installed
+base class that has fields or handlers (see `libraries_among`). Bundled apps are represented by their numbers
+in SHIPPED, so that their code can be rewritten.
 """
 
 import ast
 import sys
 import warnings
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from contextlib import suppress
 from functools import partial
 from hashlib import blake2b
@@ -39,8 +40,16 @@ from attrs import define, field, frozen
 from ...actors.app import App
 from ...actors.checks.notices.app_warnings import Place
 from ...actors.clock import schedules
+from ...actors.plain.defining_packages import defining_packages
 from ...actors.protocol.syntax import significant, words
 from ..errors import OperatorError
+from .library_bases import (
+    INSTALLED,
+    PYDANTIC,
+    PYDANTIC_HELPERS,
+    is_installed_package,
+    package_of,
+)
 
 DIGEST_BYTES = 8
 SOURCES_MAX = 5_000
@@ -64,7 +73,6 @@ LIBRARIES = {f"{OWN}.actors.cache": "lupa"}
 """Libraries that affect these apps' answers. Their presence and versions are hashed too."""
 EXAMPLES = f"{OWN}.actors.examples."
 """The prefix of the aliases that the example apps' modules have."""
-INSTALLED = frozenset(("site-packages", "dist-packages"))
 
 
 def code_hash(app: App, module: str | None = None, code: Code | None = None) -> str:
@@ -72,11 +80,13 @@ def code_hash(app: App, module: str | None = None, code: Code | None = None) -> 
     Afterwards `code` holds the modules that were hashed."""
     code = code or Code()
     digest = blake2b(app.schema_json(), digest_size=DIGEST_BYTES)
-    for name in dict.fromkeys((*((real_name(module),) if module else ()), *_modules_of(app))):
+    names = dict.fromkeys((*((real_name(module),) if module else ()), *_modules_of(app)))
+    libraries = libraries_among(names, app, module)
+    for name in names:
         shipped = _shipped(name)
         if shipped:
             digest.update(f"{_number(shipped)}\n".encode())
-        else:
+        elif package_of(name) not in libraries:
             code.add_loaded(sys.modules[name])
     for package in app.packages:
         code.add_package(package)
@@ -98,12 +108,35 @@ def schedule_versions() -> str:
 def _modules_of(app: App) -> Iterator[str]:
     """The modules that define the app's classes and the bases that they inherit methods from, in
     the order of the ids."""
-    actors = (actor.cls for _, actor in sorted(app.actor_types.items()))
-    for cls in (*actors, *(message for _, message in sorted(app.messages.items()))):
+    for cls in classes_of(app):
         for base in cls.__mro__:
             top = base.__module__.partition(".")[0]
             if base is cls or top not in (OWN, *sys.stdlib_module_names):
                 yield base.__module__
+
+
+def classes_of(app: App) -> list[type]:
+    """List the app's actors and then its messages, in the order of their ids."""
+    actors = (actor.cls for _, actor in sorted(app.actor_types.items()))
+    return [*actors, *(message for _, message in sorted(app.messages.items()))]
+
+
+def libraries_among(names: Collection[str], app: App, module: str | None) -> set[str]:
+    """Find the installed packages among these modules that give the app neither fields nor handlers."""
+    own = defining_packages(classes_of(app)) | {*app.packages, package_of(module or "")}
+    files = {name: getattr(sys.modules.get(name), "__file__", None) or "" for name in names}
+    own_roots = {
+        _root_of(name, Path(file))
+        for name, file in files.items()
+        if file and package_of(name) in own
+    }
+    libraries = set(PYDANTIC)
+    for package in {*map(package_of, names)} - own:
+        is_beside_app = any(root.find(package) for root in own_roots)
+        roots = () if is_beside_app else roots_of(package)
+        if any(is_installed_package(root.directory) for root in roots):
+            libraries.add(package)
+    return libraries
 
 
 def real_name(module: str) -> str:
@@ -155,6 +188,10 @@ class ImportRoot:
     def find(self, name: str) -> Path | None:
         """The file of a module, if it is in this directory."""
         if self.package and not f"{name}.".startswith(f"{self.package}."):
+            return None
+        if package_of(name) in PYDANTIC:
+            return None
+        if package_of(name) in PYDANTIC_HELPERS and (self.directory / "pydantic").is_dir():
             return None
         path = self.directory.joinpath(*name[len(self.package) :].split("."))
         for file in (path / "__init__.py", path.parent / f"{path.name}.py"):

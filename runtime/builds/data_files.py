@@ -26,7 +26,8 @@ from attrs import field, frozen
 
 from ..replica.environment import is_for_trackers
 from ..replica.identity import IDENTITY_NAME
-from .code_hash import INSTALLED, AppModule
+from .code_hash import AppModule
+from .library_bases import INSTALLED
 
 SUFFIXES = frozenset(
     [

@@ -12,7 +12,8 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from .code_hash import INSTALLED, OWN
+from .code_hash import OWN
+from .library_bases import INSTALLED
 
 WRAPPERS = ("Mapping.get", "Mapping.__contains__", "getenv")
 

@@ -13,7 +13,8 @@ from pathlib import Path
 from zlib import crc32
 lazy import zoneinfo
 
-from .code_hash import INSTALLED, OWN
+from .code_hash import OWN
+from .library_bases import INSTALLED
 
 PYTHON = "Python"
 ZONE_FILES = "the time zone database of ZoneInfo"
@@ -39,6 +40,14 @@ def versions_of(modules: Collection[str]) -> dict[str, str]:
     if "zoneinfo" in modules:
         versions[ZONE_FILES] = _zone_files()
     return versions
+
+
+def is_recorded(package: str, recorded: Mapping[str, str]) -> bool:
+    """Tell whether a top-level package belongs to one of the distributions that `versions_of` has named."""
+    if _normalized(package) in recorded:
+        return True
+    folders = (folder for name, (_, folder) in _installed().items() if name in recorded)
+    return any(package in _modules_in(folder) for folder in folders)
 
 
 def changes_since(recorded: Mapping[str, str]) -> str:

@@ -15,6 +15,7 @@ import re
 import sys
 import tokenize
 import zlib
+from collections.abc import Collection
 from functools import lru_cache
 from hashlib import blake2b
 from pathlib import Path
@@ -31,7 +32,8 @@ from ...actors.protocol.zone_files import packed_installed_zones
 from ..errors import OperatorError
 from .code_hash import SHIPPED, Code, code_hash, schedule_versions
 from .data_files import DataFiles, find_data_files
-from .libraries import versions_of
+from .libraries import is_recorded, versions_of
+from .library_bases import PYDANTIC, PYDANTIC_HELPERS, package_of
 from .load_app import import_of, settings_of
 
 BYTES_MAX = 4 * 1024 * 1024
@@ -210,14 +212,32 @@ class SourceArchive:
     @classmethod
     @lru_cache(2)  # The entry that activates a build asks several times, while clients wait.
     def unpack(cls, packed: bytes) -> SourceArchive:
-        """Read what `pack` has written."""
+        """Read what `pack` has written. 0.12.0 packed pydantic too, which is left out here."""
         first = zlib.decompressobj()
         app, modules, *settings = json.loads(first.decompress(packed))
         extras = Extras()
         if first.unused_data:
             extras = msgspec.msgpack.decode(zlib.decompress(first.unused_data), type=Extras)
         modules = {name: Module(*module) for name, module in modules.items()}
-        return cls(app, modules, settings[0] if settings else {}, extras)
+        archive = cls(app, modules, settings[0] if settings else {}, extras)
+        return archive.without(PYDANTIC | PYDANTIC_HELPERS) if "pydantic" in modules else archive
+
+    def without(self, packages: Collection[str]) -> SourceArchive:
+        """Return this archive without these top-level packages, so that the installed ones are used."""
+
+        def others[T](parts: dict[str, T], separator: str) -> dict[str, T]:
+            names = (name for name in parts if name.partition(separator)[0] not in packages)
+            return {name: parts[name] for name in names}
+
+        files, paths = others(self.extras.files, "/"), others(self.extras.paths, ".")
+        extras = evolve(self.extras, files=files, paths=paths)
+        return evolve(self, modules=others(self.modules, "."), extras=extras)
+
+    @property
+    def stored_libraries(self) -> set[str]:
+        """The installed packages, other than the App's, whose sources are in this archive."""
+        packages = {*map(package_of, self.modules)} - {package_of(self.app.partition(":")[0])}
+        return {name for name in packages if is_recorded(name, self.extras.libraries)}
 
     @property
     def tracebacks(self) -> dict[str, str]:

@@ -18,7 +18,8 @@ from ...actors.checks.notices.app_warnings import Place
 from ...actors.checks.notices.refusals import all_at_once, refuse_new_code
 from ...actors.errors import DefinitionError
 from ..errors import OperatorError
-from .code_hash import INSTALLED, OWN, AppModule, Code, code_hash, roots_of, statements_in
+from .code_hash import OWN, AppModule, Code, code_hash, roots_of, statements_in
+from .library_bases import is_installed_package
 from .load_app import settings_of
 
 TESTS = re.compile(r"test_.*|.*_test|tests?|conftest")
@@ -50,18 +51,14 @@ def refuse_imports_outside(code: Code) -> None:
 
 
 def _refuse_if_local(name: str, at: Place) -> None:
-    if local := [root.directory for root in roots_of(name) if _is_local(root.directory)]:
+    folders = (root.directory for root in roots_of(name))
+    if local := [folder for folder in folders if not is_installed_package(folder)]:
         refuse_new_code(
             f"The app imports {name} from {local[0].parent}, which is outside of its build. After "
             "a change there, old commands would replay differently",
             f'Write App(..., packages=["{name}"])',
             at=at,
         )
-
-
-def _is_local(package: Path) -> bool:
-    """`pip install --target` puts libraries elsewhere, but leaves their metadata beside them."""
-    return INSTALLED.isdisjoint(package.parts) and not any(package.parent.glob("*.dist-info"))
 
 
 # Settings

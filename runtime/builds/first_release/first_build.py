@@ -32,6 +32,7 @@ from attrs import define, field
 
 from ....actors.app import App
 from ...errors import OperatorError
+from ..library_bases import PYDANTIC
 
 DIGEST_BYTES = 8
 SOURCES_MAX = 5_000
@@ -77,7 +78,9 @@ def _modules_of(app: App) -> set[str]:
     classes = [actor.cls for actor in app.actor_types.values()] + list(app.messages.values())
     bases = {base.__module__ for cls in classes for base in cls.__mro__}
     return {cls.__module__ for cls in classes} | {
-        name for name in bases if name.partition(".")[0] not in (OWN, *sys.stdlib_module_names)
+        name
+        for name in bases
+        if name.partition(".")[0] not in (OWN, *PYDANTIC, *sys.stdlib_module_names)
     }
 
 
