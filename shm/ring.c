@@ -28,7 +28,7 @@ _Static_assert(__BYTE_ORDER__ == __ORDER_LITTLE_ENDIAN__, "slots are little-endi
 _Static_assert(ATOMIC_LLONG_LOCK_FREE == 2, "positions must be lock-free between processes");
 _Static_assert(ATOMIC_INT_LOCK_FREE == 2, "flags must be lock-free between processes");
 
-/* With each STAMPS_PER_DOUBLING stamps that wait, a stamp stands for twice as many runs. */
+/* For every STAMPS_PER_DOUBLING stamps that wait, a stamp stands for twice as many runs. */
 enum { STAMPS = 224, STAMPS_PER_DOUBLING = 16 };
 
 struct stamp {

@@ -88,7 +88,7 @@ static int serve(struct doorbell *bell) {
 /* Read an eventfd that is readable. No other process reads it, so this does not block. */
 static void take_tokens(struct doorbell *bell) {
     uint64_t tokens;
-    /* It can only fail by EINTR; then the eventfd stays readable and is read next time. */
+    /* The read can only fail by EINTR. The eventfd then stays readable, and is read next time. */
     if (read(bell->event_fd, &tokens, sizeof tokens) < 0) return;
 }
 

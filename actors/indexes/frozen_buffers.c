@@ -8,7 +8,7 @@
 
 static PyObject **written_slot(const struct change *change) { return (PyObject **)((char *)change->owner + change->at); }
 
-/* Its `old` is the buffer, and its `key` the bytes. */
+/* The change that records a frozen buffer. Its `old` is the buffer, and its `key` the bytes. */
 const struct change_kind buffer_frozen = {.undo = undo_nothing};
 
 int freeze_buffer(struct undo_log *log, const struct change *write)

@@ -52,7 +52,8 @@ static int collect_move(const struct index *self, const struct move *move)
     return 1;
 }
 
-/* From the actor's entry for one value to that for another. Either value may be NULL. */
+/* Describe the move from the actor's entry for one value to its entry for another. Either value may
+ * be NULL. */
 static int make_move(struct undo_log *log, const struct index *self, PyObject *key, PyObject *const values[2], struct move *move)
 {
     const uint8_t *bytes = (uint8_t *)PyBytes_AsString(key);

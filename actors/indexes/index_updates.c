@@ -36,7 +36,8 @@ static inline struct index *next_index(struct transaction *transaction, const st
     return NULL;
 }
 
-/* From the entry for `old`, which may be NULL, to the one for the actor as it is. */
+/* Move the actor from the entry for `old`, which may be NULL, to the entry for its current
+ * value. */
 static inline int move_actor(struct transaction *transaction, struct index *index, PyObject *instance, PyObject *old, int may_defer)
 {
     PyObject *key = key_of_actor(transaction, instance);
@@ -202,7 +203,7 @@ static int check_entry(struct index *self, PyObject *value, void *key)
     return !PyErr_Occurred();
 }
 
-/* In a class with many fields, several share a bit. */
+/* The bit that stands for a field's slot. In a class with many fields, several share a bit. */
 static uint64_t slot_bit(size_t offset) { return UINT64_C(1) << offset / sizeof(PyObject *) % 64; }
 
 uint64_t indexed_slots(PyObject *indexes)

@@ -11,7 +11,7 @@ static PyObject *has_name;
 
 /* Reading */
 
-/* As `TrackedIndex` in tracked_lookups.py does. */
+/* Record a range that a live query has read, as `TrackedIndex` in tracked_lookups.py does. */
 static int note_read(const struct reader *reader, const struct outline *outline, struct span span)
 {
     if (reader->read_ranges == Py_None)
@@ -81,7 +81,7 @@ static PyObject *take_keys(struct lookup *lookup, const struct walk *walk, struc
     return note_read(lookup->reader, walk->outline, covered) ? keys : NULL;
 }
 
-/* As `_pages` in index_paths.py. */
+/* Read a range in batches, as `_pages` in index_paths.py does. */
 static int walk_range(struct lookup *lookup, const struct walk *walk, struct span span, PyObject *found)
 {
     Py_ssize_t room = walk->limit, batch = room == NO_LIMIT ? lookup->reader->first_batch : room;

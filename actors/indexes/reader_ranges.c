@@ -45,7 +45,7 @@ PyObject *bound_after(struct lookup *lookup, PyObject *entry) { return joined(lo
 
 /* Values */
 
-/* Its class; for a tuple, the classes of its parts. */
+/* Return the value's class, or for a tuple the classes of its parts. */
 static PyObject *classes_of(struct lookup *lookup, PyObject *value)
 {
     if (!PyTuple_CheckExact(value))

@@ -146,7 +146,7 @@ static PyObject *encode_parts(PyObject *Py_UNUSED(module), PyObject *const *argu
     return bytes_from(bytes, total);
 }
 
-/* For a condition on a tuple key, as `KeyOrder._prefix` in keys.py. */
+/* Rank the first parts of a tuple key for a condition, as `KeyOrder._prefix` in keys.py does. */
 static PyObject *rank_first_parts(PyObject *Py_UNUSED(module), PyObject *const *arguments, Py_ssize_t count)
 {
     if (count != 2 || !PyTuple_Check(arguments[0]))

@@ -189,7 +189,7 @@ static int add_table(struct target *target, PyObject *steps)
     return 1;
 }
 
-/* For prefetch.c. */
+/* Note whether the message has fields that may hold actors' keys, for prefetch.c. */
 static void find_key_fields(struct target *target)
 {
     const PyTypeObject *type = target->route && target->codec ? target->route->actors->key_type : NULL;
@@ -457,7 +457,7 @@ static int add_executor(struct command_loop *self, PyObject *executor)
     return (self->name_reason = PyUnicode_InternFromString("reason")) != NULL;
 }
 
-/* For the calls of web_calls.c. */
+/* Give the executor a weak proxy of this loop, for the calls of web_calls.c. */
 static int introduce_to_executor(struct command_loop *self)
 {
     PyObject *new_proxy = PyWeakref_NewProxy((PyObject *)self, NULL);

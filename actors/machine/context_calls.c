@@ -336,7 +336,8 @@ static size_t encode_audience(PyObject *to, uint8_t text[CODEC_TEXT_BYTES])
     return length;
 }
 
-/* The same for the owner of the running actor, with the mark of an audience that its class has named. */
+/* Encode the running actor's owner as an audience that its class has named. Returns the length, or
+ * 0 to leave it to Python. */
 static size_t encode_owner(struct transaction *self, uint8_t text[CODEC_TEXT_BYTES])
 {
     char buffer[OWNER_NAME_BYTES];
@@ -517,7 +518,8 @@ static PyObject *on_rollback(PyObject *module, PyObject *arguments)
                : NULL;
 }
 
-/* They are methods of this exact class, so the interpreter calls them without a lookup. */
+/* Add the C methods to the context's class. As methods of this exact class, the interpreter calls
+ * them without a lookup. */
 static PyObject *add_context_methods(PyObject *module, PyObject *class)
 {
     (void)module;

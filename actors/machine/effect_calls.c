@@ -199,7 +199,8 @@ static int read_step(struct step *step, const struct message_codec *request_code
            (step->new_message = decode_bytes(step->simple->route->codec, of_pending(step, BODY)));
 }
 
-/* From here on, the step is not left to Python any more. `message_id` is what operators see running. */
+/* Begin a step, which from here on cannot be left to Python any more. `message_id` is what
+ * operators see running. */
 static int begin_step(const struct step *step, uint16_t message_id)
 {
     uint64_t *position = step->loop->position.buf;

@@ -65,7 +65,8 @@ static int note_outputs(struct entry_loop *loop, const uint8_t *outputs, size_t 
     return done;
 }
 
-/* Without timers the deadline is the first expiry of a session, rounded up. So it stays until that expiry passes it. */
+/* Find the next deadline. Without timers it is the first expiry of a session, rounded up, so it
+ * stays until that expiry passes it. */
 static int find_deadline(struct entry_loop *loop)
 {
     struct sessions_object *sessions = loop->commands->sessions;

@@ -255,7 +255,7 @@ static int commit(struct command_loop *self, const struct execution *execution)
     return PyList_SetSlice(self->outputs, 0, count, NULL) == 0;
 }
 
-/* The same for a transaction, which may have buffered its outputs. */
+/* Apply the outputs of a transaction, which may have buffered them. */
 static inline int commit_outputs(struct command_loop *self, const struct execution *execution, struct transaction *transaction)
 {
     if (Py_SIZE(self->outputs))
@@ -358,7 +358,8 @@ static PyObject *decode(const struct execution *execution, const struct target *
     return new_message;
 }
 
-/* For a warning: tell the executor if the message has more than half of the bytes that it may have. */
+/* Tell the executor, for a warning, if the message has more than half of the bytes that it may
+ * have. */
 static inline int measure_request(struct command_loop *self, const struct execution *execution)
 {
     if ((Py_ssize_t)execution->body_bytes <= ((struct transaction *)self->transaction)->message_bytes_max)

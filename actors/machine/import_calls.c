@@ -55,7 +55,7 @@ static int is_stream_position(struct byte_run text)
     return text.length <= POSITION_BYTES_MAX;
 }
 
-/* It must have a command, no post and no sender, and be tracked. */
+/* Read an ImportMessage, which must have a command, no post and no sender, and be tracked. */
 static int read_import(const struct execution *execution, struct import *import)
 {
     struct reader reader = {execution->body, execution->body + execution->body_bytes};
@@ -173,7 +173,8 @@ static int consume(PyObject *executor, const struct progress *progress, const st
 
 /* Running */
 
-/* Like `run`. The outcome stays NULL if only Python can run the command. */
+/* Run the command inside a system request, as `run` does. The outcome stays NULL if only Python can
+ * run the command. */
 static int run_command_within(struct command_loop *self, const struct execution *request, const struct target *target,
                               const struct for_caller *call, PyObject **new_outcome)
 {

@@ -8,7 +8,8 @@
 #include "plain.h"
 #include "tracked.h"
 
-/* Each follows the changes that have created or deleted its owner, and `at` is the first of those. */
+/* The marks of an actor's creation and deletion. Each follows the changes that have created or
+ * deleted its owner, and `at` is the first of those changes. */
 const struct change_kind actor_created = {.undo = undo_nothing}, actor_deleted = {.undo = undo_nothing};
 
 int mark_lifetime(struct transaction *self, const struct change_kind *kind, PyObject *instance, size_t first)
@@ -144,7 +145,8 @@ static struct record *find_references(const struct ownership *ownership, PyObjec
     return hash_table_find(&ownership->references, key);
 }
 
-/* Without memory, a reference stays unexplained, and that only costs a search. */
+/* Count one reference to an object. If memory runs out, the reference stays unexplained, and that
+ * only costs a search. */
 static void count_reference(struct ownership *ownership, PyObject *object)
 {
     struct key key;

@@ -32,7 +32,8 @@ static int64_t deadline_after(const struct transaction *self, PyObject *name, Py
     return time_ns < 0 || __builtin_add_overflow(time_ns, delay_ns, &deadline_ns) ? -1 : deadline_ns;
 }
 
-/* The same for a time, or an exception is set. Only Python passes on a cause, or shows a migration's timers to its judge. */
+/* The deadline for a point in time. It is negative if the call is left to Python, or if an
+ * exception is set. Only Python passes on a cause, or shows a migration's timers to its judge. */
 static int64_t deadline_at(const struct transaction *self, PyObject *name, PyObject *time)
 {
     PyObject *cause = *context_slot(self, self->timers.cause_at);
@@ -145,7 +146,8 @@ static PyObject *add_new_timer(struct transaction *self, PyObject *message_id, i
     return done ? PyLong_FromLongLong(id) : NULL;
 }
 
-/* The same from its message, and what `struct actors` has for that. */
+/* Encode a timer's message with the id and the codec that `struct actors` has for it, and add the
+ * timer as add_new_timer does. */
 static PyObject *encode_new_timer(struct transaction *self, PyObject *id_and_codec, int64_t deadline_ns, PyObject *message)
 {
     PyObject *message_id = PyTuple_GetItem(id_and_codec, 0);
@@ -452,7 +454,8 @@ PyObject *fire_timers_in_order(PyObject *object, PyObject *arguments)
     return PyErr_Occurred() ? NULL : Py_BuildValue("nO", room, Py_None);
 }
 
-/* They are C integers, which the class publishes as members. */
+/* Find the offsets of a timedelta's parts. They are C integers, which the class publishes as
+ * members. */
 static int find_delay_parts(struct timer_calls *self)
 {
     static const char *parts[DELAY_PARTS] = {"days", "seconds", "microseconds"};

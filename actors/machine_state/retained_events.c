@@ -312,7 +312,8 @@ static struct cursor cursor_after(const struct retained_events *events, const st
     return cursor;
 }
 
-/* By the hash FNV-1a. Keys that collide only make a search read more blocks. */
+/* The bit of a key in a block's filter, by the hash FNV-1a. Keys that collide only make a search
+ * read more blocks. */
 static uint32_t filter_bit(const uint8_t *key, size_t length)
 {
     uint32_t hash = 2166136261u;

@@ -65,7 +65,8 @@ static int append_erased(struct fifo *replies, const uint8_t *slot, const char *
     return 1;
 }
 
-/* It leaves `erased` empty. Most sessions keep their buffer, which saves most of a sweep's time. */
+/* Replace a session's replies with `erased`, which is left empty. Most sessions keep their buffer,
+ * which saves most of a sweep's time. */
 static void replace_replies(struct fifo *replies, struct fifo *erased)
 {
     if (erased->end > replies->capacity || replies->capacity > FIFO_BYTES_MIN) {

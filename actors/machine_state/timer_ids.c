@@ -16,7 +16,8 @@ static int read_long_id(PyObject *number, struct timer_id *id)
     return high >= 0;
 }
 
-/* Like `read_long_id`, for any object. As with a dict, a number finds the id that it equals, and what has no hash raises. */
+/* Read a timer id from any object, as `read_long_id` does from an int. As with a dict, a number
+ * finds the id that it equals, and an unhashable object raises. */
 int read_timer_id(PyObject *object, struct timer_id *id)
 {
     if (PyLong_Check(object)) {

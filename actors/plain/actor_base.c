@@ -74,7 +74,8 @@ static struct actors *checked_actors(struct transaction *transaction, PyObject *
     return actors;
 }
 
-/* In a hook or an upcaster, the text of the error is replicated. So the remedy goes into a note. */
+/* Add the remedy to the current exception as a note. It cannot go into the text, which is
+ * replicated in a hook or an upcaster. */
 static PyObject *note_remedy(void)
 {
     PyObject *new_type, *new_error, *new_traceback;

@@ -5,7 +5,7 @@
 
 enum { DIGITS_MAX = 18 };
 
-/* These move `*at` past one part. The zero that ends every `bytes` stops them. */
+/* The next functions each move `*at` past one part. The zero that ends every `bytes` stops them. */
 
 static PyObject *decode_number(const char **at)
 {

@@ -64,7 +64,7 @@ struct challenge {
 
 #define TIMED_REQUESTS_MAX 8192
 
-/* From the arrival of `count` requests to their answers (request_times.c). */
+/* The time from the arrival of `count` requests to their answers (request_times.c). */
 struct latency {
     uint64_t took_ns;
     uint32_t count, is_query;
@@ -128,7 +128,7 @@ struct gateway_report {
     /* The caller consumes them by setting `measured` to 0. */
     uint64_t measured;
     struct latency latencies[TIMED_REQUESTS_MAX];
-    /* For the audit log; the caller consumes them by setting both counts to 0. */
+    /* The requests for the audit log. The caller consumes them by setting both counts to 0. */
     uint64_t audited, unaudited;
     struct audited_request audit[512];
     /* The caller answers each with gateway_prove, and then sets `challenged` to 0. */
@@ -222,7 +222,7 @@ enum connection_state {
     CONNECTION_FREE = 0, CONNECTION_GREETING, CONNECTION_OPEN, CONNECTION_CLOSING, CONNECTION_DONE
 };
 
-/* As in an EVENT slot and a PROGRESS frame. */
+/* An event's position, as in an EVENT slot and a PROGRESS frame. */
 struct event_position { uint64_t index; uint32_t ordinal, number; };
 
 struct connection {
@@ -363,7 +363,7 @@ void connection_release(struct gateway *gateway, struct connection *connection);
 void gateway_expire_roster(struct gateway *gateway);
 /* Send PROGRESS to the subscribers that have not heard of the current position. */
 void gateway_send_progress(struct gateway *gateway);
-/* The same, if enough time or enough events have passed. */
+/* Call gateway_send_progress, if enough time or enough events have passed. */
 void gateway_send_due_progress(struct gateway *gateway);
 
 /* handshakes.c */

@@ -131,8 +131,8 @@ static int forward(struct gateway *gateway, struct connection *connection, const
     return WIRE_FINE;
 }
 
-/* As `forward`, if the role of the client's token permits it. Returns -1 if there is no room for
- * the slot that takes the place of a forbidden command. */
+/* Forward a frame, if the role of the client's token permits it. Returns -1 if there is no room for
+ * the slot that replaces a forbidden command. */
 static int forward_permitted(struct gateway *gateway, struct connection *connection,
                              const uint8_t *frame, struct destination *to)
 {

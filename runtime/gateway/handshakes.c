@@ -3,9 +3,9 @@
  * A handshake costs as much as hundreds of requests, so each turn takes only a few steps. However
  * many clients connect at once, heartbeats and the other clients' requests pass in between.
  *
- * A client gives up after a second, and tries again. If a crowd were served in order, each
- * handshake would begin just before that, and none would end. So those that have begun go first,
- * and then the newest.
+ * A client gives up after a second, and tries again. If many clients were served in order, each
+ * handshake would begin just before that, and none would end. So the handshakes that have begun go
+ * first, and then the newest.
  */
 #include "connections.h"
 #include <errno.h>

@@ -7,7 +7,8 @@
 #include "connections.h"
 #include <stdlib.h>
 
-/* For all connections together. Beyond it, clients wait until they have read, or until the idle timeout. */
+/* The limit for all connections together. Beyond it, clients wait until they have read, or until
+ * the idle timeout. */
 enum { READ_AHEAD_BYTES_MAX = 256 << 20 };
 
 struct queued_input {

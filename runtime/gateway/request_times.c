@@ -8,7 +8,8 @@
  */
 #include "connections.h"
 
-/* With each this many timed requests that wait, one more request shares each time. */
+/* Timing is thinned out under load: for every THINNING timed requests that wait, one more request
+ * shares each time. */
 enum { THINNING = 32 };
 /* After this long, the answer is taken to be lost, as in a change of the leader. */
 static const uint64_t LOST_NS = UINT64_C(600000000000);

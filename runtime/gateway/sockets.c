@@ -17,7 +17,8 @@
 
 enum { EVENTS = 256, DISCARDS = 16 };
 
-/* In epoll's data: the descriptor is not a client's connection, but a watched_descriptor. */
+/* A flag in epoll's data, which says that the descriptor is a watched_descriptor and not a client's
+ * connection. */
 static const uint64_t SPECIAL = UINT64_C(1) << 63;
 
 static int epoll_of(struct gateway *gateway)
@@ -306,7 +307,8 @@ int64_t gateway_receive(struct gateway *gateway, uint8_t *destination, uint64_t 
             if (connection_waits_for_reader(connection))
                 connection_read_ahead(gateway, connection);
         } else if (connection->stalled || (connection->reserved_bytes && connection->readable)) {
-            /* It is the first to continue: when there is room, or to finish its large frame. */
+            /* This connection is the first to continue, when there is room or to finish its large
+             * frame. */
             connection->in_ready = 1;
             queue_push_front(&gateway->ready, number);
         } else if (connection->readable && connection->state != CONNECTION_DONE) {

@@ -58,7 +58,8 @@ int entry_io_take(struct entry_io *io)
     return 1;
 }
 
-/* The same bytes as pack_digests and pack_applied of runtime/protocol. The digests are already in place. */
+/* Write the same bytes as pack_digests and pack_applied of runtime/protocol. The digests are
+ * already in place. */
 static void make_report(struct entry_io *io)
 {
     uint8_t *slot = io->report;

@@ -31,7 +31,8 @@ enum wrapper_request {
     WRAPPER_QUERY_AS = 101
 };
 
-/* The others that run a handler: an effect's result, and the queries of `leftfold call`. A test compares them too. */
+/* The other system requests that run a handler: an effect's result, and the queries of
+ * `leftfold call`. A test compares them too. */
 enum { FINISH_EFFECT_REQUEST = 3, SHOW_ANSWER_REQUEST = 108, SHOW_ANSWER_AS_REQUEST = 109 };
 
 struct request_cost {

@@ -14,7 +14,7 @@ enum { LAP_CALLS_MAX = 32, FIRST_ACTIVITY_ID = 1 << 16 };
 enum { CPU_EVERY_NS = 1000000 };
 /* A burst ends once the thread has been idle for a tenth of the time that it has worked, or for as long as a slow call. */
 enum { BURST_WORK_PER_IDLE = 10 };
-/* One that goes on is reported at 10, 40, 160... times the length of a slow call. */
+/* A burst that goes on is reported at 10, 40, 160... times the length of a slow call. */
 enum { BURST_FIRST_REPORT = 10, BURST_REPORT_FACTOR = 4 };
 
 static uint64_t read_ns(clockid_t clock)

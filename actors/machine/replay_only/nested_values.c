@@ -74,7 +74,7 @@ static int check(struct walk *walk, const struct shape *shape, PyObject *new_val
     return done;
 }
 
-/* From the end, where the newest item is. */
+/* Check a sequence from its end, where the newest item is. */
 static int check_sequence(struct walk *walk, const struct shape *inside, PyObject *items)
 {
     Py_ssize_t count = Py_SIZE(items), first = count > SHORT_MAX ? count - 1 : 0;
@@ -102,7 +102,7 @@ static int check_short_dict(struct walk *walk, const struct shape *keys, const s
     }
     if (at < SPARSE_MIN)
         return 1;
-    /* It was large once, and each walk would pass all the slots of its deleted items. */
+    /* The dict was large once, and each walk would pass all the slots of its deleted items. */
     PyObject *new_copy = PyDict_Copy(dict);
     if (!new_copy)
         return 0;

@@ -57,7 +57,8 @@ void fair_queue_free(struct fair_queue *queue);
 /* Let the requests wait for timers that came at this time or later. */
 void fair_queue_hold_from(struct fair_queue *queue, int64_t from_ns);
 
-/* Like wire_split_ingress, but queue the clients' requests and act on each RECALL. It stops before a DRAIN. */
+/* Split `ingress` as wire_split_ingress does, but queue the clients' requests and act on each
+ * RECALL. Stop before a DRAIN. */
 int fair_queue_take(struct fair_queue *queue, struct wire_split *split, int64_t now_ns);
 /* Add requests to the split and to `work` until they have used up `room_ns`. Returns 1 if the next one needs another
  * split: this one is full, or that request is expensive, and would hold up the others' replies. */

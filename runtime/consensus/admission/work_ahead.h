@@ -17,7 +17,8 @@
 /* The requests that one iteration takes. `expensive_ns` is the part of their cost that expensive ones have. */
 struct work { int64_t commands_ns, queries_ns, expensive_ns; uint64_t query_bytes, count, query_count; };
 
-/* It is finished when logic has reached `end`: an index, or a total size of queries. */
+/* A batch of admitted requests. It is finished when logic has reached `end`, which is an index, or
+ * a total size of queries. */
 struct admitted_batch { uint64_t end, count; int64_t cost_ns, expensive_ns, since_ns; };
 
 struct admitted_batches {
