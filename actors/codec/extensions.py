@@ -15,6 +15,7 @@ from .field_types import BY_NAME
 
 MASK: Final = "**********"
 """What JSON has in the place of a secret."""
+MASK_REFUSED: Final = "Expected a secret, got its mask"
 COLLECTIONS: Final = ("tuple", "set", "frozenset")
 TEXTS: Final = ("date", "datetime", "time", "timedelta", "UUID", "Decimal")
 KINDS: Final = {cast(type, BY_NAME[name].cls): name for name in (*COLLECTIONS, *TEXTS)}

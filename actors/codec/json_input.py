@@ -12,7 +12,7 @@ from decimal import Decimal
 from enum import Flag
 from functools import lru_cache, partial
 from itertools import chain, repeat
-from typing import Any, NamedTuple, NoReturn, TypeVar, cast
+from typing import Any, NamedTuple, NoReturn, TypeVar, cast, get_origin
 from zoneinfo import ZoneInfo
 
 import msgspec
@@ -26,7 +26,7 @@ from .datetimes import read_text_with_zone, zone_named
 from .field_types import FIELD_TYPES, constants
 from .former_names import current_name, renamer_for
 from .model_texts import is_model_text
-from .records import CLASSES_MAX
+from .records import CLASSES_MAX, is_pydantic
 from .unions import TAG, decode_member, expanded, is_expanded, tag_of
 
 T = TypeVar("T")
@@ -36,6 +36,11 @@ HEXADECIMAL = re.compile(r"-?0x[0-9a-f]+")
 FRACTIONAL = re.compile(r"-?\d+(\.\d+|(\.\d+)?[eE][-+]?\d{1,9})")
 NEGATIVE_ZERO = re.compile(b'"-0"')
 """As a dict's key, msgspec reads it as the integer 0, even for a Decimal."""
+WITHOUT_SECONDS = re.compile(r"^((?:\d{4}-\d\d-\d\d[Tt ])?\d\d:\d\d)(?=$|[Zz+-])")
+"""A browser's form sends a time in this way."""
+BEYOND_MICROSECONDS = re.compile(r"(?<=:\d\d\.\d{6})\d+")
+FINE_TIME = re.compile(rb"\.(?<=:\d\d\.)\d{7}")
+"""This finds those digits in JSON. msgspec would round them, perhaps into the next day."""
 BOOLEAN_KEYS = {"True": True, "False": False, "true": True, "false": False}
 BASE64_GROUP = 4
 MEMBERS_LISTED_MAX = 32
@@ -80,6 +85,7 @@ def _refuse_untyped_float(text: str) -> NoReturn:
 class _Reading(NamedTuple):
     strict: bool
     is_typed: bool
+    skips_pydantic: bool = False
 
 
 def from_plain(data: object, cls: type[T], *, strict: bool = True, is_typed: bool = False) -> T:
@@ -89,9 +95,29 @@ def from_plain(data: object, cls: type[T], *, strict: bool = True, is_typed: boo
     return _convert(translated(data, cls, strict=strict, is_typed=is_typed), cls)
 
 
-def translated(data: object, cls: type, *, strict: bool, is_typed: bool) -> object:
-    """The first step of `from_plain`: plain values in the forms that msgspec converts."""
-    return _translated(with_current_names(data, cls), type_info(cls), _Reading(strict, is_typed))
+def translated(
+    data: object, cls: type, *, strict: bool, is_typed: bool, skips_pydantic: bool = False
+) -> object:
+    """The first step of `from_plain`: plain values in the forms that msgspec converts. With
+    `skips_pydantic`, whatever pydantic is to validate stays as it was sent."""
+    how = _Reading(strict, is_typed, skips_pydantic)
+    return _translated(with_current_names(data, cls), type_info(cls), how)
+
+
+def validating_classes(data: Any, members: list[inspect.Type]) -> tuple[Any, ...]:
+    """Find the pydantic classes among which pydantic chooses one for this value, if it validates it.
+    A before validator may take anything, so it also gets a value that no other member could."""
+    records = [member.cls for member in members if isinstance(member, inspect.DataclassType)]
+    classes = tuple(cls for cls in records if is_pydantic(get_origin(cls) or cls))
+    if not classes:
+        return ()
+    if data.__class__ is not dict:
+        has_none = _find(members, inspect.NoneType) is not None
+        has_other = len(members) > len(records) + has_none
+        return () if has_other or (has_none and data is None) else classes
+    if len(records) > 1 and (record := record_type(data, members)):
+        return (record.cls,) if record.cls in classes else ()
+    return classes if len(classes) == len(records) else ()
 
 
 def with_current_names(data: object, cls: type) -> object:
@@ -168,6 +194,8 @@ def _translated(data: Any, info: inspect.Type, how: _Reading, *, is_key: bool = 
     may_be_untyped = not how.is_typed or RUNNING_ENTRY.rules.models_sent
     if isinstance(members[0], inspect.AnyType) and may_be_untyped:
         return _with_floats(data)
+    if how.skips_pydantic and validating_classes(data, members):
+        return data
     if type(data) is list:
         return _from_array(cast(list[Any], data), members, how, is_key)
     if type(data) is dict:
@@ -201,6 +229,9 @@ def _finished(scalar: object, members: list[inspect.Type], how: _Reading) -> obj
             return bytes.fromhex(scalar)
         except ValueError:
             raise msgspec.ValidationError("Expected bytes in hexadecimal") from None
+    is_time = type(scalar) is str and _find(members, (inspect.DateTimeType, inspect.TimeType))
+    if is_time and not how.is_typed:  # What an operator types has a replicated verdict.
+        scalar = BEYOND_MICROSECONDS.sub("", WITHOUT_SECONDS.sub(r"\1:00", str(scalar)))
     if type(scalar) is str and _find(members, inspect.DateTimeType) and RUNNING_ENTRY.keeps_zones:
         scalar = read_text_with_zone(scalar) or scalar
     if not how.strict:

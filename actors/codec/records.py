@@ -48,6 +48,17 @@ def is_model(cls: object) -> bool:
     return base is not None and isinstance(cls, type) and issubclass(cls, base)
 
 
+def is_pydantic(cls: object) -> bool:
+    """Whether this is a pydantic dataclass, or a model."""
+    return hasattr(cls, "__pydantic_validator__")
+
+
+def computed_fields(cls: Any) -> dict[str, Any]:
+    """Return pydantic's description of each `computed_field` of a class, by name."""
+    decorators = cls.__pydantic_decorators__.computed_fields if is_pydantic(cls) else {}
+    return {name: each.info for name, each in decorators.items()}
+
+
 def generic_origin(cls: type) -> type | None:
     """The model `Page` for its subclass `Page[Item]`; None for any other class."""
     return vars(cls).get("__pydantic_generic_metadata__", {}).get("origin")

@@ -15,6 +15,7 @@ from .json_input import (
     item_types,
     record_type,
     type_info,
+    validating_classes,
     with_current_names,
 )
 from .records import GIVEN
@@ -46,14 +47,18 @@ class UnknownField(NamedTuple):
         return ".".join([*(step.label for step in self.path if step.is_field), str(self.name)])
 
 
-def unknown_field(data: object, cls: type) -> UnknownField | None:
+def unknown_field(data: object, cls: type, *, skips_pydantic: bool = False) -> UnknownField | None:
     """The first field in a message's plain values that its class does not declare."""
-    return next(unknown_fields(data, cls), None)
+    return next(unknown_fields(data, cls, skips_pydantic=skips_pydantic), None)
 
 
-def unknown_fields(data: object, cls: type) -> Iterator[UnknownField]:
-    """The undeclared fields in plain values from JSON or msgpack."""
-    for path, fields, record in _containers(with_current_names(data, cls), type_info(cls), ()):
+def unknown_fields(
+    data: object, cls: type, *, skips_pydantic: bool = False
+) -> Iterator[UnknownField]:
+    """The undeclared fields in plain values from JSON or msgpack. `skips_pydantic` is for a request
+    that fields/arguments.py builds, where pydantic looks for those in its own part."""
+    named = with_current_names(data, cls)
+    for path, fields, record in _containers(named, type_info(cls), (), skips_pydantic):
         if record is None:
             continue
         known = [field.name for field in record.fields]
@@ -65,10 +70,12 @@ def unknown_fields(data: object, cls: type) -> Iterator[UnknownField]:
 
 
 def _containers(
-    data: Any, info: inspect.Type, path: tuple[Step, ...]
+    data: Any, info: inspect.Type, path: tuple[Step, ...], skips_pydantic: bool
 ) -> Iterator[tuple[tuple[Step, ...], Any, inspect.DataclassType | None]]:
     """This object or array and all those inside it, each with its path and any class it stands for."""
     members, is_object = alternatives(info), issubclass(data.__class__, dict)
+    if skips_pydantic and validating_classes(data, members):
+        return
     record = record_type(data, members) if is_object else None
     yield path, data, record
     parts: Iterable[Part] = ()
@@ -80,7 +87,8 @@ def _containers(
         parts = _entries(data, mapping) if is_object else _pairs(data, mapping)
     for label, item, inner in parts:
         if isinstance(item, CONTAINERS):
-            yield from _containers(item, inner, (*path, Step(str(label), record is not None)))
+            step = Step(str(label), record is not None)
+            yield from _containers(item, inner, (*path, step), skips_pydantic)
 
 
 def _entries(data: dict[Any, Any], mapping: inspect.DictType) -> Iterator[Part]:

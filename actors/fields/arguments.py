@@ -5,14 +5,19 @@ declared types. What was sent for a field that the constructor does not take is 
 may send back a record that it has received. A class that cannot be called with its fields is only
 decoded; only the builds of old logs have one.
 
+The outermost pydantic class gets its whole part of the request instead (validators.py). Its validators
+may return anything, so the message is then checked as if a Python client had sent it.
+
 This happens before a request is logged. A replica's decoder calls no constructor, so a constructor
 need not be deterministic, and may change between builds.
 
 A wrong value raises `msgspec.ValidationError`, as does a constructor's ValueError or TypeError. Any
-other exception of a constructor, such as `Rejected`, passes through. Callers look for unknown fields.
+other exception of a constructor, such as `Rejected`, passes through. Callers look for unknown fields
+outside of pydantic's part.
 """
 
 from collections.abc import Callable
+from functools import lru_cache
 from typing import Any, TypeVar, cast
 from zoneinfo import ZoneInfo
 
@@ -22,7 +27,9 @@ from msgspec import inspect
 
 from ..codec.containers import NamedTupleType, TypedDictType, is_collection
 from ..codec.datetimes import zone_named
+from ..codec.integers import decoder
 from ..codec.json_input import (
+    FINE_TIME,
     alternatives,
     decode_exactly,
     decode_json,
@@ -31,48 +38,81 @@ from ..codec.json_input import (
     record_type,
     translated,
     type_info,
+    validating_classes,
     with_current_names,
 )
-from ..codec.model_texts import is_model_text
-from ..codec.records import field_names, is_pydantic_field, is_record
+from ..codec.records import CLASSES_MAX, field_names, is_pydantic_field, is_record
 from ..codec.unions import decode_member
+from ..codec.unknown_fields import unknown_field
 from ..errors import Rejected
+from ..transaction.sent_values import encode_request
+from .constraints import all_members
 from .constructors import (
     class_of,
     constructor_of,
     field_hints,
-    is_pydantic,
     needs_constructors,
+    pydantic_classes,
 )
 from .hooks import hook_of
+from .models import refuse_unsendable
+from .validators import HIDDEN, Request, validated
 
 T = TypeVar("T")
 ROOT = "$"
 AT = " - at `"
 """In msgspec's errors, the path of the value follows this."""
+_decoder_of: Callable[[type], Callable[[bytes], object]] = lru_cache(CLASSES_MAX)(decoder)
 
 
-def built_from_json(text: bytes | msgspec.Raw, cls: type[T]) -> T:
+def built_from_json(text: bytes | msgspec.Raw, cls: type[T], *, uses_aliases: bool = False) -> T:
     """The message in a JSON document."""
-    if needs_constructors(cls):
-        return built_from_plain(decode_exactly(text), cls)
+    if not _is_left_to_msgspec(cls) and (needs_constructors(cls) or FINE_TIME.search(text)):
+        return built_from_plain(decode_exactly(text), cls, uses_aliases=uses_aliases)
     return decode_json(text, cls)
 
 
+@lru_cache(CLASSES_MAX)
+def _is_left_to_msgspec(cls: type) -> bool:
+    """Tell whether a message has neither constructors nor times, whatever its JSON holds."""
+    times = inspect.DateTimeType | inspect.TimeType
+    has_times = any(isinstance(member.info, times) for member in all_members(type_info(cls)))
+    return not has_times and not needs_constructors(cls)
+
+
 def built_from_plain(
-    data: object, cls: type[T], *, strict: bool = True, is_typed: bool = False
+    data: object,
+    cls: type[T],
+    *,
+    strict: bool = True,
+    is_typed: bool = False,
+    uses_aliases: bool = False,
 ) -> T:
-    """The value in parsed JSON. The options are those of `from_plain`."""
+    """The value in parsed JSON. With `uses_aliases`, a key that is both an alias and the name of
+    another field means the alias. The other options are those of `from_plain`."""
     if not needs_constructors(cls):
         return from_plain(data, cls, strict=strict, is_typed=is_typed)
-    data = translated(data, cls, strict=strict, is_typed=is_typed)
-    return _Builder(native_types=()).value(data, type_info(cls), cls, ROOT)
+    data = translated(data, cls, strict=strict, is_typed=is_typed, skips_pydantic=True)
+    return _Builder((), strict, is_typed, uses_aliases).whole(data, cls)
 
 
-def built_from_msgpack(data: object, cls: type) -> object:
+def built_from_msgpack(data: object, cls: type, *, allows_unknown: bool = False) -> object:
     """The message in msgpack that was decoded without types."""
-    data = with_current_names(data, cls)
-    return _Builder(native_types=(bytes,)).value(data, type_info(cls), cls, ROOT)
+    builder = _Builder(native_types=(bytes,), allows_unknown=allows_unknown)
+    return builder.whole(with_current_names(data, cls), cls)
+
+
+def built_by_pydantic(fields: dict[str, Any], cls: type) -> object:
+    """Build a pydantic class from the values of its fields, by name. Raises ValueError."""
+    return validated(fields, (cls,), _Builder(native_types=(bytes,)).request())
+
+
+def check_validated(message: object) -> None:
+    """Refuse a message in which a validator has left what a handler would not get."""
+    cls = type(message)
+    if pydantic_classes(cls):
+        _located(ROOT, refuse_unsendable, message)
+        _located(ROOT, _decoder_of(cls), _located(ROOT, encode_request, message))
 
 
 @frozen
@@ -81,12 +121,37 @@ class _Builder:
 
     native_types: tuple[type, ...]
     """The types that the format has, so that no string stands for them."""
+    strict: bool = True
+    is_typed: bool = False
+    uses_aliases: bool = False
+    allows_unknown: bool = False
+
+    def whole(self, data: object, hint: Any) -> Any:
+        value = self.value(data, type_info(hint), hint, ROOT)
+        if "__message_id__" in vars(value.__class__):
+            check_validated(value)
+        return value
 
     def value(self, data: object, info: inspect.Type, hint: Any, path: str) -> Any:
         return _located(path, self._convert, self._with_instances(data, info, path), hint)
 
+    def request(self) -> Request:
+        options = self.uses_aliases, self.strict, self.is_typed, self.allows_unknown
+        return Request(self._inside_model, *options)
+
+    def _inside_model(self, data: object, cls: Any) -> object:
+        """Build an attrs class, which a model takes only as an instance."""
+        if not self.allows_unknown and (unknown := unknown_field(data, cls, skips_pydantic=True)):
+            raise ValueError(f"Object has no field `{unknown.dotted_name}`")
+        if not self.native_types:
+            options = {"strict": self.strict, "is_typed": self.is_typed}
+            data = translated(data, cls, skips_pydantic=True, **options)
+        return self.value(data, type_info(cls), cls, ROOT)
+
     def _with_instances(self, data: Any, info: inspect.Type, path: str) -> Any:
         """Data that does not fit is left for msgspec to refuse."""
+        if classes := validating_classes(data, alternatives(info)):
+            return _located(path, validated, data, classes, self.request())
         cls = data.__class__
         if issubclass(cls, list | tuple):
             return self._array(data, alternatives(info), path)
@@ -143,8 +208,7 @@ class _Builder:
                 continue
             if name in data:
                 values[name] = self.value(data[name], field.type, hints[name], f"{path}.{name}")
-            elif is_pydantic_field(field.default) and not is_pydantic(constructor.cls):
-                # Any other class would store the `Field()` itself.
+            elif is_pydantic_field(field.default):  # The class would store the `Field()` itself.
                 if field.default.is_required():
                     raise _missing(name, path)
                 values[name] = field.default.get_default(call_default_factory=True)
@@ -160,8 +224,6 @@ class _Builder:
             return data if type(data) is ZoneInfo else zone_named(data)
         if is_collection(hint):
             return hint.build(self._convert(data, hint.plain))
-        if is_model_text(hint):
-            return data if isinstance(data, hint.cls) else hint.build(data)
         is_built = type(data) in hint.classes.values()
         return data if is_built else decode_member(hint, data, self._convert)
 
@@ -178,8 +240,15 @@ def _located(path: str, function: Callable[..., T], *arguments: object) -> T:
     except (ValueError, TypeError) as error:
         if type(error).__module__.startswith("pydantic") and hasattr(error, "errors"):
             first = cast(Any, error).errors()[0]  # Its own text has several lines, and a link.
-            raise _invalid(first["msg"], ".".join(map(str, (path, *first["loc"])))) from None
+            steps = "".join(map(_step, first["loc"]))
+            raise _invalid(first["msg"], path + steps) from None
         raise _invalid(str(error), path) from None
+
+
+def _step(label: str | int) -> str:
+    if isinstance(label, int):
+        return f"[{label}]"
+    return "" if label.startswith(HIDDEN) else f".{label}"
 
 
 def _missing(name: str, path: str) -> msgspec.ValidationError:

@@ -18,7 +18,7 @@ from ..app_modules.class_scope import signature_of
 from ..codec.containers import NamedTupleType, TypedDictType, is_named_tuple
 from ..codec.field_types import has_only_scalars
 from ..codec.json_input import type_info
-from ..codec.records import CLASSES_MAX, GIVEN, HOOKS, field_names, is_pydantic_field
+from ..codec.records import CLASSES_MAX, HOOKS, field_names, is_pydantic, is_pydantic_field
 from .constraints import all_members
 from .default_values import DefaultValue
 
@@ -51,11 +51,6 @@ def class_of(info: inspect.Type) -> Any:
     if isinstance(info, inspect.DataclassType | NamedTupleType):
         return get_origin(info.cls) or info.cls
     return None
-
-
-def is_pydantic(cls: object) -> bool:
-    """Whether this is a pydantic dataclass, or a model."""
-    return hasattr(cls, "__pydantic_validator__")
 
 
 @lru_cache(CLASSES_MAX)
@@ -102,21 +97,12 @@ def _matched(cls: type, function: Any, wanted: dict[str, str]) -> Constructor | 
     return Constructor(cls, parameters, optional, (*positional,))
 
 
-def _pydantic_constructor(cls: Any) -> Constructor | None:
-    takes_aliases = pydantic_config(cls).get("validate_by_alias", True)
-    parameters: dict[str, str] = {}
-    for field in dataclasses.fields(cls):
-        described = cls.__pydantic_fields__.get(field.name)
-        if field.name == GIVEN or not field.init or getattr(described, "init", None) is False:
-            continue
-        alias = (takes_aliases and getattr(described, "validation_alias", None)) or field.name
-        names = [name for name in getattr(alias, "choices", [alias]) if isinstance(name, str)]
-        if not names:
-            return None
-        parameters[field.name] = names[0]
+def _pydantic_constructor(cls: Any) -> Constructor:
+    """Describe which fields a request may set. validators.py builds the instances."""
     described = cls.__pydantic_fields__
-    optional = (parameters[name] for name in parameters if not described[name].is_required())
-    return Constructor(cls, parameters, frozenset(optional if hasattr(cls, GIVEN) else ()))
+    fields = (field for field in dataclasses.fields(cls) if field.init and field.name in described)
+    names = (field.name for field in fields if described[field.name].init is not False)
+    return Constructor(cls, {name: name for name in names})
 
 
 def pydantic_config(cls: Any) -> dict[str, Any]:
@@ -138,7 +124,7 @@ def _has_own_code(cls: Any) -> bool:
         return any("__new__" in vars(base) for base in takewhile(_lacks_fields, cls.__mro__))
     if is_pydantic(cls) or any(hasattr(cls, name) for name in (*HOOKS, "__attrs_pre_init__")):
         return True
-    if any(map(is_handwritten, (cls.__init__, cls.__new__, cls.__setattr__, type(cls).__call__))):
+    if has_own_constructor(cls):
         return True
     if attrs.has(cls):
         return any(
@@ -153,6 +139,22 @@ def _has_own_code(cls: Any) -> bool:
         not field.init or is_pydantic_field(field.default) or _may_vary(field.default_factory)
         for field in dataclasses.fields(cls)
     )
+
+
+def has_own_constructor(cls: Any) -> bool:
+    """Tell whether the app has written any of the methods that create an instance."""
+    return any(
+        map(is_handwritten, (cls.__init__, cls.__new__, cls.__setattr__, type(cls).__call__))
+    )
+
+
+@lru_cache(CLASSES_MAX)
+def pydantic_classes(hint: Any) -> frozenset[Any]:
+    """Find the models and the pydantic dataclasses in a type, at any depth."""
+    if not needs_constructors(hint):
+        return frozenset()
+    classes = (class_of(member.info) for member in all_members(type_info(hint)))
+    return frozenset(filter(is_pydantic, classes))
 
 
 def has_own_factories(message: type) -> bool:

@@ -7,6 +7,7 @@ from ..app import App
 from ..checks.notices.limit_warnings import KEY_REMEDY, REQUEST_REMEDY
 from ..codec.parser_limits import too_deep
 from ..codec.subclasses import refuse_subclasses
+from ..fields.models import refuse_lost_attributes
 from ..fields.text_keys import Key
 from ..machine.machine import Machine
 from ..message import message_version
@@ -41,6 +42,7 @@ def request_slot(
     except RecursionError:
         raise RecursionError(f"{type(command).__qualname__} is {too_deep()}") from None
     refuse_subclasses(command)
+    refuse_lost_attributes(command)
     refuse_mistaken(command, body)
     encoded = app.route_for(type(command)).actor.encode_key(key)
     type_, unanswered = SlotType.COMMAND, 1

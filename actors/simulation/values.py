@@ -28,8 +28,9 @@ from ..codec.model_texts import is_model_text
 from ..codec.records import is_model
 from ..codec.unions import is_tagged_union
 from ..effect import GaveUp
+from ..fields.arguments import built_by_pydantic
 from ..fields.constraints import KEY, note_for
-from ..fields.constructors import constructor_of, field_hints
+from ..fields.constructors import field_hints
 from ..fields.text_keys import Key
 from ..limits import SECOND_NS
 from ..message import is_boxed, message_class
@@ -331,8 +332,7 @@ _INVALID = object()
 
 def _built(cls: Any, fields: dict[str, Any]) -> Any:
     try:
-        constructor = constructor_of(cls) if is_model(cls) else None
-        return cls(**fields) if constructor is None else constructor(fields)
+        return built_by_pydantic(fields, cls) if is_model(cls) else cls(**fields)
     except ValueError, TypeError:
         return _INVALID
 

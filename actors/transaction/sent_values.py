@@ -18,6 +18,7 @@ from ..codec.json_input import type_info
 from ..codec.records import CLASSES_MAX
 from ..codec.subclasses import refuse_subclasses
 from ..fields.constraints import all_members
+from ..fields.models import may_lose_attributes, refuse_lost_attributes
 from ..protocol.plain_text import shown
 from .conversion import changes, mistake_of
 from .definitions import LOCAL_TIME, OTHER_ATTRIBUTE, OTHER_VALUE
@@ -44,9 +45,16 @@ def encode_request(message: object) -> bytes:
 @lru_cache(CLASSES_MAX)
 def request_encoder(cls: type) -> Encode:
     """`encode_request` for the messages of one class."""
+    if may_lose_attributes(cls):
+        return _encode_without_losses
     if "__record_types__" in vars(cls) or may_be_mistaken(cls):
         return unless_exact(cls, sender_encoder(cls), _encode_checked_request)
     return sender_encoder(cls)
+
+
+def _encode_without_losses(message: object) -> bytes:
+    refuse_lost_attributes(message)
+    return _encode_checked_request(message)
 
 
 def _encode_checked_request(message: object) -> bytes:

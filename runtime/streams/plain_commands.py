@@ -5,7 +5,7 @@ knows all such commands. Whatever it does not take is left to records.py, which 
 """
 
 from collections.abc import Callable, Iterable
-from datetime import UTC
+from datetime import UTC, time
 from decimal import Decimal
 from typing import Any, Union, cast
 
@@ -16,6 +16,7 @@ from ...actors.codec.datetimes import MOMENTS
 from ...actors.codec.field_types import has_only_scalars
 from ...actors.codec.former_names import renamer_for
 from ...actors.codec.integers import encode_64_bits
+from ...actors.codec.json_input import FINE_TIME
 from ...actors.fields.constructors import needs_constructors
 from ...actors.post import EncodedCommand, by_name
 from ...actors.schema.routes import Route, encode_key
@@ -43,7 +44,12 @@ def plain_reader(routes: Iterable[Route]) -> ReadPlain:
     decode = msgspec.json.Decoder(cast(Any, Union)[tuple(classes)]).decode
     encoders = {cls: _encoder(route) for cls, route in classes.items()}
 
+    types = {field.type for route in classes.values() for field in attrs.fields(route.message)}
+    has_times = not types.isdisjoint((*MOMENTS, time))
+
     def read(data: bytes) -> EncodedCommand | None:
+        if has_times and FINE_TIME.search(data):
+            return None
         try:
             line = decode(data)
             return encoders[line.__class__](line.key, line.fields)

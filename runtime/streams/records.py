@@ -360,7 +360,7 @@ class MessageReader:
             fields = _decode_fields(text)
         is_flat = NESTING.isdisjoint(map(type, fields.values()))
         is_known = is_flat and fields.keys() <= _field_names(cls)  # This spares most the search.
-        if not is_known and (unknown := unknown_field(fields, cls)):
+        if not is_known and (unknown := unknown_field(fields, cls, skips_pydantic=True)):
             path = "".join(f".{step.label}" for step in unknown.path)
             raise ValueError(f"{incoming.message}{path} has no field {unknown.name}")
         try:

@@ -17,7 +17,8 @@ import msgspec
 from attrs import define, field
 from msgspec import UNSET, inspect
 
-from ...actors.codec.json_input import alternatives
+from ...actors.codec.json_input import alternatives, translated
+from ...actors.codec.json_values import to_plain
 from ...actors.codec.state_json import to_argument
 from ...actors.errors import Rejected
 from ...actors.fields.arguments import built_from_plain
@@ -26,7 +27,7 @@ from ...actors.limits import OUTSIDE_BYTES_MAX
 from ...actors.machine.requests.cell_values import cell_readings, kind_of
 from ...actors.machine.requests.places import list_hint_of
 from ...actors.machine.requests.terminal_queries import first_fitting, key_of
-from ...actors.schema.extreme_numbers import REMEDY, is_extreme_for
+from ...actors.schema.extreme_numbers import REMEDY, extreme_number, is_extreme_for
 from ...actors.schema.routes import Route, decode_key
 from ...actors.system_messages.operator_requests import CellKind
 from ...runtime.errors import OperatorError
@@ -303,6 +304,8 @@ class TableMessages:
                 return UNSET
             text = cell if takes_text else cell or None
             readings = cell_readings(text, argument.type, is_json=False)
+            if needs_constructors(list_hint_of(argument.type)):
+                return first_fitting(readings, argument.type, name, _checked_as_sent)
             typed = first_fitting(readings, argument.type, name, built_from_plain)
             if is_extreme_for(typed, [(self.route.message, name)]):
                 raise Rejected(f"{name} takes no NaN, infinity or extreme Decimal: {REMEDY}")
@@ -320,6 +323,14 @@ class TableMessages:
                 found = f" (it has {quoted(cell)})" if cell else ""
                 self._columns.refuse(at, line, mistake.reason + found)
                 return
+
+
+def _checked_as_sent(plain: object, cls: Any, **options: bool) -> object:
+    """Check a cell with its constructors, and return the cell itself in the JSON of messages. The
+    import calls them on that JSON, so their result here would be constructed a second time."""
+    if reason := extreme_number(built_from_plain(plain, cls, **options)):
+        raise ValueError(f"{reason}: {REMEDY}")
+    return to_plain(translated(plain, cls, **options))
 
 
 def _may_be_empty_text(info: inspect.Type) -> bool:

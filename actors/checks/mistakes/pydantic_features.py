@@ -10,23 +10,20 @@ from typing import Any, cast
 
 from msgspec import inspect
 
+from ...codec.json_input import alternatives
 from ...codec.model_texts import SecretType
-from ...codec.records import is_model, is_pydantic_field
+from ...codec.records import is_model, is_pydantic, is_pydantic_field
 from ...fields.constraints import all_members
-from ...fields.constructors import class_of, field_hints, is_pydantic, pydantic_config
+from ...fields.constructors import class_of, field_hints, pydantic_config
 
 SERIALIZER_REMEDY = (
     "Every field is sent as it is, so remove it, and let the handler mask or convert the value"
 )
-COMPUTED_REMEDY = "Make it a field that the handler fills, or a plain @property, which is not sent"
-OUTPUT_DECORATORS = {
-    "field_serializers": ("serializer", SERIALIZER_REMEDY),
-    "model_serializers": ("serializer", SERIALIZER_REMEDY),
-    "computed_fields": ("computed field", COMPUTED_REMEDY),
-}
+SERIALIZERS = ("field_serializers", "model_serializers")
 MODEL_OPTIONS = ("exclude", "exclude_if")
 OUTPUT_OPTIONS = (*MODEL_OPTIONS, "serialization_alias")
 OUTPUT_REMEDY = "Every field is sent as it is, so reply with a class that has only what may be seen"
+NONE_REMEDY = "Add `| None` to its type"
 SECRET_REMEDY = "Send them a class without that field"
 DECORATOR_REMEDY = "Check or convert the value in the handler, since every field is sent as it is"
 CONSTRAINT_REMEDY = "Check or convert the value in the handler, or use a Predicate"
@@ -54,12 +51,33 @@ def ignored_features(info: inspect.Type, role: Role) -> Iterator[Finding]:
         yield from _ignored_checks(where, field.type)
         if role is Role.OUTPUT:
             yield from _ignored_serializers(where, field.type)
+    for member in all_members(info) if role is not Role.STATE else ():
+        yield from _undeclared_nones(member.info)
     for member in all_members(info) if role is Role.OUTPUT else ():
         cls = class_of(member.info)
         for feature, remedy in _output_features(cls) if cls else ():
             yield f"{cls.__qualname__}: leftfold does not apply {feature}", remedy
         if is_model(cls):
             yield from _hidden_by_subclasses(cls, cls)
+
+
+def _undeclared_nones(info: Any) -> Iterator[Finding]:
+    """Find `note: str = None` in a model. pydantic lets the default pass, and a decoder would not."""
+    cls = class_of(info)
+    for field in info.fields if is_model(cls) else ():
+        described = cls.model_fields.get(field.name)
+        if described is None or described.default is not None:
+            continue
+        if described.validate_default or cls.model_config.get("validate_default"):
+            continue
+        if not any(map(_takes_none, alternatives(field.type))):
+            where = f"`{field.name}` in {cls.__qualname__}"
+            yield f"The default of {where} is None, which does not fit its type", NONE_REMEDY
+
+
+def _takes_none(info: inspect.Type) -> bool:
+    is_listed = isinstance(info, inspect.LiteralType) and None in cast(Any, info.values)
+    return is_listed or isinstance(info, inspect.NoneType | inspect.AnyType)
 
 
 def _hidden_by_subclasses(declared: Any, base: type) -> Iterator[Finding]:
@@ -126,9 +144,9 @@ def _fields_as_defaults(info: inspect.Type) -> Iterator[Finding]:
 
 def _output_features(cls: Any) -> Iterator[Finding]:
     if is_pydantic(cls):
-        for group, (kind, remedy) in OUTPUT_DECORATORS.items():
+        for group in SERIALIZERS:
             for name in getattr(cls.__pydantic_decorators__, group):
-                yield f"the {kind} {name}", remedy
+                yield f"the serializer {name}", SERIALIZER_REMEDY
         if pydantic_config(cls).get("json_encoders"):
             yield "json_encoders", SERIALIZER_REMEDY
     for name, field in _pydantic_fields(cls):

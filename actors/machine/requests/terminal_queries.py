@@ -34,7 +34,7 @@ from ...codec.state_json import to_state
 from ...codec.unfolding import OPEN, holds_objects
 from ...codec.unknown_fields import unknown_field
 from ...errors import Rejected
-from ...fields.arguments import built_from_plain
+from ...fields.arguments import built_from_plain, check_validated
 from ...fields.constructors import constructor_of, needs_constructors
 from ...fields.hooks import DataOrigin, decoding_from
 from ...limits import ANSWER_BYTES_MAX
@@ -257,7 +257,9 @@ def first_fitting(
             except Exception as error:  # noqa: BLE001 (a validator may raise anything)
                 errors.append(str(error).replace(" - at `$[0]`", "").replace("`$[0]", f"`{name}"))
                 continue
-            if plain.__class__ in NESTING and (unknown := unknown_field([plain], hint)):
+            is_built = read is not from_plain
+            is_nested = plain.__class__ in NESTING
+            if is_nested and (unknown := unknown_field([plain], hint, skips_pydantic=is_built)):
                 raise Rejected(
                     f"{name} has no field {unknown.name}{_hint(unknown.name, unknown.known)}"
                 )
@@ -313,7 +315,9 @@ def _body_of(route: Route, values: dict[str, Any]) -> bytes:
     if constructor is None or not needs_constructors(route.message):
         return encode(values)  # A message is a map of its fields, and those left out have defaults.
     try:
-        return encode_sorted(constructor(values))
+        message = constructor(values)
+        check_validated(message)
+        return encode_sorted(message)
     except Rejected:
         raise
     except Exception as error:  # noqa: BLE001 (a validator may raise anything)

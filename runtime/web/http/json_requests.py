@@ -30,7 +30,6 @@ from ....actors.fields.arguments import built_from_json, built_from_plain
 from ....actors.fields.constructors import needs_constructors
 from ....actors.schema.routes import encode_key
 from ...protocol.client_frames import KEY_BYTES_MAX
-from ..messages.aliases import has_aliases, without_aliases
 from ..wire.http_messages import Problem, Request, bad_request, body_too_large, no_room_for_body
 
 P = ParamSpec("P")
@@ -122,12 +121,7 @@ def _decoded(decode: Callable[[bytes], Any], text: bytes) -> Any:
 def message_of_body(cls: type[object], body: bytes) -> tuple[object, Any]:
     """The message in a JSON body, and its plain values. Raises Problem."""
     plain = fields_of_body(body)
-    if has_aliases(cls):
-        plain = _validated(without_aliases, plain, cls)
-        exact = _validated(without_aliases, decode_exactly(body), cls)
-        message = _validated(built_from_plain, exact, cls)
-    else:
-        message = _validated(built_from_json, body, cls)
+    message = _validated(built_from_json, body, cls, uses_aliases=True)
     _check_fields(plain, cls)
     return message, plain
 
@@ -153,8 +147,7 @@ def message_of_parameters(cls: type[object], parameters: Collection[tuple[str, s
     for name, form in forms.items():
         if form.is_implied:
             plain.setdefault(name, None if _is_optional(form.type) else [])
-    plain = _validated(without_aliases, plain, cls)
-    message = _validated(built_from_plain, plain, cls, strict=False)
+    message = _validated(built_from_plain, plain, cls, strict=False, uses_aliases=True)
     _check_fields(plain, cls)
     return message
 
@@ -219,7 +212,7 @@ def _check_fields(plain: Any, cls: type) -> None:
     is_flat = plain.__class__ is dict and NESTING.isdisjoint(map(type, plain.values()))
     if is_flat and plain.keys() <= parameter_forms(cls).keys():
         return
-    if unknown := _validated(unknown_field, plain, cls):
+    if unknown := _validated(unknown_field, plain, cls, skips_pydantic=True):
         path = "".join(
             f".{label}" if is_field else f"[{label}]" for label, is_field in unknown.path
         )

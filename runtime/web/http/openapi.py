@@ -14,11 +14,12 @@ from zoneinfo import ZoneInfo
 import msgspec
 from attrs import Factory, define
 from msgspec import inspect
+lazy import pydantic
 
 from ....actors.codec.containers import Collection, NamedTupleType
 from ....actors.codec.json_input import alternatives, may_be_pairs
 from ....actors.codec.model_texts import ModelText, SecretType
-from ....actors.codec.records import GIVEN, is_model
+from ....actors.codec.records import GIVEN, computed_fields, is_model, is_pydantic
 from ....actors.codec.unions import TAG, TaggedUnion, tag_of
 from ....actors.fields.constraints import members
 from ....actors.fields.constructors import class_of, constructor_of, field_hints
@@ -239,12 +240,13 @@ def _schema_components(
             return {"type": "string", "format": "password" if is_secret else "uri"}
         assert issubclass(union, TaggedUnion)
         tags = {cls: tag for tag, cls in union.classes.items()}
+        is_chosen_by_pydantic = all(map(is_pydantic, tags))
         return {
             "anyOf": [
                 {
                     **schema_of(member),
                     "properties": {TAG: {"const": tags[member]}},
-                    "required": [TAG],
+                    "required": [] if is_request and is_chosen_by_pydantic else [TAG],
                 }
                 if member in tags
                 else schema_of(member)
@@ -264,6 +266,21 @@ def _schema_components(
         if references == before and len(references) == len(listed):
             describe_numbers(components, amendments.unbounded, is_request=is_request)
             return dict(zip(classes, references, strict=False)), components
+
+
+def _add_computed_fields(cls: Any, schema: dict[str, Any]) -> None:
+    """Describe the computed fields of a reply, as pydantic does. One that holds a class stays untyped,
+    since the document may lack that class."""
+    if not (fields := computed_fields(cls)):
+        return
+    described = pydantic.TypeAdapter(cls).json_schema(mode="serialization")
+    if "$ref" in described:
+        described = described["$defs"][name_of(described)]
+    for name in (field.alias or name for name, field in fields.items()):
+        own = described["properties"].get(name, {})
+        schema["properties"][name] = {"readOnly": True} if "$ref" in repr(own) else own
+        if name in described.get("required", ()):
+            schema["required"] = [*schema.get("required", ()), name]
 
 
 @define
@@ -343,6 +360,8 @@ class _Amendments:
                 schema["additionalProperties"] = False
                 if tag := tag_of(info.cls):
                     schema["properties"][TAG] = {"const": tag}
+            else:
+                _add_computed_fields(cls, schema)
             return
         values = schema.get("additionalProperties", {})
         self.add(info.value_type, values)

@@ -1,9 +1,8 @@
 """The aliases of pydantic's models, which apply to the JSON of HTTP and nowhere else.
 
-A request may also use a field's own name, unless that is the alias of another field.
+This file renames the fields of replies and events. pydantic itself reads the aliases in a request.
 """
 
-from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
 
@@ -12,9 +11,6 @@ from msgspec import inspect
 from ....actors.codec.json_input import alternatives, item_types, record_type, type_info
 from ....actors.codec.records import CLASSES_MAX, holds_models, is_model
 from ....actors.fields.constraints import all_members
-
-Renaming = Callable[[Any, str], tuple[str, str]]
-"""Given a class and a key, it returns the name of the field, and the key to write."""
 
 
 def request_aliases(cls: Any) -> dict[str, list[str]]:
@@ -35,42 +31,23 @@ def reply_aliases(cls: Any) -> dict[str, str]:
 
 @lru_cache(CLASSES_MAX)
 def has_aliases(message: type | None) -> bool:
-    """Whether a message of this class may hold a model that has one."""
+    """Whether a message of this class may hold a model that shows a field under an alias."""
     if message is None or not holds_models(message):
         return False
     classes = (getattr(member.info, "cls", None) for member in all_members(type_info(message)))
-    return any(request_aliases(cls) or reply_aliases(cls) for cls in classes)
-
-
-def without_aliases(plain: Any, message: type) -> Any:
-    """The plain values of a request, under the names of their fields."""
-    return _renamed(plain, type_info(message), _from_alias) if has_aliases(message) else plain
+    return any(map(reply_aliases, classes))
 
 
 def with_aliases(plain: Any, message: type) -> Any:
     """The plain values of a reply or an event, under their aliases."""
     info: Any = type_info(message)
-    return _renamed(plain, info.fields[0].type if "__boxed__" in vars(message) else info, _to_alias)
-
-
-@lru_cache(CLASSES_MAX)
-def _fields_by_alias(cls: Any) -> dict[str, str]:
-    return {alias: name for name, aliases in request_aliases(cls).items() for alias in aliases}
-
-
-def _from_alias(cls: Any, key: str) -> tuple[str, str]:
-    name = _fields_by_alias(cls).get(key, key)
-    return name, name
+    return _renamed(plain, info.fields[0].type if "__boxed__" in vars(message) else info)
 
 
 _reply_aliases = lru_cache(CLASSES_MAX)(reply_aliases)
 
 
-def _to_alias(cls: Any, key: str) -> tuple[str, str]:
-    return key, _reply_aliases(cls).get(key, key)
-
-
-def _renamed(plain: Any, info: inspect.Type, rename: Renaming) -> Any:
+def _renamed(plain: Any, info: inspect.Type) -> Any:
     if plain.__class__ is not list and plain.__class__ is not dict:
         return plain
     members = alternatives(info)
@@ -81,17 +58,17 @@ def _renamed(plain: Any, info: inspect.Type, rename: Renaming) -> Any:
             types = [inspect.TupleType((mapping.key_type, mapping.value_type))] * len(plain)
         if types is None:
             return plain
-        return [_renamed(item, each, rename) for item, each in zip(plain, types, strict=False)]
+        return [_renamed(item, each) for item, each in zip(plain, types, strict=False)]
     if mapping is not None:
-        return {key: _renamed(item, mapping.value_type, rename) for key, item in plain.items()}
+        return {key: _renamed(item, mapping.value_type) for key, item in plain.items()}
     record = record_type(plain, members)
-    return plain if record is None else _renamed_fields(plain, record, rename)
+    return plain if record is None else _renamed_fields(plain, record)
 
 
-def _renamed_fields(plain: Any, record: inspect.DataclassType, rename: Renaming) -> dict[str, Any]:
+def _renamed_fields(plain: Any, record: inspect.DataclassType) -> dict[str, Any]:
     types = {field.name: field.type for field in record.fields}
     fields: dict[str, Any] = {}
-    for key, item in plain.items():
-        name, written = rename(record.cls, key)
-        fields[written] = _renamed(item, types[name], rename) if name in types else item
+    for name, item in plain.items():
+        written = _reply_aliases(record.cls).get(name, name)
+        fields[written] = _renamed(item, types[name]) if name in types else item
     return fields

@@ -31,6 +31,7 @@ from ....actors.schema.routes import Route
 from ....actors.system_messages.web_requests import Outcome
 from ...protocol.client_frames import EventFrame
 from .aliases import has_aliases, with_aliases
+from .computed_fields import add_computed, computing_classes
 from .web_schema import web_schema
 
 INTERNAL_ERROR = b"the application failed; the server's log has the details"
@@ -69,6 +70,12 @@ def _has_no_floats(message: type | None) -> bool:
     if message is not None and holds_any(message):
         return False
     return all(scalar_class(member.info) is not float for member in all_members(type_info(message)))
+
+
+@lru_cache(CLASSES_MAX)
+def _differs_for_pages(message: type) -> bool:
+    """Tell whether a message may have extensions, which pages do not read, or computed fields."""
+    return holds_models(message) or holds_any(message) or bool(computing_classes(message))
 
 
 @define(eq=False)
@@ -128,9 +135,12 @@ class Exposure:
         value, message = self.decode(id, version, body), self.app.messages.get(id)
         try:
             text = encode_for_clients(value, message, is_finite=_has_no_floats(message))
-            if message is not None and has_aliases(message):
-                return msgspec.json.encode(with_aliases(msgspec.json.decode(text), message))
-            return text
+            if message is None or not (has_aliases(message) or computing_classes(message)):
+                return text
+            plain = msgspec.json.decode(text)
+            if computing_classes(message):
+                add_computed(value, plain, by_alias=True)
+            return msgspec.json.encode(with_aliases(plain, message))
         except Exception as error:  # A hook or a default may have left any value in a field.
             raise Unreadable(self.name_of(id)) from error
 
@@ -148,16 +158,22 @@ class Exposure:
         if id == 0:
             return body
         if id in self.app.messages and version == self.app.versions.get(id, 0):
-            codec = codec_for(self.app.messages[id])
+            cls = self.app.messages[id]
+            codec = None if _differs_for_pages(cls) else codec_for(cls)
             message = codec and codec.decode(body)
             if codec and message is not None and (declared := codec.encode_declared(message)):
                 return declared
         value, cls = self.decode(id, version, body), self.app.messages[id]
         encode = encode_only_fields if may_hold_open_records(cls) else encode_sorted
         try:
-            body = encode(cls(value) if is_boxed(cls) else value, output_form)
-            has_extensions = holds_models(cls) or holds_any(cls)
-            return encode(ordinary(decode_any(body)), output_form) if has_extensions else body
+            message = cls(value) if is_boxed(cls) else value
+            body = encode(message, output_form)
+            if not _differs_for_pages(cls):
+                return body
+            plain = ordinary(decode_any(body))
+            if computing_classes(cls):
+                add_computed(message, plain, by_alias=False)
+            return encode(plain, output_form)
         except Exception as error:  # A hook or a default may have left any value in a field.
             raise Unreadable(self.name_of(id)) from error
 

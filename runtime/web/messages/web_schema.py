@@ -22,6 +22,7 @@ A renamed actor, method or event has its former names in `was`. The script also 
 could borrow an event and send it with `to=`, which would only clutter the declarations for TypeScript.
 """
 
+from annotationlib import Format, get_annotations
 from collections.abc import Iterator
 from enum import Flag
 from typing import Any, cast
@@ -29,15 +30,18 @@ from typing import Any, cast
 from msgspec import inspect
 
 from ....actors.app import App
+from ....actors.codec.records import computed_fields, field_names
 from ....actors.fields.constraints import all_members
-from ....actors.message import ID_MAX, message_names
+from ....actors.message import ID_MAX, is_message, message_names
 from ....actors.replies.rejections import boxes_of
 from ....actors.schema.field_compatibility import names_of
 from ....actors.schema.schema import split_type
 from ...errors import OperatorError
+from .computed_fields import computing_classes
 
 SAFE_INTEGER_MAX = 2**53 - 1
 KINDS = {"handler": "command", "query": "query"}
+SAME_IN_JSON = (str, int, float, bool)
 
 
 def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
@@ -51,6 +55,7 @@ def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
     all_boxes = (box for fields in boxes.values() for box in fields.values())
     ids = {box: id for id, box in enumerate(all_boxes, ID_MAX + 1)}
     schema = app.schema({id: box for box, id in ids.items()})
+    _add_computed_fields(app, schema)
     if for_script:
         for entry in (*schema["messages"].values(), *schema["classes"].values()):
             entry["fields"] = [*_under_all_names(entry["fields"])]
@@ -99,6 +104,30 @@ def web_schema(app: App, *, for_script: bool = False) -> dict[str, Any]:
         **({"flags": flags} if flags else {}),
         **({"rejections": rejections} if rejections else {}),
     }
+
+
+def _add_computed_fields(app: App, schema: dict[str, Any]) -> None:
+    """List the computed fields of the classes that pages receive. A page need not send them."""
+    routes = {route.message: route for route in (app.commands | app.queries).values()}
+    sent = {cls for each in app.web for cls in (routes[each].replies if each in routes else [each])}
+    classes = {cls for each in sent if is_message(each) for cls in computing_classes(each)}
+    by_names = {(cls.__name__, *field_names(cls)): cls for cls in classes}
+    named = [
+        *schema["classes"].items(),
+        *((one["name"], one) for one in schema["messages"].values()),
+    ]
+    for name, entry in named:
+        cls = by_names.get((name.partition("~")[0], *(field["name"] for field in entry["fields"])))
+        for field, hint in _computed_types(cls):
+            kind = hint.__name__ if hint in SAME_IN_JSON else "any"
+            entry["fields"] = [*entry["fields"], {"name": field, "type": kind, "default": True}]
+
+
+def _computed_types(cls: Any) -> Iterator[tuple[str, Any]]:
+    for name, field in computed_fields(cls).items():
+        getter = getattr(field.wrapped_property, "fget", None)
+        annotations = get_annotations(getter, format=Format.FORWARDREF) if getter else {}
+        yield name, annotations.get("return")
 
 
 def _add_former_names(app: App, actors: dict[str, Any], messages: dict[str, Any]) -> None:

@@ -81,9 +81,9 @@ def _constructed(route: Route, frame: Frame, bytes_max: int) -> Frame | Outcome:
         return _refused(reason)
     is_current = version == versions.current
     data = decode_any(body if is_current else versions.lift_body(version, body))
-    message = built_from_msgpack(data, route.message)
     # An upcaster may leave former fields behind.
-    if is_current and (unknown := unknown_field(data, route.message)):
+    message = built_from_msgpack(data, route.message, allows_unknown=not is_current)
+    if is_current and (unknown := unknown_field(data, route.message, skips_pydantic=True)):
         raise msgspec.ValidationError(
             f"{route.message.__qualname__} has no field {unknown.dotted_name} in the web server's "
             "build of the app"

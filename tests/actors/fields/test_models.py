@@ -19,7 +19,6 @@ from pydantic import (
     RootModel,
     SecretBytes,
     SecretStr,
-    computed_field,
     field_serializer,
     field_validator,
 )
@@ -348,12 +347,6 @@ class Rounding(BaseModel):
     price: Annotated[float, PlainSerializer(round)]
 
 
-class Computing(BaseModel):
-    @computed_field
-    def total(self) -> int:
-        return 1
-
-
 class Bill(BaseModel):
     net: Decimal
     shown: str
@@ -363,7 +356,7 @@ class Bill(BaseModel):
         return 2 * self.net
 
 
-def test_the_remedies_for_computed_fields_and_serializers_work():
+def test_the_remedies_for_serializers_work():
     class Till(Actor[str]):
         @command
         def bill(self, net: Decimal) -> Bill:
@@ -399,7 +392,6 @@ class Keyed(BaseModel):
         (Ticket, "QuietTicket hides token"),
         (Masking, "does not apply the serializer masked.*let the handler mask or convert"),
         (Rounding, "does not apply PlainSerializer.*let the handler mask or convert"),
-        (Computing, "does not apply the computed field total.*handler fills, or a plain @property"),
         (Lenient, "would lose the extra fields"),
         (Drawing, "private attributes are not sent"),
         (Preparing, "private attributes are not sent"),

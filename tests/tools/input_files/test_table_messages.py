@@ -9,6 +9,7 @@ from io import BytesIO
 from typing import Annotated
 
 import pytest
+from pydantic import AfterValidator, BaseModel, SecretStr
 
 from leftfold import Actor, App, Unbounded, command
 from leftfold.runtime.errors import OperatorError
@@ -19,6 +20,13 @@ from leftfold.tools.input_files.table_messages import TableMessages
 from leftfold.tools.input_files.text_file import TableError
 
 
+class Fee(BaseModel):
+    cents: Annotated[int, AfterValidator(lambda cents: cents + 25)]
+    pin: SecretStr
+    tag: bytes
+    note: str = ""
+
+
 class Payee(Actor[str]):
     @command
     def pay(self, cents: int, rate: Decimal, due_on: date, note: str | None = None) -> None: ...
@@ -27,6 +35,9 @@ class Payee(Actor[str]):
     def cap(
         self, rate: Decimal, limit: Annotated[float | None, Unbounded], tag: bytes = b"a"
     ) -> None: ...
+
+    @command
+    def charge(self, fee: Fee) -> None: ...
 
     @command
     def split(self, shares: dict[int | str, int]) -> None: ...
@@ -279,3 +290,8 @@ def test_an_argument_takes_a_column_of_another_name(read, header, columns):
 def test_a_wrong_column_option_is_refused(read, columns, message):
     with pytest.raises(OperatorError, match=message):
         read(CLEAN, columns=columns)
+
+
+def test_a_model_stays_as_it_was_sent_since_the_import_validates_it(read):
+    row = 'key,fee\nann,"{""cents"": 100, ""pin"": ""7"", ""tag"": ""fffe""}"\n'
+    assert read(row, "Payee.charge") == [("ann", {"cents": 100, "pin": "7", "tag": "//4="})]

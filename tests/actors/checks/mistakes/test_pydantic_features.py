@@ -31,7 +31,6 @@ EXCLUDED = "pin: Annotated[int, Field(exclude=True)]"
     [
         (PYDANTIC, SERIALIZER, "the serializer mask"),
         (PYDANTIC, "@pydantic.model_serializer(mode='wrap')" + MASK, "the serializer mask"),
-        (PYDANTIC, "@pydantic.computed_field" + MASK, "the computed field mask"),
         (PYDANTIC, EXCLUDED, "`exclude` of pin"),
         (PYDANTIC, "pin: Annotated[int, Field(alias='PIN')]", "`serialization_alias` of pin"),
         (PYDANTIC, "pin: Annotated[int, pydantic.PlainSerializer(str)]", "PlainSerializer"),

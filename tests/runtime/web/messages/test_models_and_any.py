@@ -86,9 +86,9 @@ def test_http_takes_aliases_and_validates_once():
     ("form", "problem"),
     [
         ({"userName": "a"}, "at least 2 characters"),
-        ({"userName": "ann", "site": "nowhere"}, "Expected a valid HttpUrl"),
+        ({"userName": "ann", "site": "nowhere"}, "should be a valid URL"),
         ({"userName": "ann", "password": "**********"}, "got its mask"),
-        ({"userName": "ann", "password": 1}, "Expected `str`"),
+        ({"userName": "ann", "password": 1}, "should be a valid string"),
         ({"userName": "ann", "role": "admin"}, "has no field `role`"),
     ],
 )
