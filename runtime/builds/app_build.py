@@ -43,5 +43,5 @@ def _build_by_name(app: App, module: str | None, code: Code) -> Build:
         return Build((name,))
     try:
         return Build((name, first_name(app, module)))
-    except OperatorError:  # Such a release runs this app only with App(build=...).
+    except OperatorError:  # The first release runs this app only with App(build=...).
         return Build((name,))

@@ -208,10 +208,10 @@ class ArchiveFinder(MetaPathFinder, InspectLoader):
         return ""
 
     def get_resource_reader(self, fullname: str) -> Any:
-        """For importlib.resources."""
+        """Return a reader of the module's data files, for importlib.resources."""
         loader: Any = SourceFileLoader(fullname, str(self._path(fullname)))
         return loader.get_resource_reader(fullname)
 
     def get_data(self, path: str) -> bytes:
-        """For pkgutil.get_data."""
+        """Read a data file, for pkgutil.get_data."""
         return Path(path).read_bytes()

@@ -2,13 +2,13 @@
 
 Logic is started with one build of the application, which this replica *offers*; the log says which
 build is *active*. Where these differ, the modules of the active build are imported from the sources
-that the log keeps (source_archive.py). So are those of the same code, if its classes had another
-meaning under the log's cluster version.
+that the log keeps (source_archive.py). The same happens for the same code, if its classes had
+another meaning under the log's cluster version.
 
-Both builds have modules of the same names. `sys.modules` holds those of one build at a time, the
-one that was loaded last, so that an `import` inside a handler finds its own build's modules. Each
-build has its own `decimal` context too, since modules set its precision and rounding while they are
-imported, and settings of its own. import_effects.py keeps the builds apart within libraries.
+Both builds have modules of the same names. `sys.modules` holds only the modules of the build that
+was loaded last, so that an `import` inside a handler finds its own build's modules. Each build has
+its own `decimal` context too, since modules set its precision and rounding while they are imported,
+and settings of its own. import_effects.py keeps the builds apart within libraries.
 """
 
 import importlib
@@ -86,7 +86,7 @@ class BuildLoader:
     code_name: str = field(default="", init=False)
     """The name of the offered code, which leaves out its data files."""
     local_files: DataFiles = field(factory=lambda: DataFiles({}, {}), init=False)
-    """The files of the offered build, which stand in for those that the log does not keep."""
+    """The files of the offered build, which stand in for the files that the log does not keep."""
     _decimal: DecimalContext | None = field(default=None, init=False)
     """The recorded context with which the offered code runs."""
     _tracebacks: dict[str, str] = field(factory=dict[str, str], init=False)
@@ -366,8 +366,7 @@ def _import_app(module: str, attribute: str) -> App:
 
 
 def _remove_modules(names: set[str]) -> dict[str, ModuleType]:
-    """Remove modules and their aliases from those that `import` finds, and from the packages that
-    stay."""
+    """Remove modules and their aliases from `sys.modules`, and from the packages that stay."""
     found = [name for name in list(sys.modules) if real_name(name) in names]
     removed = {name: sys.modules.pop(name) for name in found}
     for name in removed:
@@ -419,9 +418,9 @@ class ImportedBuild:
     app: App
     finder: ArchiveFinder
     classes: list[type]
-    """The message classes that its modules have defined."""
+    """The message classes that the build's modules have defined."""
     modules: dict[str, ModuleType] = field(factory=dict[str, ModuleType], init=False)
-    """Its modules, while another build is loaded."""
+    """The build's modules, which are kept here while another build is loaded."""
 
     def can_run(self, logged: Build, archive: SourceArchive, version: int) -> bool:
         """Whether this is the code that a log has named, down to its tracebacks, and its classes

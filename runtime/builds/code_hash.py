@@ -15,9 +15,9 @@ code reads, and modules that it imports by computed names later. If these matter
 build of its own, `App(build="2026-11-23.4")`. Only the libraries behind `context.schedule` count, by
 their versions, in apps that call it.
 
-For an installed app (in site-packages), only its own package is hashed. So is the package of an installed
-base class that has fields or handlers (see `libraries_among`). Bundled apps are represented by their numbers
-in SHIPPED, so that their code can be rewritten.
+For an installed app (in site-packages), only its own package is hashed. The package of an installed
+base class is hashed too, if that class has fields or handlers (see `libraries_among`). Bundled apps
+are represented by their numbers in SHIPPED, so that their code can be rewritten.
 """
 
 import ast
@@ -182,7 +182,7 @@ class ImportRoot:
 
     directory: Path
     package: str = ""
-    """If this is set, the directory is that of a package, and only this package belongs to the
+    """The package's name, if the directory is a package. Only that package then belongs to the
     app."""
 
     def find(self, name: str) -> Path | None:
@@ -211,7 +211,7 @@ def _root_of(name: str, file: Path) -> ImportRoot:
 
 
 def roots_of(package: str) -> list[ImportRoot]:
-    """Where the sources of a top-level package or module are. It is not imported."""
+    """Find the sources of a top-level package or module, without importing it."""
     try:
         spec = find_spec(package)
     except ImportError, ValueError:
@@ -285,8 +285,8 @@ class Code:
         return source.sibling(name)
 
     def words(self) -> Iterator[str]:
-        """The statements of all modules as words, one module after another; each is followed by
-        those that it imports."""
+        """Yield the statements of all modules as words, one module after another. Each module is
+        followed by the modules that it imports."""
         done = 0
         while done < len(self.sources):
             source = self.sources[done]

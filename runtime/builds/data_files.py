@@ -64,14 +64,15 @@ WORD_MAX = 255
 
 @frozen
 class DataFiles:
-    """Paths by their names in a build, which are relative to where its modules are imported from."""
+    """A build's files, by their names in the build, which are relative to where its modules are
+    imported from."""
 
     wanted: dict[str, Path]
-    """The data files; those that are read at import come first."""
+    """The data files, beginning with the ones that are read at import."""
     others: dict[str, Path]
     """All other files in the app's packages. A build from the log sees their current versions."""
     modules: dict[str, Path] = field(factory=dict[str, Path])
-    """The sources that they belong to, by the names of their modules."""
+    """The sources that the files belong to, by the names of their modules."""
 
 
 @contextmanager
@@ -183,4 +184,5 @@ def _words(file: Path) -> Iterator[str]:
         if isinstance(text, str) and len(text) <= WORD_MAX:
             for word in text.split("/"):
                 yield word.removeprefix("*")
-                yield word.rpartition(".")[2]  # As in importlib.resources.files("shop.tables").
+                # The word may be a package's name, as in importlib.resources.files("shop.tables").
+                yield word.rpartition(".")[2]

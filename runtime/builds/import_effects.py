@@ -60,7 +60,8 @@ def _copied(value: Any) -> Any:
 
 
 def _share_metrics() -> None:
-    """From now on, since either build may import a module later, within a handler."""
+    """Let builds share Prometheus metrics from now on, since either build may import a module
+    later, within a handler."""
     registry: Any = getattr(
         sys.modules.get("prometheus_client.registry"), "CollectorRegistry", None
     )
@@ -90,8 +91,8 @@ class DjangoState:
     registry: dict[str, Any] | None = None
 
     def activate(self, own: Collection[str] = ()) -> DjangoState:
-        """Give Django this state, and return the one that it had. A new registry keeps the models of
-        libraries, which are not imported again, but not those of the modules `own`."""
+        """Give Django this state, and return the one that it had. A new registry keeps the models
+        of libraries, which are not imported again, but not the models of the modules `own`."""
         variable = os.environ.pop(DJANGO_VARIABLE, None)
         if self.variable is not None:
             os.environ[DJANGO_VARIABLE] = self.variable
@@ -133,7 +134,8 @@ def in_child(trial: Callable[[], str], bytes_max: int = REASON_BYTES_MAX) -> str
     with open(reading, "rb", buffering=0) as pipe:
         try:
             with warnings.catch_warnings():
-                warnings.simplefilter("ignore", DeprecationWarning)  # About those threads.
+                # Ignore the warning about forking a process that has threads.
+                warnings.simplefilter("ignore", DeprecationWarning)
                 parent, pid = os.getpid(), os.fork()
             if not pid:
                 _run_child(trial, bytes_max, writing, parent)

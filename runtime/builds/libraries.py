@@ -1,5 +1,5 @@
 """The versions of Python and of the libraries that a build imports. The log records them, so that a
-replica can name those that have changed since.
+replica can name the ones that have changed since.
 
 The versions are read from the names of `*.dist-info` folders: importlib.metadata would slow down
 every start.
@@ -80,7 +80,8 @@ def _zone_files() -> str:
 
 
 def _checksum_of_zones(folder: Path) -> int:
-    """For a system that does not name its release; 0 if the folder has no zones."""
+    """Return a checksum of the time zones, for a system that does not name their release. It is 0
+    if the folder has no zones."""
     checksum = 0
     for path in sorted(folder.rglob("[A-Z]*")):
         with suppress(OSError):

@@ -36,7 +36,7 @@ from .source_finder import without_bytecode
 
 EXAMPLE = "for example leftfold.actors.ledger:app"
 _settings: list[tuple[App, AppSettings]] = []
-"""For the Apps that have read settings. A module is imported once, so it reads them once."""
+"""The settings of each App that has read any. A module is imported once, so it reads them once."""
 
 
 def settings_of(app: App) -> AppSettings:
@@ -87,7 +87,7 @@ def load_app(
         use_settings(before)
     app = getattr(module, attribute, None)
     if isinstance(app, App):
-        if module_name not in known:  # It may have set the limit after creating the App.
+        if module_name not in known:  # The module may have set the limit after creating the App.
             app.recursion_limit = sys.getrecursionlimit()
         packages = frozenset(name for name in sys.modules.keys() - known if "." not in name)
         _imports.setdefault(app, Import(tuple(path.absolute() for path in files), packages))
@@ -162,7 +162,8 @@ def load_module(name: str, directory: Path = Path("."), failure_hint: str = "") 
             "the directory that holds it, or correct its name."
         ) from None
     except Refused as error:
-        for known, module in list(sys.modules.items()):  # As if their imports had failed.
+        # Remove the modules, as if their imports had failed.
+        for known, module in list(sys.modules.items()):
             if known == name or f"({getattr(module, '__dict__', {}).get('__file__')}:" in str(
                 error
             ):
@@ -192,7 +193,8 @@ def resolve_annotations(app: App, names: Collection[str]) -> None:
             continue
         done.add(cls)
         pending += vars(cls).values()
-        with suppress(Exception):  # It is defined only for type checkers, so no message uses it.
+        # The name may be defined only for type checkers, and then no message uses it.
+        with suppress(Exception):
             hints = get_type_hints(cls, include_extras=True)
             cls.__annotations__ = {name: hints[name] for name in get_annotations(cls)}
 

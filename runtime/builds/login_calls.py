@@ -21,7 +21,7 @@ from ..replica.settings_file import SettingsFile
 from .code_hash import OWN, AppModule, ImportRoot, roots_of, statements_in
 
 Mentions = dict[str, set[str]]
-"""For each global name of some modules, the names in the statements that define it."""
+"""The names in the statements that define each global name of some modules."""
 
 
 def login_warnings(old: Schema, app: App, file: SettingsFile) -> list[str]:
@@ -94,7 +94,7 @@ def _name_parts(route: Route) -> list[str]:
 
 
 def _mentions_in(first: str) -> Mentions:
-    """Of this module, and of the project's modules that it imports."""
+    """Collect the mentions in this module, and in the project's modules that it imports."""
     package = first.partition(".")[0]
     roots = [ImportRoot(Path.cwd()), *roots_of(package)]
     mentions: Mentions = defaultdict(set)
@@ -119,7 +119,8 @@ def _find(name: str, roots: list[ImportRoot]) -> AppModule | None:
 
 
 def _imported_by(statement: ast.stmt, module: AppModule) -> Iterator[str]:
-    """The modules that it may import. A name after `from … import` may be one too."""
+    """Yield the modules that a statement may import. A name after `from … import` may be a module
+    too."""
     for node in ast.walk(statement):
         if isinstance(node, ast.Import):
             yield from (alias.name for alias in node.names)

@@ -27,7 +27,8 @@ def free_build(classes: Iterable[type]) -> None:
 
 
 def _caches_by_class() -> Iterator[Any]:
-    """Their size tells them from the other caches, so that a new one needs no entry in a list."""
+    """Yield the caches that are keyed by class. Their size tells them from other caches, so that a
+    new one needs no entry in a list."""
     for name, module in list(sys.modules.items()):
         if name.startswith(f"{_native.__package__}."):
             for value in vars(module).values():

@@ -37,7 +37,8 @@ from .library_bases import PYDANTIC, PYDANTIC_HELPERS, package_of
 from .load_app import import_of, settings_of
 
 BYTES_MAX = 4 * 1024 * 1024
-"""The size limit of the packed sources. The state and each snapshot hold those of two builds."""
+"""The size limit of the packed sources. The state and each snapshot hold the sources of two
+builds."""
 FILE_BYTES_MAX = 4 * 1024 * 1024
 """A larger data file is not even tried."""
 IMPORT = re.compile(r"^\s*(?:lazy\s+)?(?:import|from)\s+(\w+)", re.MULTILINE)
@@ -51,7 +52,8 @@ SHOWS_PATHS = re.compile(
 
 @frozen
 class DecimalContext:
-    """The settings of a context of `decimal`; by default those with which Python starts."""
+    """The settings of a context of `decimal`. The defaults are the settings with which Python
+    starts."""
 
     prec: int = 28
     rounding: str = decimal.ROUND_HALF_EVEN
@@ -81,7 +83,7 @@ class Extras(Environment):
     """What a build had besides its sources when it first ran."""
 
     files: dict[str, bytes] = field(factory=dict[str, bytes])
-    """Its data files (data_files.py)."""
+    """The build's data files (data_files.py)."""
     decimal: DecimalContext | None = None
     paths: dict[str, str] = field(factory=dict[str, str])
     """The file of each module, if the code may show that in a traceback."""
@@ -158,8 +160,8 @@ class SourceArchive:
         return cls(name, modules, dict(settings_of(app).values), extras, local_files)
 
     def with_files(self, bytes_max: int) -> tuple[SourceArchive, list[str]]:
-        """This archive with as many of its data files as fit, and the names of the others. Raises
-        OperatorError if there are some, and the sources alone are too large."""
+        """Return this archive with as many of its data files as fit, and the names of the others.
+        Raise OperatorError if there are data files, and the sources alone are too large."""
         if not self.local_files.wanted:
             return self, []
         room = bytes_max - len(self.pack(bytes_max))
@@ -182,8 +184,8 @@ class SourceArchive:
         return evolve(self, extras=evolve(self.extras, files=files)), omitted
 
     def with_first_parts(self) -> SourceArchive:
-        """The same application with leftfold's apps as in the first release, for those that have
-        changed since. first_parts.json.xz has their modules."""
+        """Return this archive with the first release's modules for each bundled app that has
+        changed since. first_parts.json.xz has those modules."""
         with lzma.open(Path(__file__).parent / "first_release/first_parts.json.xz") as file:
             first = {name: Module(*module) for name, module in json.load(file).items()}
         packages = tuple(f"{name}." for name, module in first.items() if module.is_package)

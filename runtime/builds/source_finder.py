@@ -20,7 +20,8 @@ from ...actors.protocol.file_paths import is_installed
 
 OWN = __name__.partition(".")[0]
 STANDARD_LIBRARY = Path(os.__file__).parent
-"""It has modules that `sys.stdlib_module_names` lacks, such as `_sysconfigdata_*` and `test`."""
+"""The folder of the standard library. It has modules that `sys.stdlib_module_names` lacks, such as
+`_sysconfigdata_*` and `test`."""
 
 
 class SourceLoader(SourceFileLoader):
@@ -31,7 +32,7 @@ class SourceLoader(SourceFileLoader):
         self.source = self.get_data(path)
 
     def get_source(self, fullname: str) -> str:
-        """The text that it runs."""
+        """Return the source that this loader runs."""
         return decode_source(self.source)
 
     def get_code(self, fullname: str) -> CodeType:

@@ -44,7 +44,7 @@ class BacklogReports:
     _index: int = field(default=-1, init=False)
     _due_ns: int = field(default=0, init=False)
     _given_up: Counter[int] = field(factory=Counter[int], init=False)
-    """By message id, since this process started."""
+    """How many effects were given up since this process started, by message id."""
     _unannounced: Counter[int] = field(factory=Counter[int], init=False)
     _warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
     _backlog_warning_due_ns: dict[int, int] = field(factory=dict[int, int], init=False)
@@ -54,7 +54,7 @@ class BacklogReports:
         machine.state.timers.effects.newly_given_up.clear()
 
     def poll(self, machine: Machine) -> None:
-        """Call it between entries."""
+        """Send a report if one is due. Call this between entries."""
         state = machine.state
         if newly_given_up := state.timers.effects.newly_given_up:
             self._given_up += newly_given_up

@@ -74,7 +74,7 @@ class BuildChanges:
     _has_replayed: bool = field(default=False, init=False)
     _widenings: Widenings = field(factory=Widenings, init=False)
     _unloadable: dict[str, str] = field(factory=dict[str, str], init=False)
-    """By their names, the earlier builds that no longer import, and why."""
+    """The earlier builds that no longer import, by their names, each with the reason."""
 
     def before(self, machine: Machine, entry: slots.EntryHeader, body: memoryview) -> memoryview:
         """Return the body that the machine should apply for this entry."""
@@ -151,7 +151,8 @@ class BuildChanges:
         return upgrade_warnings(former.app, machine, known, self._called_messages())
 
     def _called_messages(self) -> set[int]:
-        """Their ids, by the metrics, which keep the rows of earlier builds."""
+        """Return the ids of the messages that were called, from the metrics, which keep the rows of
+        earlier builds."""
         words = self.counters.words["times"]
         starts = range(0, len(words), HANDLER_WORDS)
         rows = (TimeRow(*words[at : at + HANDLER_WORDS]) for at in starts)
@@ -199,8 +200,12 @@ class BuildChanges:
 
 
 def _freeze_objects(machine: Machine) -> None:
-    """All actors may be new objects, and live long. But the garbage of graphs has cycles, which would
-    stay for good, with all of the former state that they lead to."""
+    """Freeze all objects after a change of build, since all actors may be new objects that live
+    long.
+
+    If there are graphs, collect garbage first. Their garbage has cycles, which would stay for good,
+    with all of the former state that they lead to.
+    """
     if _native.count_owned():
         machine.collect_garbage(1)
     gc.freeze()

@@ -46,7 +46,8 @@ class LocalFiles:
         return False
 
     def saved_schema(self) -> Schema | None:
-        """None if there is no such file, or it is damaged, which `leftfold schema check` reports."""
+        """Read the saved schema. Return None if the file is missing or damaged, which
+        `leftfold schema check` reports."""
         try:
             schema = decode_schema((self.app_directory / SAVED_NAME).read_bytes())
             check_saved(schema)

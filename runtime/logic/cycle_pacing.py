@@ -26,7 +26,7 @@ from ..replica.memory_use import own_resident_bytes
 from ..replica.running_command import LOGIC_BYTES_MAX
 
 GROWTH_BYTES_MIN = 64 * MIB
-"""While there is room, less growth than this is not worth a search."""
+"""The least growth that is worth a search, while memory has room."""
 GROWTH_SHARE_MIN = 100
 """However little room is left, a search waits for a growth of 1/N."""
 NEARLY_FULL_SHARE = 0.9

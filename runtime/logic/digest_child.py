@@ -36,7 +36,7 @@ class DigestChild:
     group: Group | None = field(default=None, init=False)
     """The group of actors for which the last child wrote a table, if any."""
     table: Table | None = field(default=None, init=False)
-    """That table, with `index`."""
+    """The table that the last child wrote, for the entry `index`."""
     _answer: mmap.mmap = field(factory=lambda: mmap.mmap(-1, MEMORY_BYTES), init=False)
 
     @property

@@ -20,7 +20,8 @@ COUNTERS = ("entries", "applied_index", "apply_used_bytes")
 PASSED_BYTES_MAX = 128 * 1024
 """C returns to Python after this many bytes of entries and outputs."""
 LOOP_NS_MAX = 1_000_000_000
-"""And after this long, so that a trickle of commands does not hold up the reports to operators."""
+"""C also returns to Python after this long, so that a trickle of commands does not hold up the
+reports to operators."""
 
 
 @define(eq=False)
@@ -71,7 +72,7 @@ class EntryIO:
         return bool(lib.entry_io_take(self.io))
 
     def allow_waiting(self, doorbell: Waiter, spin_ns: int, sleep_ns: int) -> None:
-        """Until `finish`, C also waits for further entries. The doorbell must watch `apply`."""
+        """Let C also wait for further entries, until `finish`. The doorbell must watch `apply`."""
         self.io.bell = ffi.cast("struct doorbell *", doorbell.handle)
         self.io.spin_ns, self.io.sleep_ns = spin_ns, sleep_ns
         self.io.waits_until_ns = monotonic_ns() + LOOP_NS_MAX

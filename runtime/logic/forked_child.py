@@ -1,8 +1,8 @@
 """A fork of logic that works on the state as it was, while logic continues.
 
-It is the one exception to I2. It uses no ring, opens no file, and closes all descriptors except
-the standard ones and those that it is given. It dies with logic. If it dies itself, only its work
-is lost, and logic never waits for that work. What the forks do is in snapshot_child.py and
+The fork is the one exception to I2. It uses no ring, opens no file, and closes all descriptors
+except the standard ones and the ones that it is given. It dies with logic. If it dies itself, only
+its work is lost, and logic never waits for that work. What the forks do is in snapshot_child.py and
 digest_child.py.
 
 The child leaves the cores to the processes that serve clients: it works for a millisecond, then
@@ -88,7 +88,7 @@ class ForkedChild:
         read_end, write_end = os.pipe()
 
         def work_when_announced() -> int:
-            os.read(read_end, 1)  # It returns when logic closes the pipe.
+            os.read(read_end, 1)  # This read returns when logic closes the pipe.
             os.close(read_end)
             return work()
 
@@ -105,12 +105,12 @@ class ForkedChild:
             os.close(write_end)
 
     def own_cpu_ns(self) -> int:
-        """In the child: the CPU time that it has used."""
+        """Return the CPU time that the child has used. Call this in the child."""
         return time.process_time_ns()
 
     def copying_ns(self) -> int:
-        """In logic: its time in the kernel from the fork on. With a large state, most of that goes
-        into copying the pages that handlers write to."""
+        """Return logic's time in the kernel since the fork. With a large state, most of that goes
+        into copying the pages that handlers write to. Call this in logic."""
         return _kernel_time_ns() - self._kernel_at_fork_ns
 
     def kill_if_hung(self, now_ns: int) -> str:
@@ -172,7 +172,8 @@ def _kernel_time_ns() -> int:
 
 def _keep_only(descriptors: Collection[int]) -> None:
     """Close the lock, the supervisor's pipe and whatever else logic has open."""
-    for name in os.listdir("/proc/self/fd"):  # Their numbers may go up to a billion.
+    # List the open descriptors, since their numbers may go up to a billion.
+    for name in os.listdir("/proc/self/fd"):
         if int(name) > 2 and int(name) not in descriptors:
             with contextlib.suppress(OSError):  # The listing's own descriptor is already closed.
                 os.close(int(name))

@@ -1,4 +1,4 @@
-"""Leads from a handler's `logging` record to its place in the log.
+"""Links a handler's `logging` record to its position in the log.
 
 Each record gets the attributes `leftfold_position`, `leftfold_actor`, `leftfold_key`, `leftfold_handler`
 and `leftfold_caller`, for any formatter. They have a prefix because `logging` raises if `extra` repeats
@@ -43,7 +43,8 @@ class HandlerLogs:
     _diverted: set[logging.Handler] = field(factory=set[logging.Handler], init=False)
 
     def install(self) -> None:
-        """Call it once the app is imported, which may set a record factory of its own."""
+        """Install the record factory. Call this once the app is imported, since the app may set a
+        factory of its own."""
         logging.setLogRecordFactory(partial(self._make, logging.getLogRecordFactory()))
 
     def is_muted(self) -> bool:

@@ -27,7 +27,8 @@ MEMORY_BYTES = 4 * 1024 * 1024
 
 
 class OutOfTime(BaseException):
-    """No `except Exception` in an invariant may catch it."""
+    """Ends a check that has used up its budget. No `except Exception` in an invariant may catch
+    it."""
 
 
 class Progress(msgspec.Struct):
@@ -37,7 +38,7 @@ class Progress(msgspec.Struct):
     broken: list[tuple[str, str]] = []
     """The name of each, and what to say about it."""
     obstacle: str = "the next snapshot began first, or the check was killed"
-    """Why the unchecked ones are left, if the check gets no further."""
+    """Why the unchecked invariants are left, if the check gets no further."""
 
 
 @define(eq=False)
@@ -45,11 +46,12 @@ class InvariantCheck:
     """Carries the result from the child to logic."""
 
     _result: mmap.mmap = field(factory=lambda: mmap.mmap(-1, MEMORY_BYTES), init=False)
-    """Its length, then msgpack. The child writes it; logic clears it once the child is gone."""
+    """Shared memory with the result's length, and then its msgpack. The child writes it, and logic
+    clears it once the child is gone."""
     _last: Progress = field(factory=Progress, init=False)
 
     def run(self, machine: Machine) -> None:
-        """In the child: check them all. It may be killed at any time."""
+        """Check all invariants. This runs in the child, which may be killed at any time."""
         progress = Progress()
 
         def interrupt(*_: object) -> None:
@@ -77,9 +79,10 @@ class InvariantCheck:
     def collect(
         self, index: int, counters: Mapping[str, Counter], report: Callable[[dict[str, Any]], None]
     ) -> None:
-        """In logic, after the child has exited: set the metrics, and warn of what is new."""
+        """Set the metrics, and warn of newly broken invariants. This runs in logic, after the child
+        has exited."""
         length = int.from_bytes(self._result[:8], "little")
-        if not length:  # It did not get that far.
+        if not length:  # The child did not get as far as the check.
             return
         self._result[:8] = bytes(8)
         last, now = self._last, msgspec.msgpack.decode(self._result[8 : 8 + length], type=Progress)

@@ -59,7 +59,8 @@ class _Events(NamedTuple):
     floor: Position
 
     def find(self, state: State) -> str | None:
-        """Empty if they have changed: exporters need not take turns."""
+        """Return "" if the retained events have changed, or else None. Exporters need not take
+        turns."""
         events = state.events.kept
         return None if (len(events), events.floor) == self else ""
 
@@ -142,7 +143,7 @@ class LongPolls:
         return slots
 
     def take_all(self) -> list[bytes]:
-        """All queries, since the replica is stopping."""
+        """Take all held queries, since the replica is stopping."""
         slots = [poll.slot for queue in self._queues.values() for poll in queue.polls]
         self._queues, self.count, self.due_ns = {}, 0, NEVER_NS
         return slots

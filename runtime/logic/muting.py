@@ -20,7 +20,7 @@ BELOW_ALL_HANDLERS = logging.NOTSET - 1
 
 @contextmanager
 def muted(is_muted: Callable[[], bool] = lambda: True) -> Generator[None]:
-    """Within the block, mute whatever is logged or traced while `is_muted()`."""
+    """Mute whatever is logged or traced within this block, whenever `is_muted()` is true."""
     make = logging.getLogRecordFactory()
 
     def make_muted(*arguments: Any, **keywords: Any) -> logging.LogRecord:
@@ -47,8 +47,9 @@ def _parent_class() -> Any:
     unsampled = SpanContext(trace_id=1, span_id=1, is_remote=False)
 
     class Parent(NonRecordingSpan):
-        """The default sampler drops the children of a span that was not sampled. Those of an
-        invalid one begin a trace of their own."""
+        """A parent span that mutes its children on demand. The default sampler drops the children
+        of a span that was not sampled, while an invalid span's children begin a trace of their
+        own."""
 
         def __init__(self, is_muted: Callable[[], bool]) -> None:
             super().__init__(INVALID_SPAN_CONTEXT)

@@ -86,7 +86,7 @@ class Preparer:
     phase: Phase = Phase.IDLE
     files: LocalFiles | None = None
     on_dropped_cycles: Callable[[], None] = field(default=lambda: None, init=False)
-    """Called when it has let go of an actor whose cycles are too many for a slice."""
+    """Called when the preparer has let go of an actor whose cycles are too many for a slice."""
     _refusal: Progress | None = field(default=None, init=False)
     """Why the offered build could not be rolled out. As after an entry that refuses a build, it then
     waits for an operator, even if commands correct the data."""
@@ -113,7 +113,8 @@ class Preparer:
                 saved = self.files and self.files.saved_schema()
                 with self._supervised(machine):
                     mistakes = mistakes_in(machine, self.offered, saved)
-                    self._objection = "; ".join(mistakes)  # It stands if the rest is interrupted.
+                    # This objection stands if the rest of the check is interrupted.
+                    self._objection = "; ".join(mistakes)
                     if mistakes:
                         self._objection = self._completed(machine, mistakes)
         return self._objection
@@ -192,7 +193,7 @@ class Preparer:
 
     @property
     def holds_copy(self) -> bool:
-        """Whether the process holds actors besides those of the state."""
+        """Whether the process holds actors besides the state's own."""
         return bool(self._leftovers) or self._attempt is not None
 
     @property
@@ -237,7 +238,7 @@ class Preparer:
 
     @contextmanager
     def _supervised(self, machine: Machine) -> Generator[None]:
-        """In this block the new build's code runs, and the supervisor may interrupt it."""
+        """Run the new build's code within this block, where the supervisor may interrupt it."""
         self._begin_slice()
         self.running_words[RUNNING] = PREPARING
         try:

@@ -14,8 +14,8 @@ Until the replica serves, the outputs are checked against the digests in the log
 While they differ, logic emits nothing, answers no query and takes no snapshot.
 
 The log says which build of the application applies the entries (build_loader.py). Consensus and the
-operator are told when that changes (build_changes.py). So are web servers, ahead of the new build's
-events, and even by a SILENT entry.
+operator are told when that changes (build_changes.py). Web servers are told too, ahead of the new
+build's events, and even by a SILENT entry.
 
 TAKE_SNAPSHOT forks a child that writes the state as it is after that entry, while logic continues
 (snapshots.py). RESTORE replaces the state by the snapshot that the journal sends on
@@ -100,14 +100,17 @@ COLLECT_EVERY_BYTES = 1024 * 1024
 """The garbage collector scans each new object once in any case. Running it often keeps the pauses
 short: at most a millisecond per 10,000 new objects."""
 JOB_STEP_BYTES = 64
-"""For that purpose, a step of a job counts as a small command."""
+"""The bytes that one step of a job counts for when collections are scheduled, as if it were a small
+command."""
 REGROUPING_BYTES = JOB_STEP_BYTES * REGROUPED_MAX
-"""So does an effect that moves to another group, which may be a new one."""
+"""The bytes that a slice of regrouped effects counts for. Each effect counts like a job's step,
+since it may move to a new group."""
 COLLECT_EVERY_NS = 25_000_000
 """A small request can leave any amount of garbage, but needs time to make it. So the youngest
 generation is also collected this often, while there is work."""
 COLLECT_EVERY_OBJECTS = 50_000
-"""It can also add any number of objects. They must not pile up for the collection before a fork."""
+"""A small request can also add any number of objects, so this many cause a collection too. They
+must not pile up for the collection before a fork."""
 RESTORE_RUN_BYTES = 1024 * 1024
 REPORT_NS = 100_000_000
 SLEEP_NS = 100_000_000
@@ -313,7 +316,8 @@ class Logic:
         self._write(self.applied, pack_progress(progress))
 
     def _apply_fast_path(self) -> None:
-        """Apply the entry that was taken, and those that follow while C can (entry_io.h)."""
+        """Apply the entry that was taken, and the following entries for as long as C can
+        (entry_io.h)."""
         if self.spin_ns is not None and not self.more and not self.reads.are_waiting:
             self._entry_io.allow_waiting(self.doorbell, self.spin_ns, self.sleep_ns())
             self.doorbell.watch(self.watched)
@@ -347,11 +351,12 @@ class Logic:
         return self.snapshots.has_children or self.digest_child.pid != 0
 
     def ends(self) -> Ends:
-        """The one ring that it reads."""
+        """The end of the one ring that logic reads."""
         return self.watched
 
     def sleep_ns(self) -> int:
-        """Only a held query has a timer: the state's time arrives in entries."""
+        """Return how long logic may sleep. Only a held query has a timer, since the state's time
+        arrives in entries."""
         polls = self.long_polls
         return max(0, min(SLEEP_NS, polls.due_ns - self.clock_ns())) if polls.count else SLEEP_NS
 

@@ -150,7 +150,8 @@ class QueryGuard:
             answer = machine.read_time.run(machine.query, query, index)
         except (QueryInterrupted, TimeHidden) as error:
             answer = self._ended_by(error, query, index)
-        running.words[RUNNING] = IDLE  # Not after another exception: the supervisor must see it.
+        # Another exception skips this line, so that the supervisor sees the query.
+        running.words[RUNNING] = IDLE
         machine.stopwatch.note_answer(len(answer))
         machine.stopwatch.enter(Activity.OVERHEAD)
         return answer

@@ -5,10 +5,11 @@ for it then is aborted, waits for one new entry (timed_reads.py), and runs again
 not lead, or stops, the read is sent back, and its client goes to the leader. If the leader cannot
 write, a query gets the old time, but a guard does not, and a subscription goes on waiting.
 
-A subscription that wants past events scans all that are retained, and may have to run the guards of many
-actors. So these are served in slices, between which entries are applied, and each is answered as if it
-had arrived last. Sessions take turns, so that one client's burst does not delay another's subscription.
-Even sorting thousands by session would hold up the entries behind them, so that is done in slices too.
+A subscription that wants past events scans all that are retained, and may have to run the guards of
+many actors. So these subscriptions are served in slices, between which entries are applied, and
+each is answered as if it had arrived last. Sessions take turns, so that one client's burst does not
+delay another's subscription. Even sorting thousands by session would hold up the entries behind
+them, so that is done in slices too.
 """
 
 from collections import OrderedDict, deque
@@ -31,7 +32,8 @@ from .timed_reads import ELSEWHERE, TimedReads
 
 SLICE_NS = 5_000_000
 SUBSCRIPTIONS_MAX = 16_384
-"""As many as the gateway admits, since they all arrive at once after a failover."""
+"""The most subscriptions that may wait. It is as many as the gateway admits, since they all arrive
+at once after a failover."""
 OBSTACLES = {
     slots.REFUSED_DISK_FULL: "the leader's disk is full",
     slots.REFUSED_NOT_READY: "the leader cannot commit",
@@ -43,7 +45,7 @@ class _Subscription(NamedTuple):
     slot: bytes
     needed: NeededTime
     check: ReaderCheck | None = None
-    """Its progress, once it has had a slice."""
+    """The progress of the reader's check, once the subscription has had a slice."""
 
 
 class _Turns:
@@ -57,7 +59,8 @@ class _Turns:
         return self._count
 
     def add(self, subscription: _Subscription) -> None:
-        """Queue it, unless it waits already: a client that has reconnected sends the same slot."""
+        """Queue a subscription, unless it waits already: a client that has reconnected sends the
+        same slot."""
         _, _, _, session, *_ = SUBSCRIBE.unpack_from(subscription.slot)
         waiting = self._by_session.setdefault(session, OrderedDict())
         if subscription.slot not in waiting:
@@ -65,7 +68,7 @@ class _Turns:
             self._count += 1
 
     def take(self) -> _Subscription:
-        """Remove the one whose turn it is."""
+        """Remove and return the subscription whose turn it is."""
         session, waiting = self._by_session.popitem(last=False)
         _, subscription = waiting.popitem(last=False)
         self._count -= 1
@@ -76,7 +79,8 @@ class _Turns:
 
 @define
 class _Slice:
-    """It begins when it is first asked, so that a guard runs however long finding its event takes."""
+    """A slice of time. It begins when it is first asked whether it is over, so that a guard runs
+    however long finding its event takes."""
 
     clock_ns: Callable[[], int]
     _end_ns: int | None = field(default=None, init=False)
@@ -97,7 +101,7 @@ class Reads:
     part_bytes: int
     clock_ns: Callable[[], int]
     needed: NeededTime = field(default=NeededTime(), init=False)
-    """For the reads that arrive now."""
+    """The time that the reads which arrive now need."""
     timed: TimedReads = field(init=False)
     _arrived: deque[tuple[bytes, NeededTime]] = field(factory=deque, init=False)
     """The subscriptions that nothing has looked at yet."""
@@ -108,7 +112,7 @@ class Reads:
 
     @property
     def has_subscriptions(self) -> bool:
-        """Whether any needs a slice."""
+        """Whether any subscription needs a slice."""
         return bool(self._arrived or self._turns)
 
     @property
@@ -128,8 +132,8 @@ class Reads:
         return answers, done
 
     def receive(self, run: memoryview) -> tuple[bytes, int]:
-        """Keep the subscriptions at the start of a run for `work`. Returns the refusals of those
-        that find no room, and the bytes consumed."""
+        """Keep the subscriptions at the start of a run for `work`. Return the refusals of any that
+        find no room, and the bytes consumed."""
         refusals, done = bytearray(), 0
         for kind, _, slot in slots.slots_of(run):
             if kind != slots.SUBSCRIBE:

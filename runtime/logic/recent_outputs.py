@@ -2,7 +2,7 @@
 
 An entry costs one append; digests are computed only when consensus asks, after a difference was
 found. Whole entries are kept, up to OUTPUTS_BYTES_MAX with the overhead. Nothing is known of older
-entries, nor of those that a snapshot covers.
+entries, nor of the entries that a snapshot covers.
 """
 
 from array import array
@@ -94,7 +94,7 @@ class RecentOutputs:
         for kind, _, slot in slots.slots_of(memoryview(run)):
             if kind == SlotType.REPLY:
                 _, _, _, _, _, at, first, status, _ = REPLY.unpack_from(slot)
-                is_new = at == index and first >= ordinal  # As in by_ordinal.
+                is_new = at == index and first >= ordinal  # This is the same test as in by_ordinal.
                 ordinal = first if is_new else ordinal + 1
                 if status in from_actors:
                     sources[ordinal] = OutputOrigin.COMMAND if is_new else OutputOrigin.SENT_AGAIN

@@ -52,7 +52,7 @@ class ReplayDigests:
     )
 
     def skip(self, index: int, ordinal: int) -> None:
-        """This command is left out of the replay."""
+        """Record that this command is left out of the replay."""
         if index > self.agreed:
             self._skips.add((index, ordinal))
 
@@ -62,7 +62,7 @@ class ReplayDigests:
         self._skips = {position for position in self._skips if position[0] > index}
 
     def halt(self, index: int, message: str) -> None:
-        """This entry cannot be applied."""
+        """Record that this entry cannot be applied."""
         self.verdict = ReplayVerdict(Finding.HALTED, index, message)
 
     def before(self, entry: slots.EntryHeader) -> None:
@@ -92,7 +92,8 @@ class ReplayDigests:
             self._differs(index)
 
     def _is_comparable(self, index: int) -> bool:
-        """After a difference, all later digests differ as well."""
+        """Return whether this entry's digest can still be checked. After a difference, all later
+        digests differ as well."""
         is_obsolete = any(skipped <= index for skipped, _ in self._skips)
         return index > self.agreed and not is_obsolete and self.verdict.finding is Finding.MATCHES
 

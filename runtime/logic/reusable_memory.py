@@ -19,7 +19,7 @@ UNUSED = re.compile(
     rb"^(?:# bytes in available blocks|\d+ unused pools \* \d+ bytes) *= *([\d,]+)$", re.MULTILINE
 )
 FREE_FIELD, FIELDS = 8, 10
-"""The place of `fordblks` in glibc's `struct mallinfo2`, and the number of its fields."""
+"""The position of `fordblks` in glibc's `struct mallinfo2`, and the number of its fields."""
 
 
 def reusable_bytes() -> int:

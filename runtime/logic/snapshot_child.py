@@ -69,7 +69,7 @@ class SnapshotChild:
         return int.from_bytes(self._cpu_ns[:], "little") or None
 
     def note_sent(self) -> None:
-        """In the child: note that time."""
+        """Record the child's CPU time once the snapshot is sent. Call this in the child."""
         self._cpu_ns[:] = self.process.own_cpu_ns().to_bytes(8, "little")
 
     def begin(
@@ -103,13 +103,13 @@ class SnapshotChild:
 
     @property
     def refused(self) -> tuple[int, bytes, str]:
-        """After EXIT_NOT_ENCODABLE: type and key of the actor that the snapshot cannot hold, and what
-        it holds; type 0 if it is not known."""
+        """The type and the key of the actor that the snapshot cannot hold, and the offending value.
+        This is valid after EXIT_NOT_ENCODABLE, and the type is 0 if it is not known."""
         length = int.from_bytes(self._refused[:8], "little")
         return _decode(self._refused[8 : 8 + length])
 
     def refuse(self, refused: StateNotEncodable) -> None:
-        """In the child: note the actor."""
+        """Record the actor that the snapshot cannot hold. Call this in the child."""
         actor_type, key = refused.actor or (0, b"")
         value = refused.value.encode("utf-8", "backslashreplace")[:VALUE_BYTES_MAX]
         encoded = _encode((actor_type, key, value.decode("utf-8", "ignore")))

@@ -69,7 +69,7 @@ def start_logic(
             figures=figures,
             warn=lambda warning: report({"warning": f"Loading a snapshot: {warning}"}),
             load=loader.load,
-            is_digested=True,  # By the journal.
+            is_digested=True,  # The journal has checked the content's digest.
         )
         if not config.accept_build:
             check_release(machine, schema)

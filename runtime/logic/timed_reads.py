@@ -25,7 +25,7 @@ class _Waiting(NamedTuple):
     due_ns: int
 
     def obstacle(self, newest: NeededTime, now_ns: int) -> NeededTime | None:
-        """What ends its wait without an entry, if anything does."""
+        """Return what ends this read's wait without an entry, if anything does."""
         if self.needed.reason == slots.REFUSED_NOT_LEADER:
             return self.needed
         if newest.reason in ELSEWHERE:

@@ -40,7 +40,8 @@ SMALL_COUNT = 64
 cannot end early, and a few timers that had nothing to do say little about the next thousand."""
 COUNT_MAX = 1 << 15
 HANDLERS_MAX = 32
-"""Only the handlers that have fired most recently are listed, which keeps the entries small."""
+"""The most handlers that a pace lists. Only the most recently fired are listed, which keeps the
+entries small."""
 UNKNOWN_COST_NS = TURN_MIN_NS / UNLISTED_COUNT
 RATE_WINDOW_NS = 250_000_000
 CACHE, FIX = "leftfold.actors.cache", "leftfold.actors.fix"

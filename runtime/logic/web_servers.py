@@ -22,11 +22,11 @@ class WebServers:
     counters: Counters
     clock_ns: Callable[[], int]
     _recent: dict[bytes, tuple[int, WebLoad]] = field(factory=dict, init=False)
-    """By web server, with the time of each report."""
+    """The last report of each web server, with its time."""
     _due_ns: int = field(default=0, init=False)
 
     def poll(self, reports: dict[bytes, WebLoad]) -> None:
-        """Call it between entries. It takes the reports out of the dict."""
+        """Update the metrics, and take the reports out of the dict. Call this between entries."""
         if not (reports or self._recent) or (now_ns := self.clock_ns()) < self._due_ns:
             return
         self._due_ns = now_ns + UPDATE_NS

@@ -22,9 +22,12 @@ def _is_marked_lazy(frame: FrameType) -> bool:
 
 
 def _import_own_modules_eagerly() -> None:
-    """Under `-X lazy_imports=all`, a submodule such as `effect` would replace the function of that
-    name in its package, and the rest of leftfold would be imported in the middle of a command. Only
-    the imports that leftfold itself marks as lazy stay so."""
+    """Keep leftfold's own imports eager, except for the ones that it marks as lazy.
+
+    Otherwise, under `-X lazy_imports=all`, a submodule such as `effect` would replace the function
+    of that name in its package, and the rest of leftfold would be imported in the middle of a
+    command.
+    """
     if sys.get_lazy_imports() == "all":
         previous = sys.get_lazy_imports_filter()
 

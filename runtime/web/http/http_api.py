@@ -67,7 +67,8 @@ STATUSES: dict[int, HTTPStatus] = {
     Status.WINDOW_EXCEEDED: HTTPStatus.INTERNAL_SERVER_ERROR,
     Status.REPLY_TOO_LARGE: HTTPStatus.BAD_GATEWAY,
 }
-"""After any other failure, such as the loss of its session, a command may have run."""
+"""The HTTP status for each failure after which nothing has run. After any other failure, such as
+the loss of its session, a command may have run."""
 
 
 class HttpApi:
@@ -144,7 +145,8 @@ class HttpApi:
             raise unknown_outcome("The cluster has not answered in time.") from None
 
     async def _wait_for_cluster(self) -> None:
-        """This takes no turn and none of the request's own time, and so cannot end in a 504."""
+        """Wait until the cluster can be reached. This takes no turn and none of the request's own
+        time, and so cannot end in a 504."""
         try:
             with self._time_limit:
                 await self._gate.wait_until_ready(needs_leader=False)

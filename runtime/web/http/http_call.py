@@ -81,7 +81,7 @@ class Body:
 
     text: bytes = field(repr=False)
     size_bytes: int
-    """With its compressed form, which stays in memory too."""
+    """The body's size, including its compressed form, which stays in memory too."""
     is_dense: bool
 
 
@@ -93,7 +93,7 @@ class Decoded:
     key: bytes
     body: bytes = field(repr=False)
     fingerprint: bytes = b""
-    """Only a command with an idempotency key has one."""
+    """A digest of the request. Only a command with an idempotency key has one."""
 
     def command(self) -> EncodedCommand:
         """The form in which the cluster takes it with its idempotency key."""
@@ -113,7 +113,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         self._parts, self._request, self._verb, self._names = parts, request, verb, names
         self._is_command = verb == "ask"
         self.user = client.account or request.remote
-        """Whose turns it takes under overload."""
+        """The user whose turns this call takes under overload."""
         self.idempotency_key = (
             request.headers.get("Idempotency-Key", "") if self._is_command else ""
         )
@@ -145,7 +145,7 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             route, _ = self.screen()
         except Problem:
             route = None
-        if route is None:  # A stranger must not be able to fill the traces.
+        if route is None:  # An outsider must not be able to fill the traces.
             return await self._execute()
         attributes = tracing.rpc_attributes(route.message)
         attributes["http.request.method"] = self._request.method
@@ -225,7 +225,8 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
             self._decoded = decode(route, call.key)
 
     def _charged_body(self) -> Body:
-        """It is decompressed and charged only once. Raises Problem."""
+        """Return the request's body, which is decompressed and charged only once. Raises
+        Problem."""
         request, text = self._request, self._text
         if text is None:
             text = self._text = body_of(request, self._parts.config.limits.body_bytes_max)
@@ -250,14 +251,14 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return result
 
     def _decode_query(self, route: Route, key: bytes) -> Decoded:
-        """It may run in a thread."""
+        """Decode a query from its parameters. This may run in a thread."""
         text = self._request.query_string
         parameters = parse_qsl(text, keep_blank_values=True) if text else ()
         message = message_of_parameters(route.message, parameters)
         return Decoded(route, key, self._encoded(route, message, dict(parameters)))
 
     def _decode_command(self, route: Route, key: bytes) -> Decoded:
-        """It may run in a thread."""
+        """Decode a command from its body. This may run in a thread."""
         assert self._text is not None
         message, fields = message_of_body(route.message, self._text)
         body = self._encoded(route, message, fields)
@@ -338,9 +339,11 @@ class HttpCall(GateRequest[Awaitable[Answered]]):
         return digest(self.client.account.encode(errors="surrogatepass"))
 
     def _fingerprint(self, route: Route, key: bytes, fields: object) -> bytes:
-        """It is of the fields as they were sent, since a default may be random."""
+        """Return a digest of the request. It covers the fields as they were sent, since a default
+        may be random."""
         client, principal = self.client, self.client.principal
-        # Those who share a key space differ in the fingerprint, so that none gets another's reply.
+        # Clients that share a key space differ in the fingerprint, so that none gets another's
+        # reply.
         sender = client.token if self._parts.config.has_tokens and not principal.caller else ""
         if principal.guest is not None and not principal.key_space:
             sender = digest(self._guest() + client.token.encode(errors="surrogatepass")).hex()

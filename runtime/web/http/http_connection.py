@@ -41,8 +41,9 @@ and a client that is still sending would not see the response."""
 STOP_ANSWER_S, STOP_S = 5.0, 8.0
 """How long a server that stops waits for its handlers, and until its responses have arrived."""
 STOP_IDLE_S, STOP_PROXY_IDLE_S = 0.5, 3.0
-"""It keeps a connection until that has been idle for so long. A busy client is thus told to close by
-a response. The generated nginx closes its idle connections sooner, so no request can cross our FIN."""
+"""How long a connection must have been idle before a stopping server closes it. A busy client is
+thus told to close by a response. The generated nginx closes its idle connections sooner, so no
+request can cross our FIN."""
 STOP_CHECK_S = 0.02
 SLOW_UPLOAD_S = 2.0
 """A large body that is still arriving after this time gives way to a later one that finds no room."""
@@ -132,7 +133,7 @@ class HttpConnection(asyncio.Protocol):
         self._successor: asyncio.Protocol | None = None
         """The protocol that the connection has switched to."""
         self._drained: asyncio.Event | None = None
-        """It exists while the client has too much unread output."""
+        """An event that exists while the client has too much unread output."""
         self._is_reading = True
         self._is_lingering = False
         self._is_chunked = False
@@ -144,7 +145,7 @@ class HttpConnection(asyncio.Protocol):
         self._was_within_request = False
         self._traffic: Traffic | None = None
 
-    # From the event loop
+    # Callbacks of the event loop.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """Note the peer."""
@@ -157,7 +158,7 @@ class HttpConnection(asyncio.Protocol):
         self._check_later()
 
     def data_received(self, data: bytes) -> None:
-        """Start on a request once it is complete and those before it are answered."""
+        """Start on a request once it is complete and the earlier requests are answered."""
         if self._successor is not None:
             self._successor.data_received(data)
         elif not self._is_lingering:
@@ -419,7 +420,8 @@ class HttpConnection(asyncio.Protocol):
     def _check_progress(self) -> None:
         """Drop a client that has stalled since the last check. So requests need no timers."""
         self._check_later()
-        if self._task is not None or self._server.is_stopping:  # These have their own time limits.
+        # Running requests and a stopping server have their own time limits.
+        if self._task is not None or self._server.is_stopping:
             return
         former, self._traffic = self._traffic, traffic_of(self.transport)
         if self._traffic.is_sending or self.transport.is_closing():

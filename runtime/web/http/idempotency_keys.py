@@ -33,7 +33,7 @@ class IdempotencyKeys:
 
     calls: ClusterCalls
     _probe_at_s: OrderedDict[bytes, float] = field(factory=OrderedDict[bytes, float], init=False)
-    """For each caller without keys: when its next unknown key is passed on."""
+    """When the next unknown key is passed on, for each caller without keys."""
     _batch: tuple[list[bytes], asyncio.Task[list[bool]]] | None = field(default=None, init=False)
     """The keys of the next lookup, and the task that will send it."""
 
@@ -97,7 +97,8 @@ class IdempotencyKeys:
         return (await asyncio.shield(lookup))[offset]
 
     async def _look_up(self, keys: list[bytes]) -> list[bool]:
-        """It starts in the next loop iteration, so the requests of this one share it."""
+        """Ask the cluster which keys it knows. The lookup starts in the next loop iteration, so all
+        requests of this iteration share it."""
         self._batch = None
         answer = None
         with contextlib.suppress(TimeoutError):

@@ -171,7 +171,8 @@ def _simple_values(cls: type, parameters: Collection[tuple[str, str]]) -> dict[s
 
 @lru_cache(maxsize=1024)
 def _field_kinds(cls: type) -> dict[str, type] | None:
-    """By field; None if even a message of simple values needs more than msgspec does."""
+    """Return the kind of each field, or None if even a message of simple values needs more than
+    msgspec does."""
     forms = parameter_forms(cls)
     if needs_constructors(cls) or any(form.is_implied for form in forms.values()):
         return None
@@ -225,14 +226,16 @@ class ParameterForm(NamedTuple):
 
     type: inspect.Type
     items: tuple[inspect.Type, ...] | None
-    """If the parameter is repeated, the types of its values. The last applies to any further."""
+    """The types of the parameter's values, if it is repeated. The last type applies to any further
+    values."""
     is_implied: bool
-    """Whether leaving it out stands for None or an empty list, which have no other spelling."""
+    """Whether leaving the parameter out stands for None or an empty list, which have no other
+    spelling."""
 
 
 @lru_cache(maxsize=1024)
 def parameter_forms(cls: type) -> dict[str, ParameterForm]:
-    """By field."""
+    """Return how a query string holds each field of a message."""
     info = inspect.type_info(cls)
     assert isinstance(info, inspect.DataclassType)
     forms: dict[str, ParameterForm] = {}

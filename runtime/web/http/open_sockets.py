@@ -1,7 +1,8 @@
 """Keeps idle connections from using up the file descriptors.
 
-A connection is idle unless a handler is serving it. That includes one that is within its TLS handshake,
-a request or a download, since a client can draw those out. WebSockets and streams are never idle.
+A connection is idle unless a handler is serving it. That includes a connection that is within its
+TLS handshake, a request or a download, since a client can draw those out. WebSockets and streams
+are never idle.
 """
 
 import asyncio
@@ -12,9 +13,11 @@ from collections.abc import Callable
 from attrs import define, field
 
 SPARE_DESCRIPTORS = 512
-"""For files, the cluster, the caller function, and sockets that are being accepted or closed."""
+"""The descriptors that are kept free for files, the cluster, the caller function, and sockets that
+are being accepted or closed."""
 IDLE_MIN = 128
-"""So many may always stay, or new connections would close each other before their first requests."""
+"""How many idle connections may always stay. With fewer, new connections would close each other
+before their first requests."""
 
 Close = Callable[[], object]
 
@@ -24,9 +27,10 @@ class OpenSockets:
     """The accepted sockets of all ports."""
 
     idle: OrderedDict[object, Close] = field(factory=OrderedDict[object, Close], init=False)
-    """By its holder, the function that closes each idle socket. The longest idle comes first."""
+    """The function that closes each idle socket, by the socket's holder. The longest idle comes
+    first."""
     handshakes: set[asyncio.Task[None]] = field(factory=set, init=False)
-    """For each socket that has no protocol yet, the task that establishes its connection."""
+    """The task that establishes the connection of each socket that has no protocol yet."""
     _count: int = field(default=0, init=False)
 
     def add(self, holder: object, close: Close) -> None:

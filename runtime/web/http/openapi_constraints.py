@@ -1,7 +1,7 @@
 """The constraints of `annotated_types` and pydantic in JSON Schema, for openapi.py.
 
-One for which JSON Schema has no keyword, such as a predicate or a Decimal's bound, is put into words
-under `x-constraints`. Adding the same constraints again changes nothing.
+A constraint for which JSON Schema has no keyword, such as a predicate or a Decimal's bound, is put
+into words under `x-constraints`. Adding the same constraints again changes nothing.
 """
 
 import math
@@ -39,7 +39,7 @@ KEYWORDS: list[tuple[type, str, dict[str, str]]] = [
     (inspect.CollectionType, "array", {"min_length": "minItems", "max_length": "maxItems"}),
     (inspect.DictType, "object", {"min_length": "minProperties", "max_length": "maxProperties"}),
 ]
-"""For each kind of type: its name in JSON Schema, and the keyword for each constraint."""
+"""The name in JSON Schema of each kind of type, and the keyword for each constraint."""
 STRICTER = {"gt": max, "ge": max, "min_length": max, "lt": min, "le": min, "max_length": min}
 
 
@@ -82,7 +82,8 @@ def field_constraints(cls: object, name: str) -> tuple[Constraints, ...]:
 
 
 def add_constraints(schema: dict[str, Any], members: list[Member]) -> None:
-    """Amend the schema of a type with these alternatives, but not those of the types inside it."""
+    """Add the constraints to the schema of a type with these alternatives, but not to the schemas
+    of the types inside it."""
     for info, constraints in members:
         for test in (test for each in constraints for test in each.tests):
             if not _add_keyword(schema, info, test) and test != ("allow_inf_nan", True):

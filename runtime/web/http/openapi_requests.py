@@ -1,4 +1,4 @@
-"""Where the schemas of requests differ from those of responses, for openapi.py.
+"""Where the schemas of requests differ from the schemas of responses, for openapi.py.
 
 A request may have no unknown fields and no extreme numbers. A response may have both, since a later
 build may add a field. A class that occurs in both keeps one name, so that a generated client can send
@@ -12,7 +12,8 @@ from ....actors.schema.extreme_numbers import EXPONENT_MAX
 Schema = dict[str, Any]
 
 SUFFIX = "-InRequest"
-"""No class has a hyphen in its name."""
+"""The suffix of a stricter schema's name. It cannot collide, since no class has a hyphen in its
+name."""
 NON_FINITE = (
     'A response has "nan", "inf" or "-inf" for a number that is not finite. A request may have '
     "those only in a field that is declared Unbounded."
@@ -84,7 +85,7 @@ def _references(roots: list[Schema], components: dict[str, Schema]) -> list[Sche
 
 
 def _reachable(roots: list[Schema], components: dict[str, Schema]) -> list[Schema]:
-    """These schemas, and all that they contain or refer to."""
+    """Return these schemas, and all that they contain or refer to."""
     found: dict[int, Schema] = {}
     waiting = list(roots)
     while waiting:

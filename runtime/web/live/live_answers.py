@@ -18,12 +18,13 @@ PATCHED_BYTES_MIN = 256
 
 @define(eq=False)
 class RecentPatches:
-    """Most pages go from the same old answer to the same new one, even those of different users."""
+    """A small cache of patches. Most pages go from the same old answer to the same new one, even
+    pages of different users."""
 
     _recent: deque[tuple[bytes, bytes, bytes | None]] = field(factory=lambda: deque(maxlen=4))
 
     def between(self, old: bytes, new: bytes) -> bytes | None:
-        """As `patch_between`."""
+        """Return the result of `patch_between`, from the cache if possible."""
         for known_old, known_new, patch in self._recent:
             if known_new == new and known_old == old:
                 return patch
@@ -34,12 +35,12 @@ class RecentPatches:
 
 @define(eq=False)
 class LiveAnswers:
-    """By the page's numbers for its live queries."""
+    """The answers of one page, by the page's numbers for its live queries."""
 
     patches: RecentPatches
     _unsent: dict[int, tuple[int, Outcome] | bytes] = field(factory=dict, init=False)
     _bases: dict[int, int] = field(factory=dict[int, int], init=False)
-    """For each query that takes patches: the one whose last answer the next patch changes."""
+    """Maps each query that takes patches to the query whose last answer the next patch changes."""
     _sent: dict[int, bytes] = field(factory=dict[int, bytes], init=False)
     """The last body of each. All pages that have the same query share it."""
 

@@ -19,7 +19,7 @@ class LiveCosts:
 
     _means_s: dict[int, float] = field(factory=dict[int, float], init=False)
     _last_answer: tuple[int, float] = field(default=(0, 0.0), init=False)
-    """The number of its run, and when it came."""
+    """The number of the last answer's run, and when the answer came."""
 
     def of(self, message_id: int) -> float:
         """The seconds that a run will probably take."""

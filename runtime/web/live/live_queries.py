@@ -6,10 +6,10 @@ which results are outdated, so an idle query costs nothing.
 
 A page advances in *rounds*. Its outdated queries go to the cluster in one write, so the cluster
 nearly always answers them at one index. They are delivered once the page's other queries are known
-to be valid there too. If one of those has changed meanwhile, the next round repeats them all with
-that one. So each failed round makes the next one larger, and steady changes cannot starve a page.
-The exception is a round whose answers overflow the gateway's queue. They are fetched a few at a
-time, and agree only if the first ones do not change meanwhile.
+to be valid there too. If one of the others has changed meanwhile, the next round repeats the whole
+round with that query added. So each failed round makes the next one larger, and steady changes
+cannot starve a page. The exception is a round whose answers overflow the gateway's queue. They are
+fetched a few at a time, and agree only if the first ones do not change meanwhile.
 
 Pages that start a round together share the runs of equal queries, even if their callers differ.
 A page that joins its caller's existing query shares that result, but only after a poll for changes
@@ -87,9 +87,9 @@ class LiveQuery:
     request: Request
     watches_count: int = 0
     newest: Watch | None = None
-    """The watch that was answered last. A new one may share its result."""
+    """The watch that was answered last. A new watch may share its result."""
     is_personal: bool = False
-    """Whether its last run could not be shared with other callers."""
+    """Whether the query's last run could not be shared with other callers."""
 
 
 @define(eq=False)
@@ -101,19 +101,20 @@ class Watch:
     query: LiveQuery
     result: Result | None = None
     outcome: Outcome | None = None
-    """What that result means for this caller."""
+    """What the result means for this caller."""
     delivered: Outcome | None = None
     due_s: float = 0.0
     is_stopped: bool = False
 
     @property
     def is_current(self) -> bool:
-        """Whether it has a result that is not outdated."""
+        """Whether the watch has a result that is not outdated."""
         return self.result is not None and self.result.last_index is None
 
     @property
     def can_share(self) -> bool:
-        """Whether its result also answers a new request. No poll reports that time has passed."""
+        """Whether the watch's result also answers a new request. A result that reads the time does
+        not, since no poll reports that time has passed."""
         return self.result is not None and self.is_current and self.result.expires_s is None
 
 
@@ -123,13 +124,13 @@ class Page:
 
     connection: Any
     watches: dict[int, Watch] = field(factory=dict[int, Watch])
-    """By the page's numbers for them."""
+    """The page's watches, by the numbers that the page gave them."""
     pending: dict[Watch, None] = field(factory=dict[Watch, None])
-    """The watches of its next round: those that are not current, or not yet delivered."""
+    """The watches of the page's next round, which are not current or not yet delivered."""
     joining: set[Watch] = field(factory=set[Watch])
     """The new watches that wait for a poll. They are not pending yet, so they hold up no round."""
     running_count: int = 0
-    """How many watches of its round are unanswered."""
+    """How many watches of the page's round are unanswered."""
     has_news: bool = False
     """Whether a watch has got a result since the last delivery."""
     index: int = 0
@@ -160,10 +161,10 @@ class Run:
     request: Request
     is_tracked: bool
     room_bytes: int
-    """What its frame has left for further callers."""
+    """The room that the run's frame has left for further callers."""
     watches: dict[LiveQuery, list[Watch]] = field(factory=dict[LiveQuery, list[Watch]])
     is_first: bool = False
-    """Whether it begins its batch."""
+    """Whether this run begins its batch."""
     frame: bytes = b""
 
 
@@ -374,7 +375,8 @@ class LiveQueries:
         if page.has_news:
             self._try_delivery(page)
         if page.pending and (suspected := page.suspected_results()):
-            self._outdate(suspected)  # They join the next round. This advances the page.
+            # The suspected results join the next round. This call advances the page.
+            self._outdate(suspected)
             return
         self._held.pop(page, None)
         if not all(watch.is_current for watch in page.pending):
@@ -444,7 +446,7 @@ class LiveQueries:
         outdated = [result for result in results if result in self._users]
         for result in outdated:
             self.results.outdate(result)
-        for result in outdated:  # It grows.
+        for result in outdated:  # The list grows during the loop.
             for watch in self._users[result]:
                 for suspected in watch.page.suspected_results():
                     self.results.outdate(suspected)

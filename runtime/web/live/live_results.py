@@ -7,7 +7,7 @@ Guarantees: a query would give the same answer at every index from `Result.index
 A report costs nothing for a result that has read nothing near its changes.
 
 Answers and reports arrive on one connection, in the order of their indexes. Only a large answer can
-be overtaken by reports, and it is compared with those when it arrives.
+be overtaken by reports, and it is compared with those reports when it arrives.
 """
 
 from bisect import bisect_left
@@ -24,9 +24,12 @@ PREFIX_BYTES_MAX = 64
 """Each prefix of a changed entry is looked up. This many bytes tell most values apart."""
 
 Dependency = tuple[str, int]
-"""("actor", its hash); ("type", id) for any actor of a type; ("near", id) for some actors of a type,
-which matters when a report cannot list them; ("index", number) likewise for some of an index's
-entries; or ANYTHING."""
+"""Something that a result depends on, which is one of:
+
+("actor", its hash) for one actor; ("type", id) for any actor of a type; ("near", id) for some
+actors of a type, which matters when a report cannot list them; ("index", number) for some of an
+index's entries, in the same case; or ANYTHING.
+"""
 ANYTHING = ("anything", 0)
 Prefix = tuple[int, bytes]
 """The number of an index, and the bytes with which some of its entries begin."""
@@ -72,7 +75,7 @@ class Report:
     after: int
     touched: frozenset[Dependency]
     entries: dict[int, list[bytes]]
-    """By the number of an index: its changed entries, sorted."""
+    """The sorted changed entries of each index, by its number."""
 
     @classmethod
     def of(cls, after: int, changes: Changes) -> Report:
@@ -114,11 +117,12 @@ class Result:
     reads: Reads
     size_bytes: int
     expires_s: float | None = None
-    """When it has to run again even if nothing changes."""
+    """When the query has to run again even if nothing changes."""
     last_index: int | None = field(default=None, init=False)
-    """Once it is outdated or suspected: the last log index at which it is known to be valid."""
+    """The last log index at which the result is known to be valid, once it is outdated or
+    suspected."""
     is_rechecked: bool = field(default=False, init=False)
-    """Whether a change makes it suspected instead of outdated (rechecks.py)."""
+    """Whether a change makes the result suspected instead of outdated (rechecks.py)."""
     is_suspected: bool = field(default=False, init=False)
 
 

@@ -30,7 +30,7 @@ class Recheck:
     answer: bytes
     due_s: float
     is_first: bool = False
-    """Whether it begins its batch."""
+    """Whether this recheck begins its batch."""
 
 
 @define(eq=False)
@@ -40,7 +40,7 @@ class Rechecks:
     results: Results
     costs: LiveCosts
     in_flight: dict[int, Recheck] = field(factory=dict[int, Recheck], init=False)
-    """By the number of the request."""
+    """The unanswered rechecks, by the number of the request."""
     _by_result: dict[Result, Recheck] = field(factory=dict[Result, Recheck], init=False)
 
     def allow(
