@@ -25,7 +25,7 @@ from ...shm import die_with_parent
 
 CHECKPOINTS_MAX = 48
 PAGES_PER_TABLE = 512
-"""Each fork has its own page tables."""
+"""How many pages one page table covers. Each fork has its own page tables."""
 REQUEST_TIMEOUT_S = 120
 RequestHandler = Callable[[dict[str, Any]], dict[str, Any]]
 
@@ -42,7 +42,7 @@ class Checkpoints:
     interval: int = 20_000
     """Commands and entries between two checkpoints. It doubles when there are too many."""
     pids: dict[int, int] = field(factory=dict[int, int], init=False)
-    """By the last step before each."""
+    """The process id of each checkpoint, by the last step before it."""
     _faults: dict[int, int] = field(factory=dict[int, int], init=False)
     """The indexer's page faults when it forked each."""
 
@@ -65,7 +65,7 @@ class Checkpoints:
         self.pids[step], self._faults[step] = pid, _page_faults()
 
     def _has_room(self) -> bool:
-        """Whether all fit in half the memory, with one more."""
+        """Return whether all checkpoints and one more would fit in half the memory."""
         resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
         pages = _pages_at_most([*self._faults.values(), _page_faults()], resident_pages)
         return len(self.pids) < CHECKPOINTS_MAX and pages <= os.sysconf("SC_PHYS_PAGES") // 2
@@ -85,7 +85,8 @@ def ask(work: Path, step: int, request: dict[str, Any]) -> dict[str, Any]:
 
 
 def in_fork(function: Callable[[], dict[str, Any]]) -> dict[str, Any]:
-    """While a request is answered: the result of a function that must leave the machine as it is."""
+    """Call a function in a fork and return its result, so that the machine stays as it is while a
+    request is answered."""
     ours, theirs = socket.socketpair()
     with ours:
         with theirs:
@@ -150,7 +151,8 @@ def _respond_in_fork(connection: socket.socket, respond: Callable[[], dict[str, 
         die_with_parent(parent)
         signal.alarm(REQUEST_TIMEOUT_S)
         connection.sendall(_encoded_response(respond))
-        connection.shutdown(socket.SHUT_WR)  # With a large state, exiting takes long.
+        # Signal the end now, since exiting takes long with a large state.
+        connection.shutdown(socket.SHUT_WR)
     finally:
         os._exit(0)
 

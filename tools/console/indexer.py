@@ -47,7 +47,8 @@ from .time_travel import TimeTravel
 from .values import text_of
 
 UNPUBLISHED_STEPS_MAX = 500_000
-"""While it catches up, the indexer publishes its steps whenever they have doubled, or with these."""
+"""The most steps that stay unpublished. While it catches up, the indexer also publishes its steps
+whenever they have doubled."""
 POLL_S = 0.25
 REPORT_S = 0.5
 START_WAIT_S_MAX = 3.0
@@ -61,7 +62,7 @@ KINDS = {
     Via.RETURNED_POST: "effect",
     Via.INTERNAL: "internal",
 }
-"""Of the steps that are not commands."""
+"""The kind of each step that is not a command, by how it arrived."""
 
 
 @define(eq=False)
@@ -83,7 +84,7 @@ class Indexer:
     _rows: Rows = field(factory=Rows, init=False)
     _warning: str = field(default="", init=False)
     _database: sqlite3.Connection | None = field(default=None, init=False)
-    """It is closed before each fork, which SQLite's locks do not survive."""
+    """The index's database. It is closed before each fork, which SQLite's locks do not survive."""
     _published: int = field(default=0, init=False)
     """The last step that queries see."""
     _batch_bytes: int = field(default=0, init=False)
@@ -180,7 +181,8 @@ class Indexer:
         assert is_in_steps, f"entry {entry.index} has changed an actor outside of its steps"
 
     def _index_other(self, entry: EntryHeader, body: memoryview) -> None:
-        """An entry that may change any actor. The changes of a migration are those of its upgrade."""
+        """Index an entry that may change any actor. A migration's changes count as its
+        upgrade's."""
         machine, rows = self.machine, self._rows
         self._add_batch()
         before, build, self._changes.first_step = machine.state, machine.build, None
@@ -269,7 +271,8 @@ class Indexer:
         self._commit()
 
     def _report_progress(self) -> None:
-        """Slow handlers make few steps in that time, and those are cheap to publish as well."""
+        """Report how far the replay is. If slow handlers have made only a few steps meanwhile,
+        publish them too, which is cheap."""
         if self.step - self._published < self.checkpoints.interval:
             self._publish()
             return
@@ -332,7 +335,7 @@ def _last_final(history: History) -> int:
 
 
 def _log_files(directory: Path) -> set[Path]:
-    """The segments and snapshots, including those of the history."""
+    """Return the segments and snapshots, including the history's."""
     folders = directory / "journal", directory / "snapshots", history_directory(directory)
     return {file for folder in folders for file in folder.glob("*")}
 

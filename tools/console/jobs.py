@@ -34,7 +34,7 @@ def record_batch(rows: Rows, machine: Machine, steps: list[Step], last_step: int
         else:
             state = "incomplete"
         summary = {
-            "id": str(id),  # It may be too large for a number of JavaScript.
+            "id": str(id),  # The id may be too large for a JavaScript number.
             "command": command_name(machine.app, job),
             "counts": counts_text(asdict(progress)),
             "state": state,

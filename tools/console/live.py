@@ -57,12 +57,12 @@ class Live:
 
     @property
     def is_leader(self) -> bool:
-        """Whether it took itself for the leader then."""
+        """Whether the replica took itself for the leader at the last sample."""
         return ROLES[self._consensus_counter("role")] == "leader"
 
     @property
     def term(self) -> int:
-        """Its term then; 0 if it was not running."""
+        """The replica's term at the last sample, or 0 if it was not running."""
         return self._consensus_counter("term")
 
     def sample(self) -> None:
@@ -90,7 +90,8 @@ class Live:
                 self._recent.clear()
 
     def report(self) -> Row:
-        """Rates since the last call. Without traffic, times are those since the replica started."""
+        """Report the rates since the last call. Without traffic, the times cover the replica's
+        whole run."""
         with self._lock:
             window = self._window()
             now, status = window.after, window.after.status
@@ -130,7 +131,7 @@ class Live:
             } | _times(recent if is_busy else Window(now, now))
 
     def summary(self) -> Row | None:
-        """Its row in the table of replicas; None if it has no metrics."""
+        """Return the replica's row in the table of replicas, or None if it has no metrics."""
         try:
             with self._lock:
                 window = self._window()
@@ -164,7 +165,8 @@ class Live:
 
 
 def _has_traffic(window: Window) -> bool:
-    """A server may be busy with requests that reach no handler, such as those for files."""
+    """Return whether the window had any requests. A server may be busy with requests that reach no
+    handler, such as requests for files."""
     has_calls = any(not row.is_activity for row in measure_logic(window))
     answers = (window.histogram(name, REQUEST_NS).count for name in window.after.servers)
     return has_calls or any(answers)

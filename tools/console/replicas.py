@@ -1,4 +1,4 @@
-"""The replicas that the console can see: its own, and those of its cluster in sibling directories.
+"""The replicas that the console can see: its own, and others of its cluster in sibling directories.
 
 It says which of them leads, and whether a log is still the cluster's. All of that comes from the
 replicas' files, so it needs no token and costs them nothing.
@@ -30,7 +30,7 @@ class Replicas:
     follows_cluster: bool
     """Whether the user has named the cluster rather than that replica."""
     _members: dict[str, Live] = field(factory=dict[str, Live], init=False)
-    """By the name of the directory. It is replaced, never changed."""
+    """The members, by the name of their directories. The dict is replaced, never changed."""
     _cluster_id: object = field(init=False)
     _due_s: float = field(default=0.0, init=False)
     _current_at_s: float = field(factory=time.monotonic, init=False)
@@ -70,7 +70,8 @@ class Replicas:
         return shown.report() | {"shown": shown.directory.name, "replicas": rows}
 
     def warning(self) -> str:
-        """That the source's log may lack what the cluster has acknowledged; empty if it does not."""
+        """Return a warning if the source's log may lack what the cluster has acknowledged, or else
+        ""."""
         if not (reason := self._why_behind()):
             return ""
         if self.follows_cluster and not any(each.is_alive for each in self._members.values()):

@@ -94,7 +94,7 @@ class ConsoleServer(ThreadingHTTPServer):
         """The path of `link_for_browser`, until it is used."""
         self.identity = load_identity(directory)
         self.kept = read_kept(directory)
-        # The metrics are those of the replica that keeps the state.
+        # The metrics come from the replica that keeps the state.
         replica = self.directory.parent.parent if self.kept else self.directory
         self.replicas = Replicas(replica, follows_cluster)
         self.generation = 0
@@ -124,7 +124,8 @@ class ConsoleServer(ThreadingHTTPServer):
         return f"http://{HOST}:{self.server_address[1]}{self.ticket}"
 
     def service_actions(self) -> None:
-        """Called on the main thread, which matters: the indexer dies with its parent thread."""
+        """Sample the replicas, and restart the indexer if necessary. This runs on the main thread,
+        which matters: the indexer dies with its parent thread."""
         self.replicas.sample()
         self._lag.sample()
         directory = self.directory if self.kept else self.replicas.source
@@ -168,7 +169,7 @@ class ConsoleServer(ThreadingHTTPServer):
         return response
 
     def _sql(self, statement: str | None = None, at: str | None = None) -> Row:
-        """Without a statement, the columns of all tables."""
+        """Run a statement, or without one list the columns of all tables."""
         rows_max = SQL_ROWS_MAX if statement is not None else SQL_COLUMNS_MAX
         self._leave_deleted_folder()
         # The page shows the notes beside the rows.
@@ -245,7 +246,7 @@ class _Handler(BaseHTTPRequestHandler):
                 name, content_type = FILES[self._route]
                 self._send(HTTPStatus.OK, (PAGE / name).read_bytes(), content_type)
             elif not self._route:
-                self._redirect_to_page()  # Its relative links need the final slash.
+                self._redirect_to_page()  # The page's relative links need the final slash.
             else:
                 self._send(HTTPStatus.NOT_FOUND, NO_SUCH_PAGE, "text/plain")
 
@@ -273,7 +274,8 @@ class _Handler(BaseHTTPRequestHandler):
         return self.path.partition("?")[0].removeprefix(f"/{self.server.secret}")
 
     def _is_allowed(self) -> bool:
-        """Any port passes, so that the page works through an SSH tunnel."""
+        """Return whether the request has the right host, secret and origin. Any port passes, so
+        that the page works through an SSH tunnel."""
         host, name = self.headers.get("Host", ""), None
         with suppress(ValueError):
             name = urlsplit(f"//{host}").hostname

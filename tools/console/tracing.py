@@ -18,7 +18,8 @@ from ...actors.simulation.source import is_record
 from .values import Row, children, glimpse, is_container, label_of, text_of
 
 FIX_PACKAGE = "leftfold.actors.fix."
-"""The log keeps its sources, but its calls would bury those of the app."""
+"""The package of the FIX sessions, which is not traced. The log keeps its sources, but its calls
+would bury the app's."""
 CALLS_MAX = 200
 LINES_MAX = 20_000
 VALUE_MAX = 160
@@ -37,7 +38,7 @@ class Call:
     line: int = 0
     hits: dict[int, int] = field(factory=dict[int, int])
     values: dict[int, dict[str, str]] = field(factory=dict[int, dict[str, str]])
-    """By line: the variables that its last execution changed."""
+    """The variables that each line's last execution changed."""
     result: str = ""
     raised: str = ""
     raised_at: int = 0

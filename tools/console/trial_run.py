@@ -40,8 +40,8 @@ def failure_here(text: str, name: str) -> str:
 
 
 def failure_in_directory(text: str, name: str) -> str:
-    """Like `failure_here`, but with the code in the current directory, which may have fixed a
-    handler's bug."""
+    """Run the test as `failure_here` does, but with the code in the current directory, which may
+    have fixed a handler's bug."""
     command = [sys.executable, "-B", "-m", __name__, name]
     try:
         process = subprocess.run(

@@ -1,9 +1,10 @@
-"""Changes the stored tables into those that a build needs, within the caller's transaction.
+"""Changes the stored tables into the tables that a build needs, within the caller's transaction.
 
 Guarantee: nothing that a user has made is dropped. Tables and columns are renamed and retyped in
-place, so views, indexes and grants survive. A column that is no longer mirrored is emptied, and stays
-for as long as something refers to it. What cannot bear a change is an `Obstacle`, until its owner
-drops it. Planning finds those, and only reads. The caller must write all rows afterwards.
+place, so views, indexes and grants survive. A column that is no longer mirrored is emptied, and
+stays for as long as something refers to it. What cannot bear a change is an `Obstacle`, until its
+owner drops it. Planning finds the obstacles, and only reads. The caller must write all rows
+afterwards.
 """
 
 import secrets
@@ -33,7 +34,7 @@ FILL_PERCENT = 80
 
 
 class StoredTable(msgspec.Struct, omit_defaults=True):
-    """The labels of a table as it was last written, and those of its columns by name."""
+    """The labels of a table as it was last written, and the labels of its columns by name."""
 
     labels: tuple[str, ...]
     columns: dict[str, tuple[str, ...]]
@@ -63,7 +64,8 @@ def create_guard(session: Session) -> None:
 
 
 def create_indexes(session: Session, layout: Layout) -> None:
-    """For a new table. Building them after its rows are there takes half the time."""
+    """Create the indexes of a new table. Building them after its rows are there takes half the
+    time."""
     table, name = session.qualified(layout.name), f"{OWN}_{secrets.token_hex(8)}"
     primary_key = quoted(layout.keys[0].name)
     session.run(f"ALTER TABLE {table} ADD CONSTRAINT {name} PRIMARY KEY ({primary_key})")
@@ -81,9 +83,9 @@ class TableChange:
     stored: StoredTable
     layout: Layout
     types: dict[str, str] = field(factory=dict[str, str], init=False)
-    """Of all columns, also those of users."""
+    """The types of all columns, including columns that users have added."""
     former: dict[str, str] = field(factory=dict[str, str], init=False)
-    """For each column of the layout that is stored, its name there."""
+    """The stored name of each column of the layout that is already stored."""
     retyped: dict[str, Column] = field(factory=dict[str, Column], init=False)
     dropped: list[str] = field(factory=list[str], init=False)
     kept: dict[str, str] = field(factory=dict[str, str], init=False)
@@ -124,7 +126,7 @@ class TableChange:
 
     @property
     def needs_exclusive_lock(self) -> bool:
-        """Whether it alters the table, and not only its rows."""
+        """Whether the change alters the table, and not only its rows."""
         is_same = all(self.former.get(one.name) == one.name for one in self.layout.columns)
         is_altered = self.dropped or self.retyped or self._not_null.intersection(self.emptied)
         return bool(is_altered) or not is_same or self.name != self.layout.name
@@ -230,7 +232,7 @@ class Alteration:
     _changes: list[TableChange] = field(factory=list[TableChange], init=False)
     _dropped: list[str] = field(factory=list[str], init=False)
     _views: dict[int, View] = field(factory=dict[int, View], init=False)
-    """Those to create again, in the order in which they can be dropped."""
+    """The views to create again, in the order in which they can be dropped."""
 
     def plan(self, stored: Mapping[str, StoredTable], layouts: Sequence[Layout]) -> None:
         """Find out what has to change, and whether it can."""
@@ -297,7 +299,8 @@ class Alteration:
                     )
 
     def widenings(self) -> Iterator[str]:
-        """After `apply`, a sentence for each table and column that is mirrored from now on."""
+        """Yield a sentence for each table and column that is mirrored from now on. Call this after
+        `apply`."""
         for layout, label, place in self._additions():
             readers = self.session.value(READERS, self.session.qualified(layout.name))
             such_as = f", such as {readers}" if readers else ""
@@ -316,8 +319,10 @@ class Alteration:
                 yield layout, layout.labels_of(column)[0], place
 
     def _retype(self) -> None:
-        """Before any rename, since the views' queries have the old names."""
-        if self._views:  # Retyping rewrites a table, so first see whether they can return.
+        """Change the columns' types. This comes before any rename, since the views' queries have
+        the old names."""
+        # Retyping rewrites a table, so first see whether the views can be created again.
+        if self._views:
             with self.session.savepoint(is_trial=True):
                 for change in self._changes:
                     change.feign_retyping()

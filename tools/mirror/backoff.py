@@ -27,7 +27,8 @@ SELECT sum(xmin::text::bigint) FROM (
 
 
 def version_of_objects(session: Session) -> object:
-    """It changes when somebody alters the tables, or adds or drops something that depends on them."""
+    """Return a value that changes when somebody alters the tables, or adds or drops something that
+    depends on them."""
     return session.value(OBJECTS, quoted(session.schema))
 
 
@@ -36,7 +37,7 @@ class Backoff:
     """The failures since the last batch that was written."""
 
     problem: str = ""
-    """That of the last one."""
+    """The problem of the last failure."""
     _circumstances: object = None
     _pause_s: float = 0.0
     _due_s: float = 0.0

@@ -1,8 +1,8 @@
 """Decides which of several mirrors writes. It only saves work: writer.py is right with any number.
 
-A direct connection holds a lock, which ends with a mirror that dies. PostgreSQL also ends the session
-of one that is frozen or cut off, after a minute. Behind a pooler no lock outlasts a transaction, so a
-mirror stands by for as long as it sees another one write.
+A direct connection holds a lock, which ends with a mirror that dies. PostgreSQL also ends the
+session of a mirror that is frozen or cut off, after a minute. Behind a pooler no lock outlasts a
+transaction, so a mirror stands by for as long as it sees another one write.
 """
 
 import time
@@ -18,7 +18,7 @@ SILENCE_S = 10.0
 
 @define(eq=False)
 class Claim:
-    """That of one session."""
+    """A session's claim to be the mirror's only writer."""
 
     session: Session
     _has_lock: bool = field(default=False, init=False)

@@ -1,10 +1,10 @@
 """The PostgreSQL type of each declared type, and its values in the text format of COPY.
 
 Guarantee: PostgreSQL accepts every text that is made here, and rounds none. A value that it cannot
-hold is a *misfit*, and becomes NULL. Text is never one for its characters: NUL and lone surrogates
-are written as U+FFFD and four hexadecimal digits, and so is U+FFFD itself, which makes that
-reversible. Unlike in an export, it is always escaped, so that no key can pass for a shortened one
-(rows.py).
+hold is a *misfit*, and becomes NULL. Text is never a misfit because of its characters: NUL and lone
+surrogates are written as U+FFFD and four hexadecimal digits, and so is U+FFFD itself, which makes
+that reversible. Unlike in an export, it is always escaped, so that no key can pass for a shortened
+one (rows.py).
 """
 
 import re
@@ -31,9 +31,10 @@ from ..sql.declared_types import attribute, common_type, simplified
 
 NULL = r"\N"
 INTEGER_DIGITS_MAX = 1_000
-"""The most that a `numeric` can declare. With `bigint`, one large value would change the type."""
+"""The most digits that a `numeric` can declare. With `bigint`, one large value would change the
+type."""
 DIGITS_MAX, PLACES_MAX = 131_072, 16_383
-"""Of a `numeric` that declares none."""
+"""The most digits before and after the point in a `numeric` that declares no precision."""
 VALUE_LENGTH_MAX = 32 << 20
 """A `jsonb` holds 256 MiB, and takes up to six times the length of its text."""
 _INTEGER_LIMIT = 10**INTEGER_DIGITS_MAX
@@ -53,7 +54,7 @@ class ColumnType:
     """A type of column, and how values get there."""
 
     name: str
-    """As PostgreSQL's `format_type` spells it."""
+    """The type's name, as PostgreSQL's `format_type` spells it."""
     classes: tuple[type, ...]
     text_of: Callable[[Any], str]
     """Raises Misfit."""
@@ -142,7 +143,7 @@ def _instant(value: datetime) -> str:
     """Python allows offsets that PostgreSQL refuses. A value without one counts as UTC."""
     try:
         return at_fixed_offset(value).astimezone(UTC).isoformat()
-    except OverflowError:  # In UTC, its year is 0 or 10000.
+    except OverflowError:  # The value's year in UTC is 0 or 10000.
         raise Misfit from None
 
 
@@ -166,7 +167,8 @@ def _json(tree: object) -> str:
 
 
 def _json_by_msgspec(value: object) -> str:
-    """As `_json`, but several times faster, for a type that `_is_as_in_messages`."""
+    """Encode a value as `_json` does, but several times faster. Its type must pass
+    `_is_as_in_messages`."""
     try:
         return _storable(encode_json(value, is_finite=True).decode())
     except TypeError:
@@ -185,7 +187,7 @@ def _is_as_in_messages(kind: info.Type, outer: tuple[type, ...] = ()) -> bool:
         case info.DataclassType(cls=cls, fields=fields):
             if get_origin(cls) or cls in outer or not is_record(cls) or is_open(cls) or tag_of(cls):
                 return False
-            if cls.__subclasses__():  # Their instances have more fields.
+            if cls.__subclasses__():  # Instances of subclasses have more fields.
                 return False
             is_whole = len(fields) == len(field_names(cls))
             return is_whole and all(_is_as_in_messages(each.type, (*outer, cls)) for each in fields)

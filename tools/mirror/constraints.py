@@ -51,11 +51,11 @@ WHERE attrelid = %(oid)s AND NOT attnotnull AND attnum IN (TABLE indexed UNION T
 
 @frozen
 class ForeignKey:
-    """One that refers to a mirrored table, its *parent*."""
+    """A foreign key that refers to a mirrored table, its *parent*."""
 
     name: str
     child: str | None
-    """The table that has it; None if that is in another schema."""
+    """The table that has the foreign key, or None if that table is in another schema."""
     parent: str
     columns: list[str]
     parent_columns: list[str]
@@ -72,9 +72,9 @@ class TableConstraints:
     has_unique_index: bool
     has_triggers: bool
     references: list[ForeignKey]
-    """All foreign keys that refer to it."""
+    """All foreign keys that refer to this table."""
     cascades: list[ForeignKey]
-    """Those by which a deletion would delete or change other mirrored rows."""
+    """The foreign keys by which a deletion would delete or change other mirrored rows."""
 
     @property
     def notices_deletions(self) -> bool:
@@ -118,7 +118,8 @@ def _acts(action: str) -> bool:
 
 
 def _defer(session: Session, locks: ExclusiveLocks, inner: list[ForeignKey]) -> None:
-    """For all other sessions, a deferrable key is the same as before."""
+    """Make these foreign keys deferrable, and defer them. For all other sessions, a deferrable key
+    is the same as before."""
     for key in inner:
         if _acts(key.on_update) and not key.refers_to_primary_key:
             raise Obstacle(

@@ -48,7 +48,8 @@ WHERE ev_class = %s AND rulename = '_RETURN'"""
 NAME = r'(?:\w+|"(?:[^"]|"")+")'
 COMPARES_ROWS = re.compile(r"\b(?:SELECT DISTINCT(?! ON )|EXCEPT|INTERSECT|UNION(?! ALL))\b")
 HIDES_NAMES = re.compile(r"\{SUBLINK|:aliascolnames \(|:alias \{ALIAS :aliasname \S+ :colnames \(")
-"""In a view's tree: a subquery in an expression, or a list of new names for a query's columns."""
+"""Matches, in a view's tree, a subquery in an expression or a list of new names for a query's
+columns."""
 ANY_ITEM, OUTERMOST_ITEM = r"^ *|SELECT ", r"^ {4}|^ SELECT "
 
 
@@ -56,7 +57,7 @@ class Kind(StrEnum):
     """How a dependent uses a column."""
 
     VIEW = "view"
-    """Also a materialized one."""
+    """A view, which may be materialized."""
     ATTACHED = "attached"
     """An index, a constraint, a default or statistics. PostgreSQL adapts these to a new type."""
     WATCHER = "watcher"
@@ -70,25 +71,25 @@ class Dependent:
     """An object of a user's."""
 
     description: str
-    """Such as `view finance.debtors`."""
+    """A description such as `view finance.debtors`."""
     kind: Kind
     view: int | None
     """The oid of a view."""
 
 
 def dependents_of(session: Session, oid: int, column: str | None = None) -> list[Dependent]:
-    """Those of a table or a view, or only of one of its columns."""
+    """Return the dependents of a table or a view, or only of one of its columns."""
     rows = session.run(DEPENDENTS, {"oid": oid, "column": column})
     return [Dependent(text, Kind(kind), view) for text, kind, view in rows if OWN not in text]
 
 
 def foreign_keys_to(session: Session, oid: int) -> list[str]:
-    """The descriptions of those that refer to any column of a table."""
+    """Describe the foreign keys that refer to any column of a table."""
     return [text for (text,) in session.run(FOREIGN_KEYS, [oid])]
 
 
 def described(dependents: list[Dependent]) -> str:
-    """For a message."""
+    """List the dependents for a message."""
     return ", ".join(dict.fromkeys(each.description for each in dependents))
 
 

@@ -38,7 +38,7 @@ CHANGED_MAX = 500_000
 AWAITED_SNAPSHOTS_MAX = 4
 Actor = tuple[int, bytes]
 Digests = dict[int, bytes]
-"""Of the actors of each type."""
+"""The digest of the actors of each type."""
 
 
 class StartOver(Exception):
@@ -50,21 +50,22 @@ class StateDiffers(StartOver):
 
 
 class Follower:
-    """Its methods raise StartOver, and OperatorError for a directory or a build that is unusable."""
+    """A copy of the replica's state that follows its log. The methods raise StartOver, and
+    OperatorError for a directory or a build that is unusable."""
 
     def __init__(self, directory: Path, scratch: Path) -> None:
-        """The builds in the log are unpacked in `scratch`."""
+        """Load the replica's state. The builds in the log are unpacked in `scratch`."""
         self._history = history = open_history(directory)
         self.identity, self._skips = history.identity, history.skips
         builds = builds_for_replay(history)
         if builds.loader is not None:
             builds.loader.scratch = scratch
         self.local_layouts: list[Layout] = [] if builds.missing else layouts_of(builds.local_app)
-        """Those of the code in the current directory, which may be the next release."""
+        """The tables of the code in the current directory, which may be the next release."""
         self.machine = begin(history, builds.app, self._last_applied(), load=builds.load)
         history.snapshots.clear()
         self.checked_index = self.machine.state.index
-        """The last entry at which all actors were those of the replica's snapshot."""
+        """The last entry at which all actors equaled the replica's snapshot."""
         self.has_checked = False
         """Whether that has been shown by a comparison, rather than by loading the snapshot."""
         self._digests: dict[int, Digests] = {}

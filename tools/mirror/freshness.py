@@ -47,11 +47,13 @@ class Freshness:
         return f"The replica in {self.directory} is not serving: {self._trouble}."
 
     def complete_at_s(self, time_ns: int) -> float:
-        """That moment on the monotonic clock, given the time of the last entry that was read."""
+        """Return the moment, on the monotonic clock, up to which the entries are complete, given
+        the time of the last entry that was read."""
         is_idle, self._time_ns = time_ns == self._time_ns, time_ns
         if is_idle and not self._trouble:
             return self._observed_s
-        # Also while entries arrive, since those of a slow follower are old when they do.
+        # This applies while entries arrive too, since a slow follower's entries are old when they
+        # do.
         return time.monotonic() - max(0.0, time.time() - time_ns / NS_PER_S)
 
     def _find_trouble(self) -> str:

@@ -1,4 +1,5 @@
-"""The tables that mirror a build: those of `leftfold sql`, in lower case, each with a primary key.
+"""The tables that mirror a build: the tables of `leftfold sql`, in lower case, each with a primary
+key.
 
 Each table and column also has *labels*: its names in the app, the current one first and then the
 former ones. By these it is selected, and recognized after a release has renamed it.
@@ -31,7 +32,8 @@ class Column:
     name: str
     type: ColumnType
     labels: Labels
-    """Without the labels of its table. Those of leftfold's own columns are in parentheses."""
+    """The column's labels, without its table's. The labels of leftfold's own columns are in
+    parentheses."""
     field: str = ""
     """The attribute of a row that it shows; empty for the row itself, or for a key."""
 
@@ -43,19 +45,19 @@ class Layout:
     name: str
     source: ActorTable
     scopes: tuple[Labels, ...]
-    """The labels of the class, and then those of each field on the way to the dict."""
+    """The labels of the class, and then the labels of each field on the way to the dict."""
     keys: tuple[Column, ...]
     """`key`; for a dict, `id`, `key` and `item_key`. The first is the primary key."""
     values: tuple[Column, ...]
 
     @property
     def labels(self) -> Labels:
-        """Such as `Ledger.accounts`."""
+        """The table's labels, such as `Ledger.accounts`."""
         return self.scopes[-1]
 
     @property
     def columns(self) -> tuple[Column, ...]:
-        """In the order of a line."""
+        """All columns, in the order of a line."""
         return self.keys + self.values
 
     @property
@@ -64,7 +66,7 @@ class Layout:
         return self.keys[1 if self.source.path else 0]
 
     def labels_of(self, column: Column) -> Labels:
-        """Such as `Ledger.accounts.balance`."""
+        """Return a column's full labels, such as `Ledger.accounts.balance`."""
         return _joined(self.labels, column.labels)
 
 
@@ -78,8 +80,8 @@ def layouts_of(app: App) -> list[Layout]:
 
 
 def predecessors(wanted: Mapping[str, Labels], stored: Mapping[str, Labels]) -> dict[str, str]:
-    """For each wanted name, the stored one that shares a label with it. Stored labels include the
-    former ones, so a rollback undoes a rename."""
+    """Map each wanted name to the stored name that shares a label with it. Stored labels include
+    the former ones, so a rollback undoes a rename."""
     found: dict[str, str] = {}
     free = dict(stored)
     for count in (1, None):  # Current labels take precedence.
@@ -134,7 +136,8 @@ def _joined(outer: Labels, inner: Iterable[str]) -> Labels:
 
 
 def _folded(name: str) -> str:
-    """As PostgreSQL reads a name without quotes. It would cut a long one, in silence."""
+    """Fold a name as PostgreSQL does without quotes. A long name gets a hash, since PostgreSQL
+    would cut it in silence."""
     folded = name.encode().lower()
     if len(folded) <= NAME_BYTES_MAX:
         return folded.decode()

@@ -59,7 +59,7 @@ class Mirror:
     report: Report
     _record: MirrorRecord = field(init=False)
     _claim: Claim | None = field(default=None, init=False)
-    """It has the session, while there is one."""
+    """The claim to write, which holds the session while there is one."""
     _backoff: Backoff = field(factory=Backoff, init=False)
     _is_once: bool = field(default=False, init=False)
     _told: set[str] = field(factory=set[str], init=False)
@@ -127,7 +127,7 @@ class Mirror:
             time.sleep(max(0.0, pause_s))
 
     def _round(self, writer: Writer, freshness: Freshness) -> None:
-        """Its outcome is in the record."""
+        """Catch up, and then write a batch or stand by. The outcome goes into the record."""
         follower, record = writer.follower, self._record
         freshness.observe()
         follower.catch_up()
@@ -177,7 +177,7 @@ class Mirror:
             writer.write(session, complete_at_s, record.problem, record.difference)
         except AnotherWrites:
             return
-        except TablesAhead as ahead:  # That is no problem of the tables.
+        except TablesAhead as ahead:  # The tables themselves have no problem.
             record.problem = str(ahead)
             return
         except Locked as locked:

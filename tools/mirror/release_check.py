@@ -24,7 +24,8 @@ TO_OMIT = "To leave it out, add {} to `omit`, and restart the mirrors before the
 
 
 def mirror_warnings(history: History, active: str, app: str) -> list[str]:
-    """For a release from the build `active` to the app in the current directory."""
+    """Return the warnings for a release from the build `active` to the app in the current
+    directory."""
     selections = _selections(history.directory)
     if not selections:
         return []

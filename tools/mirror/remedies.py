@@ -13,7 +13,7 @@ from psycopg import errors
 from .session import Session, quoted
 
 FUNCTION = re.compile(r'(?m)^(?:PL/\w+|SQL) function ([^(\n]+\(\)|"[^"]+")')
-"""In the context of an error, where the outermost call comes last."""
+"""Matches a function in the context of an error, where the outermost call comes last."""
 EXPRESSIONS = """
 SELECT string_agg(DISTINCT pg_describe_object(classid, objid, 0), ', ')
 FROM pg_depend JOIN pg_class t ON (refclassid, refobjid) = (t.tableoid, t.oid)
@@ -26,7 +26,7 @@ BLAMING_AN_OBJECT = (
     errors.DependentObjectsStillExist,
     errors.InvalidColumnReference,
 )
-"""Their detail names a view, a rule, a publication or the like."""
+"""The errors whose detail names a view, a rule, a publication or the like."""
 UNIQUE = (
     "If the app lets that value repeat, drop the index. Otherwise, replace it with a constraint "
     "that is DEFERRABLE"
@@ -54,11 +54,11 @@ REMEDIES_BY_TEXT = {
     "statement pooling": "Put the pooler in transaction or session mode",
     "replica identity": "Give that table REPLICA IDENTITY FULL, or take it out of the publication",
 }
-"""For errors whose SQLSTATE is missing, or says too little."""
+"""The remedies for errors whose SQLSTATE is missing, or says too little."""
 
 
 def explain(error: psycopg.Error, session: Session | None = None) -> str:
-    """Call it after the rollback. It does not raise."""
+    """Describe an error in one line. Call this after the rollback. It does not raise."""
     text = error.diag.message_primary or str(error)
     if blamed := _blamed(error):
         text += f": {blamed}"

@@ -1,8 +1,8 @@
-"""The rows of one table, as lines for COPY: those of all actors, or of some that may have changed.
+"""The rows of one table, as lines for COPY, for all actors or only for some that may have changed.
 
 The machine names the actors that have changed, but not the items of their dicts. So the rows of a
-small dict are all sent, and PostgreSQL compares them. Those of a large one are compared here, by
-their hashes, which still takes a pass over the dict.
+small dict are all sent, and PostgreSQL compares them. The rows of a large dict are compared here,
+by their hashes, which still takes a pass over the dict.
 """
 
 from collections import Counter
@@ -51,15 +51,16 @@ class Removals:
 
 @define(eq=False)
 class Rows:
-    """It assumes that all of its earlier lines were stored. Otherwise, call `forget_lines`."""
+    """The source of one table's lines. It assumes that all of its earlier lines were stored. If
+    they were not, call `forget_lines`."""
 
     layout: Layout
     long_keys: dict[str, str] = field(factory=dict[str, str], init=False)
     """The whole keys in the last lines, by their shortened form."""
     _misfits: dict[bytes, set[str]] = field(factory=dict[bytes, set[str]], init=False)
-    """By actor: the labels of the columns in which it has some."""
+    """The labels of the columns in which each actor has misfits."""
     _hashes: dict[bytes, dict[str, int]] = field(factory=dict[bytes, dict[str, int]], init=False)
-    """By actor with a large dict: the hash of each stored line, by its id."""
+    """The hash of each stored line by its id, for each actor with a large dict."""
 
     def all_lines(self, actors: Mapping[bytes, Any]) -> Iterator[str]:
         """The lines of all actors, in chunks."""

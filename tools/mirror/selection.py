@@ -21,11 +21,11 @@ class Selection:
     classes: tuple[str, ...]
     omitted: tuple[str, ...]
     aliases: Mapping[str, list[str]] = field(factory=dict[str, list[str]])
-    """For each of them that some build has had."""
+    """The aliases of each selected or omitted name that some build has had."""
 
     def learning(self, stored: Mapping[str, list[str]], layouts: list[Layout]) -> Selection:
-        """With the aliases that are stored, and those that these tables reveal. Raises
-        OperatorError for a name that has never meant anything."""
+        """Return this selection with the stored aliases, and with the aliases that these tables
+        reveal. Raise OperatorError for a name that has never meant anything."""
         classes = [layout.scopes[0] for layout in layouts]
         fields = list(_field_labels(layouts))
         aliases: dict[str, list[str]] = {}

@@ -1,6 +1,6 @@
 """A mirror's connection to PostgreSQL, directly or through a pooler.
 
-Its settings override those that an administrator has made for the database's readers. A pooler may
+Its settings override any that an administrator has made for the database's readers. A pooler may
 give each transaction another server process, and that process to other clients. So there, the
 session leaves no setting and no lock behind.
 """
@@ -51,7 +51,7 @@ def quoted(name: str) -> str:
 
 @define(eq=False)
 class Session:
-    """Its methods raise psycopg.Error."""
+    """A connection to the mirror's schema. Its methods raise psycopg.Error."""
 
     connection: psycopg.Connection[Any]
     schema: str
@@ -72,7 +72,7 @@ class Session:
                 keepalives_idle=NETWORK_TIMEOUT_S,
                 tcp_user_timeout=NETWORK_TIMEOUT_S * 1000,
             )
-        except psycopg.ProgrammingError:  # Its text may quote the password.
+        except psycopg.ProgrammingError:  # The error's text may quote the password.
             raise OperatorError("Write --to as postgresql://USER@HOST:PORT/DATABASE.") from None
         except psycopg.OperationalError as error:
             if refusal := LOGIN_REFUSED.search(str(error)):
@@ -124,7 +124,7 @@ class Session:
         return row[0] if row else None
 
     def oid(self, identifier: str) -> int | None:
-        """That of a table or a view; None if there is none."""
+        """Return the oid of a table or a view, or None if there is none."""
         return self.value("SELECT to_regclass(%s)::oid", identifier)
 
     def copy(self, target: str, chunks: Iterable[str]) -> None:
@@ -142,7 +142,8 @@ class Session:
             yield
 
     def savepoint(self, *, is_trial: bool = False) -> AbstractContextManager[object]:
-        """Within a transaction: undoes the block if it raises, or is only a trial."""
+        """Return a block within a transaction that is undone if it raises, or if it is only a
+        trial."""
         return self.connection.transaction(force_rollback=is_trial)
 
     def try_lock(self) -> bool:
@@ -150,7 +151,8 @@ class Session:
         return self.value("SELECT pg_try_advisory_lock(%s)", self._lock_key)
 
     def try_lock_for_transaction(self) -> bool:
-        """The same until the commit. It succeeds for the session that has the lock."""
+        """Try to take the mirror's lock until the commit. This succeeds for the session that has
+        the lock."""
         return self.value("SELECT pg_try_advisory_xact_lock(%s)", self._lock_key)
 
     def unlock(self) -> None:

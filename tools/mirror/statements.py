@@ -145,7 +145,8 @@ class Statements:
             self._merge_in_any_order()
 
     def _clear_unique_values(self) -> None:
-        """Set them to NULL, in the rows where they change. A foreign key would follow suit."""
+        """Set the unique values to NULL in the rows where they change. Columns that a foreign key
+        refers to are left out, since it would follow suit."""
         layout = self.rows.layout
         names = nullable_unique_columns(self.session, layout.name)
         names = names.difference(*(key.parent_columns for key in self.constraints.references))
@@ -157,8 +158,9 @@ class Statements:
             )
 
     def _reinsert_changed_rows(self) -> None:
-        """This suits every index, and keeps the values in a user's columns. The sort ends all
-        deletions before the first insertion, and foreign keys are checked after the last."""
+        """Delete the changed rows and insert them again, which suits every index and keeps the
+        values in a user's columns. The sort ends all deletions before the first insertion, and
+        foreign keys are checked after the last."""
         layout = self.rows.layout
         own = {column.name for column in layout.columns}
         names = [name for (name,) in self.session.run(WRITABLE_COLUMNS, [self._table])]
@@ -184,7 +186,7 @@ class Statements:
         )
 
     def _store_long_keys(self) -> None:
-        """Keep the whole keys of those actors in the last lines that exist."""
+        """Store the whole keys of the existing actors in the last lines."""
         layout, session = self.rows.layout, self.session
         if not self.rows.long_keys or layout.source.path:
             return

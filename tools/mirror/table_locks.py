@@ -68,7 +68,7 @@ class ExclusiveLocks:
 
 @contextmanager
 def _lock_timeout(session: Session, timeout_ms: int) -> Generator[None]:
-    """After an error, the rollback restores the setting."""
+    """Set the lock timeout within this block. After an error, the rollback restores the setting."""
     session.run(f"SET LOCAL lock_timeout = {timeout_ms}")
     yield
     session.run(f"SET LOCAL lock_timeout = {LOCK_TIMEOUT_MS}")

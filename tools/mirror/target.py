@@ -19,7 +19,7 @@ class Target:
 
     @classmethod
     def parse(cls, address: str, schema: str) -> Target:
-        """From the options --to and --schema. Raises OperatorError."""
+        """Parse the options --to and --schema. Raises OperatorError."""
         refuse_password(address)
         if not SCHEMA.fullmatch(schema):
             raise OperatorError(

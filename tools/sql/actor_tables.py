@@ -31,7 +31,7 @@ class ActorTable:
 
     @property
     def label(self) -> str:
-        """How the application calls it."""
+        """The application's name for the table's contents."""
         return ".".join((self.actor.name, *self.path))
 
 
@@ -62,7 +62,7 @@ def actor_tables(app: App, names: Names) -> dict[str, ActorTable]:
 def _dicts(
     kind: info.DataclassType, outer: tuple[type, ...]
 ) -> Iterator[tuple[tuple[str, ...], info.DictType]]:
-    """The dicts among a class's fields and those of its nested objects, each with its path."""
+    """Yield the dicts among the fields of a class and of its nested objects, each with its path."""
     outer = (*outer, kind.cls)
     for declared in kind.fields:
         inner = simplified(declared.type)

@@ -94,7 +94,8 @@ CONVERTERS: dict[str, Callable[[Sequence[Any]], Array]] = {
     "UUID": _uuids,
     "ZoneInfo": lambda zones: strings([zone and zone.key for zone in zones]),
 }
-"""By the name of a scalar type. A Decimal's column depends on the statement, and None is JSON."""
+"""The converter for each scalar type, by name. A Decimal's column depends on the statement, and
+None is JSON."""
 
 
 @define
@@ -114,7 +115,7 @@ class Converter:
     needs_numbers: bool = True
     """Whether the statement may compute with these values without casting them."""
     place_of: PlaceOf = lambda position: ""
-    """Where each of these values is in its actor."""
+    """Returns where the value at a position is in its actor."""
 
     def column(
         self,
@@ -133,11 +134,12 @@ class Converter:
         return converter.array(kind, values, label, outer)
 
     def of_field(self, name: str) -> Converter:
-        """For one field of these values."""
+        """Return a converter for one field of these values."""
         return evolve(self, place_of=within(self.place_of, name))
 
     def of_items(self, containers: Sequence[Any], keys: Sequence[Any] | None = None) -> Converter:
-        """For the items of all these values, under these keys or else by position."""
+        """Return a converter for the items of all these values, which are under `keys` or else
+        named by position."""
         starts = _starts(containers)
 
         def place_of(position: int) -> str:
@@ -216,7 +218,7 @@ class Converter:
         return json_strings([None if cell is None else encode_json(cell, STATE) for cell in cells])
 
     def check_unsorted(self, name: str, label: str) -> None:
-        """It is a flaw if the statement puts this JSON column in order, where 9 comes after 10."""
+        """Report a flaw if the statement sorts this JSON column, where 9 comes after 10."""
         if name.lower() in self.needs.sorted:
             self.flaws.append(
                 f"{label} is JSON, which SQL sorts as text. Cast what you sort by, as with ::bigint, "
@@ -267,7 +269,7 @@ class Converter:
     def checked(
         self, values: Sequence[Any], classes: tuple[type, ...], label: str
     ) -> Sequence[Any]:
-        """The values, with None in place of those that are not of these classes."""
+        """Return the values, with None replacing any that are not of these classes."""
         wrong = {cls for cls in set(map(type, values)) if not issubclass(cls, (*classes, NoneType))}
         if not wrong:
             return values

@@ -29,7 +29,8 @@ NUMBER = re.compile(
 )
 NESTED = re.compile(r"(STRUCT|MAP|UNION|TUPLE)\b.*|.*\]|JSON|VARIANT", re.DOTALL)
 NEEDS_QUOTES = re.compile(r'[",\r\n]|\A(\\\.)?\Z|\A\s|\s\Z')
-"""Also the empty string, which is not NULL, and the line with which PostgreSQL's COPY ends."""
+"""Matches a CSV field that needs quotes. That includes the empty string, which is not NULL, and the
+line with which PostgreSQL's COPY ends."""
 STRING_OR_NON_FINITE = re.compile(r'"(?:[^"\\]|\\.)*"|(NaN|-?Infinity)')
 ENCODER = msgspec.json.Encoder(decimal_format="number")
 

@@ -64,7 +64,7 @@ EVENTS = {
     **MESSAGE_COLUMNS,
     "audience": STRINGS,
 }
-"""The same columns as in a table of `leftfold export`."""
+"""The columns of `events`, which are the same as in a table of `leftfold export`."""
 LOG_TABLES = {
     "commands": COMMANDS,
     "events": EVENTS,
@@ -82,7 +82,8 @@ class LogTable:
     _batches: list[Any] = field(factory=list[Any], init=False)
 
     def add(self, count: int, column: Callable[[str], Sequence[Any]]) -> None:
-        """Append rows. `column` gives the values of a needed column; those of JSON are encoded."""
+        """Append rows. `column` gives the values of a needed column, already encoded for a JSON
+        column."""
         arrays = {
             name: _array(name, kind, column("time_ns" if kind == TIME else name))
             if self.needs.column(name)

@@ -37,7 +37,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 def json_of(value: object) -> bytes | None:
-    """None stays None, which is SQL's NULL."""
+    """Encode a value as JSON. None stays None, which is SQL's NULL."""
     return None if value is None else encode_json(value)
 
 
@@ -56,14 +56,14 @@ def _of_one_kind(
     def one_by_one(body: bytes) -> bytes | None:
         if not are_commands:
             return json_of(plain_output(app, id, body, version))
-        with suppress(Exception):  # As in `Step.fields`.
+        with suppress(Exception):  # A validator may raise anything, as in `Step.fields`.
             return json_of(fields_of(app.decode(id, body, version)))
         return None
 
     if id == POST:  # A reply of None has the same id, and no body.
         return [json_of(to_plain(decode_post(body))) if body else None for body in bodies]
     if version == app.versions.get(id, 0):
-        with suppress(Exception):  # Such as a deque, which msgspec does not write.
+        with suppress(Exception):  # msgspec does not write some values, such as a deque.
             return _all_at_once(app.messages[id], are_commands, bodies, one_by_one)
     return list(map(one_by_one, bodies))
 
@@ -101,7 +101,8 @@ def _all_at_once(
 
 
 def _in_parameter_order(cls: type, calls: list[Any]) -> list[Any]:
-    """msgspec writes the fields of an attrs class by name, and those of a Struct as declared."""
+    """Convert calls to Structs, so that their fields are written in parameter order. msgspec would
+    sort an attrs class's fields by name."""
     names = {f"field_{at}": declared.name for at, declared in enumerate(attrs.fields(cls))}
     ordered = msgspec.defstruct("Call", list(names), rename=names)
     return list(map(ordered, *(map(attrgetter(name), calls) for name in names.values())))

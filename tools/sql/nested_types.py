@@ -52,8 +52,8 @@ def mapped(
 
 
 def _with_strict_floats(value: str, kind: DuckDBPyType, convert: Convert, depth: int) -> str:
-    """Like `mapped`, for JSON that becomes a key, where no writer can repair it: DuckDB writes NaN
-    and the infinities without quotes."""
+    """Convert a value as `mapped` does, for JSON that becomes a key. DuckDB writes NaN and the
+    infinities without quotes, and in a key no writer can repair that."""
 
     def strict(scalar: str, scalar_kind: DuckDBPyType) -> str:
         if scalar_kind.id not in ("float", "double"):

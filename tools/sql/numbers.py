@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from decimal import Context, Decimal
 from typing import Any
 
-pa: Any = importlib.import_module("pyarrow")  # It has no type annotations.
+pa: Any = importlib.import_module("pyarrow")  # pyarrow has no type annotations.
 Array = Any
 
 DIGITS_MAX = 38
@@ -35,7 +35,8 @@ def integers(values: Sequence[int | None]) -> Array:
 
 
 def _bignum(number: int) -> bytes:
-    """As DuckDB stores it: a set bit, 23 bits of length, and the magnitude; inverted if negative."""
+    """Encode an integer as DuckDB stores it: a set bit, 23 bits of length, and the magnitude, all
+    inverted if it is negative."""
     length = max(1, (abs(number).bit_length() + 7) // 8)
     encoded = (1 << 23 | length).to_bytes(3) + abs(number).to_bytes(length)
     return encoded.translate(INVERTED) if number < 0 else encoded

@@ -16,7 +16,8 @@ from .statement import Node, nodes_of
 
 FLOATS = ("DOUBLE", "FLOAT")
 INTERPOLATING = ("median", "quantile_cont", "mad")
-"""These return a DECIMAL, but cut off the places that a value between two rows needs."""
+"""The aggregates that return a DECIMAL, but cut off the places that a value between two rows
+needs."""
 READING = ("BOUND_REF", "BOUND_COLUMN_REF", "BOUND_SUBQUERY")
 """The expressions that take their value from a table."""
 SOURCES = frozenset(("VARCHAR", "STRUCT", "LIST", "MAP"))
@@ -76,7 +77,8 @@ def _rounding_in(node: Node, statement: bytes) -> str:
 
 
 def _rounding_by_cast(cast: Node) -> str:
-    """It may also convert the DECIMALs inside a list, a map or a struct."""
+    """Describe the rounding that a cast causes, if any. It may also convert the DECIMALs inside a
+    list, a map or a struct."""
     source = cast["children"][0]
     before, after = _places(source), _places(cast)
     if len(after) < len(before) and _has_floats(cast):
@@ -104,7 +106,8 @@ def _is_written_cast(node: Node, statement: bytes) -> bool:
 
 
 def _reads_decimals(expression: Node) -> bool:
-    """False if only a constant makes it a DECIMAL, as in the percentage `100.0 * count(*)`."""
+    """Return whether an expression reads DECIMALs. It does not if only a constant makes it one, as
+    in the percentage `100.0 * count(*)`."""
     for node in nodes_of(expression):
         if _id_of(node) != "DECIMAL" or "expression_class" not in node:
             continue
@@ -139,7 +142,8 @@ def _has_floats(expression: Node) -> bool:
 
 
 def _places(expression: Node) -> list[int]:
-    """Of each DECIMAL in its type, the most first; or of a number in quotes."""
+    """Return the decimal places of each DECIMAL in an expression's type, the most first, or of a
+    number in quotes."""
     if expression.get("type") == "VALUE_CONSTANT" and _id_of(expression) == "VARCHAR":
         return [len(str(expression["value"].get("value")).partition(".")[2].rstrip("0"))]
     decimals = (part for part in nodes_of(_type_of(expression)) if part.get("id") == "DECIMAL")

@@ -32,7 +32,7 @@ from ..terminal.progress_bar import waiting
 
 Format = Literal["json", "csv", "parquet", "xlsx"]
 EARLIEST = "earliest"
-"""As `since`: whatever is retained."""
+"""The value of `since` that stands for whatever is retained."""
 MIB = 1 << 20
 POLL_MS = 20
 ROWS_MAX = 1_000
@@ -96,7 +96,7 @@ class Job:
     escapes_formulas: bool | None = None
     accepts_inexact: bool = False
     progress: Progress | None = None
-    """None unless the replica is running."""
+    """How far the replica's cluster has committed, or None unless the replica is running."""
 
 
 @frozen

@@ -45,17 +45,19 @@ class Needs:
     tables: frozenset[str] | None
     columns: frozenset[str] | None
     computed: frozenset[str] | None = None
-    """The columns that it may compare or calculate with, rather than only list."""
+    """The columns that the statement may compare or calculate with, rather than only list."""
     sorted: frozenset[str] = frozenset()
     """The columns and fields that it sorts by, or takes the extremes of, without a cast."""
     words: frozenset[str] = frozenset()
     spellings: frozenset[str] = frozenset()
-    """The names of its tables, columns and fields, in the case in which it writes them."""
+    """The names of the statement's tables, columns and fields, in the case in which it writes
+    them."""
     uncast: frozenset[str] | None = None
-    """The columns that it may compare or calculate with as they are, rather than cast first."""
+    """The columns that the statement may compare or calculate with as they are, rather than cast
+    first."""
     if_keys_differ: Needs | None = None
-    """What it reads of a table with one row for each key, if its ORDER BY ALL begins with the key.
-    The other columns then break no ties."""
+    """What the statement reads of a table with one row for each key, if its ORDER BY ALL begins
+    with the key. The other columns then break no ties."""
 
     def table(self, name: str) -> bool:
         """Whether this table's rows must be loaded."""
@@ -74,7 +76,8 @@ class Needs:
         return self.computes_with(name) and (self.uncast is None or name.lower() in self.uncast)
 
     def names(self, name: str) -> bool:
-        """Whether it names such a table, column or field, in any case."""
+        """Return whether the statement names such a table, column or field, in upper or lower
+        case."""
         return name.lower() in map(str.lower, self.spellings)
 
 
@@ -160,7 +163,8 @@ def _uncast(nodes: list[Node], *, has_all_names: bool) -> frozenset[str] | None:
 
 
 def _computed(query: Node) -> frozenset[str] | None:
-    """None unless the query lists rows of one table, perhaps filtered and sorted."""
+    """Return the columns that a query computes with, or None unless it just lists rows of one
+    table, perhaps filtered and sorted."""
     if query["type"] != "SELECT_NODE" or query["from_table"]["type"] != "BASE_TABLE":
         return None
     listed = [
@@ -215,7 +219,7 @@ def _sort_keys(query: Node) -> Iterator[Node]:
 
 
 def _column_names(nodes: list[Node]) -> list[str]:
-    """All parts of those nodes that are references such as `shelf.site.city`."""
+    """Return all parts of the column references among these nodes, such as `shelf.site.city`."""
     references = (node for node in nodes if node.get("class") == "COLUMN_REF")
     return [name for node in references for name in node["column_names"]]
 
@@ -238,7 +242,8 @@ def _lower(names: list[str]) -> frozenset[str]:
 
 
 def reads_unnamed_columns(query: Node) -> bool:
-    """Whether it has a star, a whole row or the like, so that a further column would matter."""
+    """Return whether a query has a star, a whole row or the like, so that a further column would
+    matter."""
     nodes = list(nodes_of(query))
     is_dynamic = any(node.get("type") == "TABLE_FUNCTION" for node in nodes)
     return is_dynamic or not _names_all_columns(nodes, _values(nodes, "table_name"))

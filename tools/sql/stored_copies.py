@@ -1,4 +1,5 @@
-"""Keeps the places of the Decimals that a statement lists, although it also computes with them.
+"""Keeps the decimal places of the Decimals that a statement lists, although it also computes with
+them.
 
 Such a column has to be a DECIMAL, which pads its values. So its table gets a second, hidden column with
 the values as they are stored (stored_places.py). The statement is extended to select that one too, and
@@ -136,10 +137,11 @@ def _redirect(item: Node, sources: Tables) -> bool:
     column = path[is_qualified].lower()
     owners = [table for table in tables if column in map(str.lower, table.column_names)]
     if not any(column in map(str.lower, _marked_columns(table)) for table in owners):
-        if not owners:  # It names an earlier item.
+        if not owners:  # The reference names an earlier item.
             raise _Unsupported
         return False
-    if len(owners) > 1:  # The tables are joined by it, and may differ in their places.
+    # The tables are joined by this column, and may differ in its decimal places.
+    if len(owners) > 1:
         raise _Unsupported
     path[is_qualified] = _hidden(path[is_qualified])
     return True

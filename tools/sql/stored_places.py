@@ -1,4 +1,4 @@
-"""Carries Decimals through a statement with the places that each is stored with.
+"""Carries Decimals through a statement with the number of decimal places that each is stored with.
 
 A DECIMAL has one scale for its whole column, so 9.5 beside 0.125 becomes 9.500, and `leftfold set`
 would store that. So for JSON and CSV, a column that a statement only lists travels as text, in a
@@ -15,7 +15,7 @@ MARK = f"decimal_{secrets.token_hex(8)}"
 """The name of the struct's field. It is random, so no stored string can imitate it."""
 MARKED_TYPE = f"STRUCT({MARK} VARCHAR)"
 QUOTE = r'\\*"'
-"""In the key of a JSON object, it is escaped."""
+"""Matches a quote, which is escaped in the key of a JSON object."""
 
 
 def places_differ(values: Sequence[Decimal | None]) -> bool:

@@ -38,7 +38,8 @@ def _width(cell: str | None) -> int:
 
 
 def _narrowed(widths: list[int], room: int) -> list[int]:
-    """Narrow columns keep their widths, and the others share the remaining room equally."""
+    """Fit the widths into the room. Narrow columns keep theirs, and the others share the rest
+    equally."""
     for kept, width in enumerate(sorted(widths)):
         share = max(room // (len(widths) - kept), WRAPPED_WIDTH_MIN)
         if width > share:

@@ -26,7 +26,8 @@ CELL_CHARACTERS_MAX = 32_767
 DIGITS_MAX = 15
 EXPONENT_MAX = 300
 DATE = re.compile(r"(?!1900)(19|[2-9]\d)\d\d-\d\d-\d\d")
-"""Spreadsheets have no earlier dates, and disagree about those of 1900."""
+"""Matches the dates that become date cells. Spreadsheets have no earlier dates, and disagree about
+the dates of 1900."""
 FLOATS = ("FLOAT", "DOUBLE")
 REMEDY = "narrow the result down, or write CSV"
 

@@ -24,13 +24,15 @@ from .proxies import TrustedProxies
 from .routes import Routes
 
 BACKLOG = 1_024
-"""With a longer one, a busy server would accept only connections whose clients have given up."""
+"""The length of the listen queue. With a longer one, a busy server would accept only connections
+whose clients have given up."""
 ACCEPTS_MIN, ACCEPTS_MAX = 2, 128
-"""In one iteration of the event loop. The number doubles, and starts over after a slow iteration."""
+"""The range of how many connections are accepted in one iteration of the event loop. The number
+doubles, and starts over after a slow iteration."""
 SLOW_ITERATION_S = 0.15
 """A request takes about ten iterations. If more connections slowed them further, none would be in time."""
 PAUSE_S = 0.1
-"""After a failure to accept, such as for lack of file descriptors."""
+"""The pause after a failure to accept, such as for lack of file descriptors."""
 LAST_ARRIVALS_S = 0.02
 """How long a server that stops waits for the TCP handshakes that are under way."""
 BACKLOG_LENGTH = Struct("24xI")
@@ -87,7 +89,8 @@ def explaining_failure(host: str, port: int, option: str) -> Generator[None]:
 
 
 async def sockets_of(host: str, port: int, inherited_fds: tuple[int, ...]) -> list[socket.socket]:
-    """The port's sockets: those from the parent process, or else new ones. Raises OSError."""
+    """Return the port's sockets: the ones from the parent process, or else new ones. Raises
+    OSError."""
     inherited = [socket.socket(fileno=descriptor) for descriptor in inherited_fds]
     return inherited or await _bind(host, port)
 
@@ -104,8 +107,8 @@ async def _bind(host: str, port: int) -> list[socket.socket]:
 
 @define(eq=False)
 class Listener:
-    """Accepts connections in batches. uvloop's own server takes one in each iteration of the loop, so a
-    busy one would leave a crowd in the backlog, unseen and unanswered."""
+    """Accepts connections in batches. uvloop's own server takes one in each iteration of the loop,
+    so a busy server would leave many clients in the backlog, unseen and unanswered."""
 
     bound: socket.socket
     protocol: Callable[[], asyncio.Protocol]

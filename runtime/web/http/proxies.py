@@ -42,7 +42,8 @@ class TrustedProxies:
         return client
 
     def _classify(self, entry: str) -> tuple[str, bool]:
-        """The address in its usual spelling, or "" if there is none; and whether it is trusted."""
+        """Return an entry's address in its usual spelling, or "" if it has none, and whether it is
+        trusted."""
         try:
             address = _address_in(entry)
         except ValueError:
@@ -51,7 +52,8 @@ class TrustedProxies:
 
 
 def _address_in(entry: str) -> IPv4Address | IPv6Address:
-    """Some proxies add the port, and one that listens on both families writes IPv4 as IPv6."""
+    """Parse an entry's address. Some proxies add the port, and a proxy that listens on both
+    families writes IPv4 as IPv6."""
     if entry.startswith("["):
         entry, _, _ = entry[1:].partition("]")
     elif entry.count(":") == 1:

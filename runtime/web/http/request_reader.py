@@ -118,7 +118,8 @@ class RequestReader:
 
     def on_header(self, name: bytes, value: bytes) -> None:
         """Take a header. Raises Problem."""
-        if self._request is not None:  # It follows a chunked body, so no proxy has checked it.
+        # This header follows a chunked body, so no proxy has checked it.
+        if self._request is not None:
             return
         if len(self._headers) == HEADERS_MAX:
             raise bad_request(f"A request has at most {HEADERS_MAX} headers.")

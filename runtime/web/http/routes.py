@@ -239,7 +239,8 @@ class Routes:
             return refusal_of_stream(request, problem)
 
     async def _admit_stream(self, request: Request, names: list[str]) -> Permitted | None:
-        """The subscription; None if it finds no place, or has to give way. Raises Problem."""
+        """Admit a stream's subscription. Return None if the server has no room for it, or if it has
+        to give way. Raises Problem."""
         if not self._make_room():
             return None
         with suppress(TimeoutError):
@@ -254,8 +255,9 @@ class Routes:
         return None
 
     def _make_room(self) -> bool:
-        """Find a place for another WebSocket or stream, and return whether there is one. Newcomers
-        give way, or silent and slow ones could occupy the reserve for users."""
+        """Make room for another WebSocket or stream, and return whether there is any. Connections
+        that have not logged in yet give way, or silent and slow ones could occupy the reserve for
+        users."""
         free_places = self._gate.free_connections
         if free_places <= 0:
             return False

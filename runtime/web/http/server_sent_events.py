@@ -44,7 +44,7 @@ GAP = b"event: gap\ndata: null\n\n"
 EVENT_STREAM = "text/event-stream"
 TEMPORARY = HTTPStatus.TOO_MANY_REQUESTS, HTTPStatus.SERVICE_UNAVAILABLE
 UNKNOWN_ID = b"id: unknown\n\n"
-"""It is not a position, so a client that resumes from it is told of a gap."""
+"""An event id that is not a position, so that a client which resumes from it is told of a gap."""
 
 
 @define(eq=False)
@@ -225,7 +225,8 @@ def refusal_of_stream(request: Request, problem: Problem) -> Response:
         return problem.response()
     # No blank line follows this comment, since that would make some clients forget their last id.
     text = b": %s\n" % problem.response().body
-    if not _last_id(request):  # It takes itself for subscribed, but would resume from later on.
+    # The client takes itself for subscribed, but would resume from a later point.
+    if not _last_id(request):
         text += UNKNOWN_ID
     return Response(HTTPStatus.OK, text, EVENT_STREAM, problem.headers)
 
@@ -237,7 +238,7 @@ def _last_id(request: Request) -> str:
 
 
 def _resumption(last_id: str, cluster: str) -> tuple[Position | None, bool]:
-    """After which position to continue, where None means from now on, and whether that is a gap.
+    """Return the position after which to continue, or None for now, and whether that leaves a gap.
     Another cluster's id counts only as far as the two logs are the same."""
     prefix, _, numbers = last_id.partition(":")
     try:

@@ -49,7 +49,7 @@ class Page:
 
     @property
     def size(self) -> int:
-        """Its size in the cache."""
+        """The page's size in the cache."""
         return len(self.body) + len(self.gzipped)
 
 
@@ -67,7 +67,7 @@ class StaticFiles:
     _cache: OrderedDict[Path, tuple[tuple[int, int, int], Page]] = field(
         factory=OrderedDict[Path, tuple[tuple[int, int, int], Page]], init=False
     )
-    """With the stamp of each file, oldest first."""
+    """The cached pages, each with its file's stamp, oldest first."""
     _cached_bytes: int = field(default=0, init=False)
     _lock: threading.Lock = field(factory=threading.Lock, init=False)
 
@@ -86,7 +86,8 @@ class StaticFiles:
                 file = (file / INDEX).resolve()
             if not (file.is_relative_to(root) and file.is_file()):
                 return not_found("There is no such page.")
-            if is_directory and not path.endswith("/"):  # Its relative links need the slash.
+            # A directory's relative links need the slash.
+            if is_directory and not path.endswith("/"):
                 return Page(HTTPStatus.PERMANENT_REDIRECT, b"")
             if file.stat().st_size > self.bytes_max:
                 return Page(HTTPStatus.SERVICE_UNAVAILABLE, b"The file is too large to be served.")

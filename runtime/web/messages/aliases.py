@@ -14,7 +14,7 @@ from ....actors.fields.constraints import all_members
 
 
 def request_aliases(cls: Any) -> dict[str, list[str]]:
-    """By field, the aliases under which a model takes it."""
+    """Return the aliases under which a model takes each field."""
     if not is_model(cls) or not cls.model_config.get("validate_by_alias", True):
         return {}
     aliases = {name: field.validation_alias for name, field in cls.model_fields.items()}
@@ -24,7 +24,7 @@ def request_aliases(cls: Any) -> dict[str, list[str]]:
 
 
 def reply_aliases(cls: Any) -> dict[str, str]:
-    """By field, the alias under which a model shows it."""
+    """Return the alias under which a model shows each field."""
     fields = cls.model_fields.items() if is_model(cls) else ()
     return {name: field.serialization_alias for name, field in fields if field.serialization_alias}
 
@@ -54,7 +54,7 @@ def _renamed(plain: Any, info: inspect.Type) -> Any:
     mapping = next((each for each in members if isinstance(each, inspect.DictType)), None)
     if plain.__class__ is list:
         types = item_types(members)
-        if types is None and mapping is not None:  # It is written as pairs.
+        if types is None and mapping is not None:  # This mapping is written as pairs.
             types = [inspect.TupleType((mapping.key_type, mapping.value_type))] * len(plain)
         if types is None:
             return plain

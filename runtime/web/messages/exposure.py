@@ -37,7 +37,7 @@ from .web_schema import web_schema
 INTERNAL_ERROR = b"the application failed; the server's log has the details"
 EXCEPTION = re.compile(rb"(\w+): ")
 QUARANTINE = re.compile(rb" is quarantined: A1\d\d ")
-"""In the reason of a TargetQuarantined, which continues with the exception that caused it."""
+"""Matches the part of a TargetQuarantined's reason that precedes the exception which caused it."""
 VALIDATION_ERRORS = (b"ValidationError", b"DecodeError", b"ValueError")
 """The exceptions that say what is wrong with a request. Any other from a validator is the app's bug."""
 
@@ -66,7 +66,8 @@ def _current_names(schema: dict[str, Any]) -> dict[tuple[str, str], tuple[str, s
 
 @lru_cache(CLASSES_MAX)
 def _has_no_floats(message: type | None) -> bool:
-    """Then each null in its JSON is a None, which spares `encode_json` a search."""
+    """Return whether a message cannot hold a float. Each null in its JSON is then a None, which
+    spares `encode_json` a search."""
     if message is not None and holds_any(message):
         return False
     return all(scalar_class(member.info) is not float for member in all_members(type_info(message)))
@@ -93,7 +94,7 @@ class Exposure:
     )
     """Actor type and message id, by their names."""
     actors: frozenset[str] = field(init=False)
-    """Their current and former names."""
+    """The current and former names of the exposed actors."""
     _current_names: dict[tuple[str, str], tuple[str, str]] = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -153,8 +154,9 @@ class Exposure:
         }
 
     def current(self, id: int, version: int, body: bytes) -> bytes:
-        """A body as this build declares it: with the defaults of the fields that it lacked, and
-        without those of a subclass, an actor or a dict. Id 0 is None. Raises Unreadable."""
+        """Return a body as this build declares it. It gains the defaults of the fields that it
+        lacked, and loses the extra fields of a subclass, an actor or a dict. Id 0 is None. Raises
+        Unreadable."""
         if id == 0:
             return body
         if id in self.app.messages and version == self.app.versions.get(id, 0):
@@ -197,7 +199,8 @@ class Exposure:
         cls = self.app.web_rejections[name]
         values, fields = read_fields(cls, details), dict[str, Any]()
         for field_name, box in boxes_of(cls).items():
-            with suppress(KeyError, TypeError, AttributeError):  # It is missing, or does not fit.
+            # The field may be missing, or may not fit.
+            with suppress(KeyError, TypeError, AttributeError):
                 fields[field_name] = as_declared(values[field_name], box)
         return name, fields
 

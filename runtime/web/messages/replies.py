@@ -28,12 +28,12 @@ def lacks_verdict(outcome: Outcome) -> bool:
 
 @define(eq=False)
 class Replies:
-    """It serves HTTP, pages and the feed of events alike."""
+    """Prepares replies for HTTP, pages and the feed of events alike."""
 
     warn: Callable[[str], None]
     poll_soon: Callable[[], None]
     checked_index: int = field(default=0, init=False)
-    """The build that was active here is loaded, or cannot be."""
+    """The index up to which the active build is known to be loaded, or known to be unloadable."""
     has_withheld: bool = field(default=False, init=False)
     """Whether a reply was dropped because a newer build may have written it."""
     _unreadable: set[str] = field(factory=set[str], init=False)

@@ -143,8 +143,8 @@ def _add_former_names(app: App, actors: dict[str, Any], messages: dict[str, Any]
 
 
 def _flags(enums: dict[str, Any], messages: list[type]) -> list[str]:
-    """Which enums of these messages are flags. The app's schema does not say, and marks namesakes
-    with a tilde."""
+    """Return which enums of these messages are flags. The app's schema does not say, and marks
+    namesakes with a tilde."""
     together = inspect.TupleType(inspect.multi_type_info(messages))
     flags = {
         (info.cls.__name__, *info.cls.__members__)
