@@ -31,7 +31,8 @@ from ..terminal.option_ranges import between
 AUTHORITY_DAYS = 3650
 REPLICAS = "replicas"
 SHARED_NAME = "replica.invalid"
-"""In every replica's certificate, for proxies that expect one name from all servers. No host has it."""
+"""A name in every replica's certificate, for proxies that expect one name from all servers. No host
+has it."""
 ROUTES = "routes"
 ROUTES_NAME = "routes.invalid"
 """The only name in the certificate of the app's own routes."""

@@ -91,7 +91,7 @@ def config(
 def checked_options(
     file: SettingsFile, directory: Path | None
 ) -> tuple[dict[str, Setting], dict[str, dict[str, Setting]]]:
-    """The settings of `run`, and those of each of its servers. Raises OperatorError."""
+    """Return the settings of `run`, and of each of its servers. Raises OperatorError."""
     options = _options(file, directory)
     servers = {name: _server_options(name, file) for name in SERVERS if name in file.tables}
     if routes := own_routes(file):

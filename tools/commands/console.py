@@ -92,7 +92,7 @@ def console(
         # Without a display, `webbrowser` would start a text browser in this terminal.
         if open_ and {"DISPLAY", "WAYLAND_DISPLAY", "BROWSER"} & os.environ.keys():
             link = server.link_for_browser()
-            # It may wait until the browser exits.
+            # Opening the browser may block until it exits.
             threading.Thread(target=webbrowser.open, args=[link], daemon=True).start()
         server.serve_forever()
 

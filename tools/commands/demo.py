@@ -131,7 +131,7 @@ def demo(
 
 
 def _orders(file: Path | None, orders: int | None, seed: int) -> OrderSource:
-    """The orders to send: those of the file, or generated ones."""
+    """Return the orders to send, from the file or else generated."""
     if file is None:
         return generated_orders(seed, orders or GENERATED_ORDERS)
     flow = orders_of_file(file, orders)

@@ -166,7 +166,7 @@ def deploy(
     names = _host_names(platform, name, namespace)
     hosts = host or names[:INITIAL_REPLICAS]
     file = SettingsFile.find()
-    file.app_values()  # It refuses a value that no setting can have.
+    file.app_values()  # This call refuses a value that no setting can have.
     settings = configured(run, file)
     if web is not False:
         check_server_settings(web_command, "web", file)
@@ -218,7 +218,7 @@ def deploy(
 
 
 def _in_containers(deployment: Deployment, spare_hosts: tuple[str, ...]) -> Deployment:
-    """With what only an image and its containers need."""
+    """Return the deployment with what only an image and its containers need."""
     data_files = tuple(data_files_of(deployment.app))
     return evolve(
         deployment, spare_hosts=spare_hosts, wheels=wheels_folder(), data_files=data_files
@@ -262,7 +262,7 @@ def _with_web_options(
         public = public.adding("origin", [f"https://{site.lower()}"])
     if processes:
         public = evolve(public, settings={**public.settings, "processes": processes})
-    TrustedProxies(proxies, "--proxy")  # It refuses what is no address or network.
+    TrustedProxies(proxies, "--proxy")  # This call refuses whatever is not an address or a network.
     TrustedProxies(web.trusted_proxies)
     return tuple(public if service is web else service for service in services)
 

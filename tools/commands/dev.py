@@ -254,9 +254,9 @@ class Session:
         init=False,
     )
     _next_check: Check | None = field(default=None, init=False)
-    """Its verdict on the saved code is still to come."""
+    """The check whose verdict on the saved code is still to come."""
     _last_check: Check | None = field(default=None, init=False)
-    """It has accepted the running code, and its report is still to come."""
+    """The check that has accepted the running code, and whose report is still to come."""
 
     def begin(self, *, fresh: bool) -> None:
         """Start the replica. The code may have changed since the last run."""
@@ -316,7 +316,7 @@ class Session:
         self._poll_offer()
 
     def end_checks(self) -> None:
-        """End their processes."""
+        """End the checks' processes."""
         self._end_next_check()
         self._end_last_check()
         self._checks.close()
@@ -371,7 +371,7 @@ class Session:
 
     def _restart(self) -> None:
         self.processes.stop()
-        # One that was only slow may have been answered since the check.
+        # A command that was only slow may have been answered since the check.
         skips, self._skips = unfinished(self.processes.directory, self._skips), []
         self.processes.start(skips)
         self._is_starting = self._has_started = True
@@ -440,7 +440,8 @@ class Session:
         self._check_saved_code()
 
     def _keep_running_code(self) -> None:
-        """If none runs yet, a replica may still serve the build that the log has."""
+        """Keep the running code after a failed check. If none runs yet, a replica may still serve
+        the build that the log has."""
         self._end_next_check()
         if not self._has_started:
             self._restart()

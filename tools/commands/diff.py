@@ -321,7 +321,7 @@ def _outputs(a: Side, b: Side, index: int) -> tuple[dict[str, Any], Position]:
     for ordinal in sorted(left.keys() | right.keys()):
         line_a, line_b = left.get(ordinal), right.get(ordinal)
         outputs = [None if line is None else line["outputs"] for line in (line_a, line_b)]
-        # By their bytes, since one side may have renamed a class.
+        # Compare the outputs by their bytes, since one side may have renamed a class.
         raw_a, raw_b = ([output["raw"] for output in side or ()] for side in outputs)
         if raw_a != raw_b:
             break

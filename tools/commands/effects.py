@@ -232,7 +232,8 @@ def _list(
 def _first_given_up(
     client: BlockingClient, counts: list[EffectCount], limit: int
 ) -> tuple[list[EffectRow], int]:
-    """As `first_rows`, class by class. A list's own length counts, since `counts` is older."""
+    """Return the first given-up effects as `first_rows` does, class by class. Each list's own
+    length counts, since `counts` is older."""
     rows: list[EffectRow] = []
     total = 0
     for count in counts:

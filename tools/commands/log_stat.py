@@ -130,7 +130,7 @@ class Usage:
     messages: defaultdict[int, Share] = field(factory=_shares, init=False)
     """Commands, by message id."""
     sessions: defaultdict[bytes, Share] = field(factory=_shares, init=False)
-    """The same commands, by session id."""
+    """The commands, by session id."""
     openings: defaultdict[str, Share] = field(factory=_shares, init=False)
     """Session opens and closes, which are not commands."""
     key_bytes: int = field(default=0, init=False)
@@ -207,7 +207,7 @@ def _largest(shares: defaultdict[Any, Share]) -> list[tuple[Any, Share]]:
 
 
 def count(history: History, first: int, last: int, ids: Mapping[str, int] | None = None) -> Usage:
-    """Count the entries from `first` to `last`. `ids` are those that the log has assigned."""
+    """Count the entries from `first` to `last`. `ids` has the ids that the log has assigned."""
     usage = Usage(first, last)
     entry_bytes = 0
     with progress("counting", max(0, last - first + 1), "entries") as advance:

@@ -88,7 +88,8 @@ def _template(name: str) -> str:
 
 
 def _write_client(project: Path, module: str) -> None:
-    """In another process, since it imports the new app."""
+    """Generate the project's client types. This runs in another process, since it imports the new
+    app."""
     options = f"{module}:app", "--output", TYPES, "--package", PACKAGE
     command = sys.executable, "-B", "-P", "-m", "leftfold.tools", "types", *options
     done = subprocess.run(command, cwd=project, capture_output=True, text=True, check=False)

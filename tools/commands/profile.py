@@ -67,7 +67,8 @@ def profile(
         )
     data = observe(first, seconds, flames=not no_flames)
     try:
-        with open(output, "w", encoding="utf-8", opener=open_private) as file:  # It names keys.
+        # The page names actors' keys, so it is private.
+        with open(output, "w", encoding="utf-8", opener=open_private) as file:
             file.write(page_of(data))
     except OSError as error:
         raise OperatorError(f"Cannot write {output}: {error.strerror}.") from None

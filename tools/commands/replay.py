@@ -136,7 +136,8 @@ def replay(
                 history, builds, to, from_, until, invariants=invariants, exact=exact
             )
         except NoMatch as verdict:
-            if history.has_warned and app is None:  # It is not about what clients received.
+            # The search's verdict is then not about what clients received.
+            if history.has_warned and app is None:
                 raise SearchFailed(str(verdict)) from None
             raise
         profiled = CommandProfile(index, ordinal) if is_profiled else None

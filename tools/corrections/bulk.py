@@ -1,9 +1,9 @@
 """Corrects many actors from a file, and applies each row at most once.
 
 The file is read first, and then the cluster says what each row would change. So a mistake anywhere
-changes nothing. Only then is a correction sent for each row, which takes effect only if its places
-still hold what the cluster saw. In the same step, the cluster notes that the file is consumed up to
-that row. So wherever a run stops, the next one goes on from there.
+changes nothing. Only then is a correction sent for each row, which takes effect only if its fields
+and items still hold what the cluster saw. In the same step, the cluster notes that the file is
+consumed up to that row. So wherever a run stops, the next one goes on from there.
 """
 
 import re
@@ -45,11 +45,11 @@ from .skipped_rows import SkippedRows
 from .spools import Places, Spool
 
 EXAMPLES_MAX = 3
-"""For each outcome."""
+"""The most examples that are shown for each outcome."""
 PROBLEMS_MAX = 10
-"""Of the mistakes in a file, or of the rows that have failed."""
+"""The most problems that are shown, among the mistakes in a file or the rows that have failed."""
 ROW_BYTES_MAX = 56 * 1024
-"""With its attribution, it fits in one request."""
+"""The size limit of a row, so that it fits in one request with its attribution."""
 ADVANCE_EVERY = 1_000
 SKIPPED = frozenset((CellOutcome.LEFT_ALONE, CellOutcome.NO_ACTOR))
 NO_CHANGES = msgspec.Raw(msgspec.msgpack.encode([]))
@@ -74,7 +74,7 @@ class _PlannedRow(msgspec.Struct, array_like=True, gc=False):
     row: _ReadRow
     key: bytes
     changes: msgspec.Raw
-    """They go back to the cluster as they are."""
+    """The row's encoded changes, which go back to the cluster as they are."""
     outcomes: list[CellOutcome]
 
 
@@ -94,7 +94,7 @@ class BulkCorrection:
     rows: int = 0
     rows_done_before: int = 0
     rows_skipped_before: int = 0
-    """Of those that earlier runs have consumed."""
+    """How many rows were skipped, among those that earlier runs have consumed."""
     planned: Counter[CellOutcome] = Factory(Counter[CellOutcome])
     """The number of values with each outcome, in the other rows."""
     examples: dict[CellOutcome, list[dict[str, Any]]] = Factory(
@@ -109,10 +109,10 @@ class BulkCorrection:
     _read_rows: Spool = Factory(Spool)
     _planned_rows: Spool = Factory(Spool)
     _progress: _Progress = field(init=False)
-    """That of the last request."""
+    """The progress that the last request has carried."""
 
     def close(self) -> None:
-        """Close its files."""
+        """Close the temporary files, and the file of skipped rows."""
         for each in (self._read_rows, self._planned_rows, self.skipped):
             each.close()
 
@@ -144,7 +144,7 @@ class BulkCorrection:
             raise OperatorError("\n".join(["Nothing was changed.", *self.problems]))
 
     def _read(self) -> None:
-        # The same rows are another file if they are for another class.
+        # The same rows count as another file if they are for another class.
         seed, text = crc32(self.actor.encode()), self.file.text
         with progress("reading", text.size(), "bytes") as advance:
             for number, key, cells, written in self.file.rows(self._describe):
@@ -180,7 +180,7 @@ class BulkCorrection:
         mistakes: dict[str, list[int]],
         overwrites: bool,
     ) -> None:
-        """Plan each row, or add its number to those with the same mistake."""
+        """Plan each row, or add its number to the rows that have the same mistake."""
         values = [_decode_values(row.values) for row in batch]
         prepared_rows = self._prepare(values, overwrites)
         all_outcomes: list[CellOutcome] = []

@@ -31,9 +31,9 @@ class KnownFile:
     """What the cluster knows of a file."""
 
     name: str
-    """The name of its source, or the one to ask for if it is new."""
+    """The name of the file's source, or the name to ask for if the file is new."""
     progress: Source
-    """Without an origin if it is new."""
+    """How far the file was applied. It has no origin if the file is new."""
     origin: Origin
     sources_begun: int
 

@@ -16,9 +16,9 @@ WORK_S = 0.008
 ROWS_MAX = 200
 """The gateway's buffer for the audit log has room for them."""
 QUERY_ROWS_MAX = 1_000
-"""The rows of one query have a single record there."""
+"""The most rows in one query. They share a single record in the audit log."""
 BYTES_MAX = 40 * 1024
-"""They fit in one request."""
+"""The size limit of a batch's rows, so that they fit in one request."""
 
 
 def paced(

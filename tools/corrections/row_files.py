@@ -1,8 +1,8 @@
 """Reads a file of rows for `leftfold set --from`: CSV or JSON, as `leftfold sql` writes them.
 
-The column `key` names the actor, and each other column a place in it. A column `if PLACE` holds the
-value that the place must have now, and a column `skip PLACE` says whether the row leaves it out. In a
-place, `[item_key]` stands for that column's value.
+The column `key` names the actor, and each other column a *place* in it: a field, or a path into a
+field. A column `if PLACE` holds the value that the place must have now, and a column `skip PLACE`
+says whether the row leaves it out. In a place, `[item_key]` stands for that column's value.
 
 tools/input_files/ reads the file. The values stay text here: only the cluster knows their types
 (actors/machine/requests/cell_values.py).
@@ -37,7 +37,8 @@ Cell = tuple[str, str | None, tuple[str | None] | None]
 Written = Cells | dict[str, str]
 """A row as the file has it."""
 Row = tuple[int, str, list[Cell], Written]
-"""Its line in a CSV file or its position in a JSON file, from 1; an actor's key; and its values."""
+"""A row: its line in a CSV file or its position in a JSON file, counted from 1; an actor's key; its
+values; and the row as it was written."""
 
 
 class _Mistake(ValueError):
@@ -127,7 +128,7 @@ class RowFile:
         kinds = header.kinds(describe([place for place, _, _ in header.places]))
         reader = ColumnReader(table, kinds, self.options, header.key)
         for batch in reader.batches():
-            if reader.refusals:  # It looks for further unreadable columns, and then raises.
+            if reader.refusals:  # The reader looks for further unreadable columns, and then raises.
                 continue
             nothing = [None] * len(batch.lines)
             columns = (batch.columns.get(at, nothing) for at in range(len(header.names)))
@@ -198,7 +199,7 @@ class _Header:
     key: int
     item_key: int | None
     places: list[tuple[str, int, int | None]]
-    """Each with the columns of its value and of its expected value."""
+    """The places, each with the columns of its value and of its expected value."""
     skips: dict[str, int]
     """The column `skip PLACE` of each place that has one."""
 
@@ -242,7 +243,8 @@ class _Header:
 
 
 def _is_array(text: str) -> bool:
-    """A tuple is written as JSON in a place, and any other key may be in quotes."""
+    """Return whether a key's text is a JSON array. In a place, a tuple is written as JSON, and any
+    other key may be in quotes."""
     try:
         msgspec.json.decode(text, type=list[msgspec.Raw])
     except msgspec.DecodeError, RecursionError:

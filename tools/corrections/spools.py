@@ -58,15 +58,16 @@ class Places:
         self._database.execute("create table hashes (hash)")
 
     def add(self, places: Iterable[tuple[bytes, str]]) -> None:
-        """Each is an actor's key, and a place in it."""
+        """Add places, each an actor's key and a place in that actor."""
         hashes = msgspec.json.encode([*map(hash, places)]).decode()
         self._database.execute("insert into hashes select value from json_each(?)", (hashes,))
 
     def repeated(
         self, places: Iterable[tuple[bytes, str, int]], count: int
     ) -> list[tuple[str, int, int]]:
-        """Up to this many places that are given twice, each with its first and its last row.
-        `places` are those that were added, each with its row. They are read only if hashes repeat."""
+        """Return up to `count` places that are given twice, each with its first and its last row.
+        `places` yields all that were added, each with its row, and is read only if hashes
+        repeat."""
         try:
             self._database.execute("create unique index each_once on hashes (hash)")
         except sqlite3.IntegrityError:

@@ -22,7 +22,7 @@ SPACES = " \t\r\n\u00a0"
 
 Cells = list[str | None]
 Row = tuple[int, Cells]
-"""The number of its first line, and its cells."""
+"""A row: the number of its first line, and its cells."""
 NumberedLines = Iterator[tuple[int, str]]
 
 
@@ -42,7 +42,7 @@ class Table:
     file: str
     separator: str
     names: list[str]
-    """Of the columns, without the empty cells after the last."""
+    """The names of the columns, without the empty cells after the last."""
     header_line: int
     title_lines: int
     _lines: NumberedLines
@@ -66,7 +66,7 @@ class Table:
                 yield number, cells
 
     def fitted(self, number: int, cells: Cells) -> Cells:
-        """A row with one cell for each column. Only empty cells may follow those."""
+        """Return a row with exactly one cell for each column. Any further cells must be empty."""
         width = len(self.names)
         if len(cells) < width or any(cells[width:]):
             raise self.error(number, f"it has {len(cells)} cells, but the header has {width}")
@@ -77,7 +77,7 @@ class Table:
         return TableError.at(self.file, line, reason, column)
 
     def _quoted_row(self, number: int, line: str) -> Cells:
-        """It may go on in the next lines."""
+        """Split a row that has quotes, and so may go on in the next lines."""
         parts, length = [line], len(line)
         while True:
             try:

@@ -3,7 +3,8 @@
 import re
 
 FORMULA = re.compile(r"[\t\r\n]|\s*[=+\-@\uff1d\uff0b\uff0d\uff20]")
-"""Also the full-width signs, which some spreadsheets take for the ASCII ones."""
+"""Matches the start of a formula. That includes the full-width signs, which some spreadsheets take
+for the ASCII ones."""
 NEGATIVE_NUMBER = re.compile(r"-(([0-9]+\.?[0-9]*|\.[0-9]+)([eE][-+]?[0-9]+)?|Infinity|inf)")
 
 
@@ -13,5 +14,6 @@ def escape_formula(cell: str) -> str:
 
 
 def unescape_formula(cell: str) -> str:
-    """The inverse, except for a string that had such an apostrophe of its own."""
+    """Undo `escape_formula`. This is exact, except for a string that had such an apostrophe of its
+    own."""
     return cell[1:] if cell.startswith("'") and escape_formula(cell[1:]) == cell else cell

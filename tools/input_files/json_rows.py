@@ -15,7 +15,7 @@ TOKENS = re.compile(r'"(?:[^"\\]++|\\.)*+"|[\[\]{}]')
 
 _decode = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 _skip = json.JSONDecoder(parse_int=len, parse_float=len).raw_decode
-"""It finds where a value ends, which msgspec cannot."""
+"""Finds where a JSON value ends, which msgspec cannot."""
 
 
 @define

@@ -17,7 +17,7 @@ from ...runtime.errors import OperatorError
 from ...runtime.streams.compressed_files import decompressed
 
 LINE_MAX = 1 << 20
-"""In characters. It also limits a row that has several lines."""
+"""The most characters in a line. It also limits a row that has several lines."""
 UNDECODED = re.compile("[\udc80-\udcff]")
 """What an invalid byte is read as, so that the error can name its line."""
 BYTE_ORDER_MARK = "\ufeff"
@@ -49,17 +49,18 @@ class TextFile:
     _raw: BinaryIO | None = field(default=None, init=False)
 
     def size(self) -> int:
-        """Its bytes before decompression; 0 if that is unknown, as for a pipe."""
+        """Return the file's size before decompression, or 0 if that is unknown, as for a pipe."""
         return self.path.stat().st_size if self.path.is_file() else 0
 
     def position(self) -> int:
-        """How many of those bytes have been read."""
+        """Return how many of the file's bytes have been read, before decompression."""
         raw = self._raw
         return raw.tell() if raw and not raw.closed and raw.seekable() else 0
 
     def lines(self, *, splits_json: bool = False) -> Iterator[str]:
-        """The lines, with their endings. One that is too long is refused. With `splits_json`, it
-        comes in parts if the file is JSON, which may be all in one line."""
+        """Yield the lines with their endings, and refuse a line that is too long. With
+        `splits_json`, a long line comes in parts instead if the file is JSON, which may be all in
+        one line."""
         number, first = 1, ""
         try:
             codecs.lookup(self.encoding)

@@ -1,7 +1,7 @@
 """Drops views and creates them again, since PostgreSQL retypes no column that a view uses.
 
-Guarantee: a view returns with its owner, options, grants and comments, in the same transaction. One
-that has more than that, or that the mirror's role does not own, is never touched.
+Guarantee: a view returns with its owner, options, grants and comments, in the same transaction. A
+view that has more than that, or that the mirror's role does not own, is never touched.
 """
 
 from collections.abc import Iterable
@@ -36,14 +36,14 @@ class View:
     """All that it takes to create a view again."""
 
     name: str
-    """With its schema, and quoted."""
+    """The view's quoted name, with its schema."""
     definition: list[str]
     details: list[str]
     """The statements that restore its grants and comments."""
 
     @classmethod
     def read(cls, session: Session, oid: int) -> View | None:
-        """None if the mirror could not restore it."""
+        """Read a view's definition, or return None if the mirror could not restore it."""
         row = session.run(VIEW, [oid]).fetchone()
         if row is None:
             return None
@@ -63,7 +63,7 @@ class View:
         return cls(name, definition, details)
 
     def create(self, session: Session) -> None:
-        """Raises Obstacle if its query no longer works."""
+        """Create the view again, or raise Obstacle if its query no longer works."""
         try:
             for statement in self.definition:
                 session.run(statement)

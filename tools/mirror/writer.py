@@ -80,7 +80,7 @@ class StoredLayout(msgspec.Struct):
 
 
 def read_position(session: Session, *, for_update: bool = False) -> Position | None:
-    """None if no mirror has set the schema up."""
+    """Read the row of `_mirror`, or return None if no mirror has set the schema up."""
     table = session.qualified(POSITION_TABLE)
     if not session.value("SELECT to_regclass(%s)", table):
         return None
@@ -128,7 +128,7 @@ class Writer:
     _stored_batch: str = field(default="", init=False)
     """The random name of the last batch that is known to be stored."""
     _tried_batch: str = field(default="", init=False)
-    """That of the last one that was tried. A connection may fail after the commit."""
+    """The name of the last batch that was tried. A connection may fail after the commit."""
     _locks: ExclusiveLocks = field(factory=ExclusiveLocks, init=False)
     _tables: list[Rows] = field(factory=list[Rows], init=False)
     _absent_classes: list[str] = field(factory=list[str], init=False)
@@ -218,7 +218,8 @@ class Writer:
         alteration.plan(stored.tables, chosen)
         _refuse_successors(selection, set(stored.omitted) & set(absent), alteration.added)
         _identify_long_keys(session, self._locks)
-        prepare_constraints(session, self._locks, alteration.staying)  # It may have to wait too.
+        # This may have to wait for locks too.
+        prepare_constraints(session, self._locks, alteration.staying)
         tables = alteration.apply(self._locks)
         omitted = [name for name in selection.omitted if name not in absent]
         layout = StoredLayout(tables, stored.aliases | dict(selection.aliases), omitted)
@@ -252,7 +253,7 @@ class Writer:
                 statements.replace_some(rows.changed_lines(actors, keys, removals), removals)
 
     def _statements(self, session: Session) -> list[Statements]:
-        """For each table, in the order in which to write them."""
+        """Return the statements for each table, in the order in which to write the tables."""
         tables = {rows.layout.name: rows for rows in self._tables}
         constraints = prepare_constraints(session, self._locks, tables)
         return [Statements(session, tables[name], its) for name, its in constraints.items()]
@@ -279,7 +280,8 @@ def _set_up(session: Session) -> Position:
 
 
 def _identify_long_keys(session: Session, locks: ExclusiveLocks) -> None:
-    """That table has no primary key, so a publication of all tables would forbid deleting from it."""
+    """Give the table of long keys a replica identity. It has no primary key, so a publication of
+    all tables would otherwise forbid deleting from it."""
     table = session.qualified(LONG_KEYS_TABLE)
     if session.value(LACKS_IDENTITY, table):
         locks.take(session, [LONG_KEYS_TABLE])

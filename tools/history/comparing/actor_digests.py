@@ -1,4 +1,4 @@
-"""Finds the few actors that differ between two states, so that only those need to be described.
+"""Finds the few actors that differ between two states, so that only these need to be described.
 
 Describing an actor as JSON costs ten times as much as encoding it. Actors whose encodings are equal
 are equal. The others may still be, as when a set has another order, so the descriptions decide.
@@ -15,11 +15,11 @@ from ....actors.machine.machine import Machine
 from ....actors.table import Table
 
 Actor = tuple[int, bytes]
-"""The id of its type, and its key."""
+"""The id of an actor's type, and its key."""
 BATCH_ACTORS = 64
 DIGEST_BYTES = 12
 UNKNOWN = bytes(DIGEST_BYTES)
-"""In place of the digest of an actor that must always be described."""
+"""The digest that stands for an actor which must always be described."""
 
 
 class Digests(NamedTuple):
@@ -27,7 +27,7 @@ class Digests(NamedTuple):
 
     keys: list[bytes]
     digests: bytes
-    """Concatenated."""
+    """The actors' digests, concatenated."""
 
     def by_key(self) -> dict[bytes, bytes]:
         """Each actor's digest."""
@@ -44,8 +44,8 @@ def type_name(machine: Machine, id: int, by_id: bool) -> str:
 def digests_of(
     machine: Machine, *, by_id: bool = False, only: Collection[Actor] | None = None
 ) -> dict[str, Digests]:
-    """By `type_name`, of all actors or `only` of some. They cover the app's schema, which gives the
-    encodings their meaning."""
+    """Return the digests of all actors, or `only` of some, by `type_name`. They cover the app's
+    schema, which gives the encodings their meaning."""
     salt = blake2b(machine.app.schema_json(), digest_size=16).digest()
     quarantined, result = machine.state.quarantined, dict[str, Digests]()
 
@@ -95,7 +95,7 @@ def _keyed_tables(machine: Machine) -> Iterator[tuple[int, Table[bytes, Any]]]:
 
 
 def differing(a: dict[str, Digests], b: dict[str, Digests]) -> dict[str, Collection[bytes]]:
-    """By type, the keys of the actors that one side lacks, or that may differ."""
+    """Return the keys of the actors that one side lacks, or that may differ, by type."""
     none, result = Digests([], b""), dict[str, Collection[bytes]]()
     for name in a.keys() | b.keys():
         first, second = a.get(name, none), b.get(name, none)

@@ -22,7 +22,8 @@ class Agreement:
 
     @staticmethod
     def pair() -> tuple[Agreement, Agreement]:
-        """Both ends. Make them before the sides are forked, and close each `own` afterwards."""
+        """Create both ends. Call this before the sides are forked, and close each `own`
+        afterwards."""
         first, second = socket.socketpair()
         return Agreement(first, second), Agreement(second, first)
 

@@ -18,7 +18,8 @@ from .field_alignment import FieldAlignment
 from .state_difference import ABSENT, field_differences
 
 GROUPS_MAX = 20
-"""After these, each line of the app gets only one more group. A path may hold the key of a dict."""
+"""The number of groups after which each line of the app gets only one more. A path may hold the key
+of a dict."""
 EXAMPLES_MAX = 2
 LINE_MAX = 280
 """A longer example shows only what differs, and not all outputs."""
@@ -33,7 +34,8 @@ class AnswerGroup:
 
     message: str
     places: tuple[str, ...]
-    """Where their outputs differ; empty for the group of all further ways."""
+    """The paths at which the outputs differ. It is empty for the group of all further
+    differences."""
     source: str | None = None
     """The line of the new code at which they fail, or else that of their handler."""
     count: int = 0
@@ -48,7 +50,7 @@ class AnswerGroups:
     _groups: dict[object, AnswerGroup] = Factory(dict[object, AnswerGroup])
 
     def add(self, difference: Difference) -> bool:
-        """Count it, and return True, unless it is no real difference."""
+        """Count a difference and return True, unless it is no real difference."""
         new = [*map(_comparable, difference.new)]
         old = self._alignment.aligned([*map(_comparable, difference.old or [])], new)
         if repr(old) == repr(new):
@@ -94,7 +96,8 @@ def _name(output: Line) -> str:
 
 
 def _differing_places(old: list[Line], new: list[Line]) -> Iterator[tuple[str, Any, Any]]:
-    """Each place with its two values. If the outputs are other ones, the place says so."""
+    """Yield each path that differs, with its two values. If the outputs are of other classes, the
+    path says so."""
     old_names, new_names = [*map(_name, old)], [*map(_name, new)]
     if old_names != new_names:
         yield f"{', '.join(old_names)} -> {', '.join(new_names)}", old, new

@@ -1,7 +1,7 @@
 """Runs the backfills of a release on a copy of the state, as a cluster without clients would.
 
-Only the jobs that migrations have started take steps, and those that these start in turn. No time
-passes, so no timer fires.
+Only the jobs that migrations have started take steps, as do the jobs that these start in turn. No
+time passes, so no timer fires.
 """
 
 from collections.abc import Iterator
@@ -39,7 +39,7 @@ class Backfill:
     """The visits that have failed, or were rejected or cancelled. Each makes a backfill a debt."""
     untried: int = 0
     untried_since: str = ""
-    """The reason for those."""
+    """Why the untried visits were left out."""
     failures: list[str] = Factory(list[str])
     """The first few, each with its actor. A final method's is among them."""
 
@@ -54,7 +54,8 @@ class _Followed:
     done_before: int = 0
     missed_before: int = 0
     explanations: dict[str, str] = Factory(dict[str, str])
-    """For the reasons that the job keeps, which lack the exception's message and its line."""
+    """A fuller text for each reason that the job keeps, which lacks the exception's message and its
+    line."""
 
 
 @define
@@ -76,7 +77,7 @@ class BackfillTrial:
 
     @property
     def backfills(self) -> list[Backfill]:
-        """In the order in which they were started."""
+        """The backfills, in the order in which they were started."""
         return [*self._backfills.values()]
 
     @property
@@ -86,8 +87,8 @@ class BackfillTrial:
 
     @property
     def finished_actors(self) -> set[Actor] | None:
-        """If some visits were left out or have failed, the sampled actors that no job has left out.
-        None if every backfill is complete."""
+        """Return the sampled actors that no job has left out, if some visits were left out or have
+        failed. Return None if every backfill is complete."""
         if any(each.failures for each in self.backfills):
             return set()
         if any(each.untried_since for each in self.backfills):
@@ -162,14 +163,16 @@ class BackfillTrial:
             runs = (keys[at : at + RUN_KEYS] for at in range(0, len(keys), RUN_KEYS))
             job.waiting += [job.write_run(numbers[type_id], run) for run in runs]
         job.total -= len(actors) - count
-        job.then_ran_early = True  # Its final method would take the sample for the whole.
+        # Skip the job's final method, which would take the sample for the whole.
+        job.then_ran_early = True
         backfill.untried += len(actors) - count
         backfill.untried_since = "--sample leaves them out"
         if job.then is not None:
             backfill.untried_since += f", and with them {self._name_of(job.then)}"
 
     def _explain_failures(self, jobs: list[_Followed]) -> None:
-        """Call it after each batch, since the machine remembers only recent failures."""
+        """Record the explanations of new failures. Call this after each batch, since the machine
+        remembers only recent failures."""
         index, recent = self.machine.state.index, reversed(self.machine.failures.recent.values())
         failures = takewhile(lambda failure: failure.index == index, recent)
         by_reason = {shortened(failure.replicated): failure for failure in failures}

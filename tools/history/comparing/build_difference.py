@@ -46,9 +46,8 @@ class ForeignEntries:
 def report_differences(
     directory: Path, name: str, app: App, old_sources: Path | None, *, json: bool
 ) -> None:
-    """Before a replica starts: list which entries of another build would be answered differently
-    now. Does nothing if there are none.
-    """
+    """List which entries of another build would be answered differently now, before a replica
+    starts. Do nothing if there are none."""
     if not (directory / "identity.json").exists():
         return
     history = open_history(directory)

@@ -25,15 +25,15 @@ from .replay_check import ReplayCheck
 from .state_difference import DIFFERENCES_MAX, Difference, StateDifferences, actor_differences
 
 EXAMPLES_MAX = 2
-"""For each class and field."""
+"""The most examples for each class and field."""
 CREATED, DELETED = "(created)", "(deleted)"
-"""In place of a field."""
+"""The labels that stand for a field's name when a whole actor is created or deleted."""
 UNKNOWN = b""
-"""In place of the encoding of an actor that must be described."""
+"""The encoding that stands for an actor which must be described."""
 TOP_FIELD = re.compile(r"[^.\[ ]*")
 
 Encodings = dict[int, dict[bytes, bytes]]
-"""By type id and key."""
+"""The actors' encodings, by type id and key."""
 Place = tuple[str, str]
 """The names of a class and of one of its own fields."""
 Change = tuple[str, tuple[str, ...]]
@@ -53,14 +53,15 @@ class Conversion:
     """What the activation of a build has done to the actors."""
 
     is_tried: bool = False
-    """False if the log has no sources, so that no build can be activated."""
+    """Whether the activation was tried. It is not if the log has no sources, since no build can
+    then be activated."""
     active: str = ""
     """The name of the build before."""
     rules: int = 0
     """The cluster version before."""
     refused: str = ""
     findings: list[Incompatibility] = field(factory=list[Incompatibility])
-    """After a refusal, what the types alone show."""
+    """What the types alone show, after a refusal."""
     drops: list[Drop] = field(factory=list[Drop])
     warnings: list[str] = field(factory=list[str])
     errors: list[str] = field(factory=list[str])
@@ -80,7 +81,8 @@ class Conversion:
     needs_trial: bool = False
     """Whether there are backfills or invariants (release_trial.py)."""
     is_other_code: bool = True
-    """If not, no rollback was tried: `--back` would return to the code before the active one."""
+    """Whether the new code differs from the active code. If not, no rollback was tried: `--back`
+    would return to the code before the active one."""
     queries: QueryTrial = field(factory=QueryTrial)
     rollback_refused: str = ""
     """Why a rollback in the very next entry was refused; empty if it went ahead."""
@@ -147,13 +149,13 @@ def _changed_fields(
 
 @define
 class CountedDifferences(StateDifferences):
-    """Also counts the actors by class and field."""
+    """Differences between two states, which are also counted by class and field."""
 
     counts: Counter[Place] = field(factory=Counter[Place])
     examples: dict[Place, list[Difference]] = field(factory=dict[Place, list[Difference]])
 
     def add(self, a: Line | None, b: Line | None) -> None:
-        """Add one actor whose lines differ; None: that side does not have it."""
+        """Add one actor whose lines differ. A line is None if that side lacks the actor."""
         super().add(a, b)
         whole = CREATED if a is None else DELETED if b is None else ""
         firsts: dict[Place, Difference] = {}
@@ -172,7 +174,7 @@ class CountedDifferences(StateDifferences):
             self.counts.update({(name, each): count for each in fields})
 
     def to_dict(self) -> Line:
-        """As plain values."""
+        """Convert the differences to plain values."""
         by_field = [
             {
                 "actor": actor,

@@ -83,7 +83,8 @@ class _Starts:
         return machine.state.index
 
     def take(self, index: int) -> Replay:
-        """As `begin`."""
+        """Return a machine that can replay up to this index, as `begin` does. Use one that is
+        already loaded if possible."""
         machine, load = self._loaded.pop(self.snapshot_for(index), None), self.builds.load
         if machine is None:
             machine = begin(self.history, self.builds.app, index, load=load)
@@ -224,7 +225,7 @@ def _activate(machine: Machine, builds: Builds) -> Conversion:
         began_s = time.process_time()
 
     had_invariants = has_invariants(machine)
-    gc.disable()  # As on a replica.
+    gc.disable()  # A replica disables the collector too.
     machine.on_migrations = before_migrations
     result.refused = try_build(machine, builds.local_record)
     result.drops = machine.release.drops

@@ -68,7 +68,8 @@ class Side:
 
     @contextmanager
     def trace_forks(self, start: StartForks, count: int) -> Generator[list[WorkerOutput]]:
-        """Like `trace`, for a worker that has several forks."""
+        """Start a worker that has several forks, and yield their outputs as `trace` does for
+        one."""
         with ExitStack() as stack:
             files = [stack.enter_context(tempfile.TemporaryFile()) for _ in range(count)]
             forks = start([file.fileno() for file in files])

@@ -95,8 +95,9 @@ def digest_log(directory: Path, index: int | None = None) -> LogDigest:
 
 
 def _is_working_directory_gone() -> bool:
-    """A schedule of backups may outlive the folder of its release. The replay then needs another
-    place to run in, and takes the app from the log."""
+    """Return whether the working directory was deleted. A schedule of backups may outlive the
+    folder of its release. The replay then needs another directory to run in, and takes the app from
+    the log."""
     try:
         Path.cwd()
     except FileNotFoundError:

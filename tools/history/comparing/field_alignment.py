@@ -30,7 +30,8 @@ class RecordField(NamedTuple):
 
     former_names: tuple[str, ...]
     default: str | None
-    """The repr of its plain value; None if it has no default, or one without a plain value."""
+    """The repr of the default's plain value. None if the field has no default, or one without a
+    plain value."""
 
 
 Record = dict[str, RecordField]
@@ -52,7 +53,7 @@ def record_of(cls: type, as_plain: AsPlain) -> Record:
 def _text_of(default: object, as_plain: AsPlain) -> str | None:
     try:
         return repr(as_plain(default))
-    except TypeError, RecursionError:  # It is an undeclared object, or holds itself.
+    except TypeError, RecursionError:  # The default is an undeclared object, or holds itself.
         return None
 
 
@@ -71,7 +72,7 @@ class FieldAlignment:
     """The record classes of the new build."""
 
     _records: dict[frozenset[str], list[Record]]
-    """By the names of their fields."""
+    """The record classes, by the names of their fields."""
 
     @classmethod
     def of(cls, records: Iterable[Record]) -> Self:

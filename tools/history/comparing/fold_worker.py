@@ -84,7 +84,7 @@ MARK = struct.Struct("<QII")
 ENTRY_HEADER = struct.Struct("<Hq")
 PROGRESS_ENTRIES = 256
 FROM_LOG = "-"
-"""In place of an app: the builds that the log names."""
+"""The name that stands for the builds that the log names, in place of an app."""
 
 
 def main() -> int:
@@ -175,7 +175,8 @@ def answers(history: History, builds: Builds, first: int, last: int) -> Iterator
 def _compared_answers(
     outcomes: Outcomes, history: History, first: int, last: int, agreement: Agreement
 ) -> Iterator[bytes]:
-    """As `answers`, for the entries whose outcome is another on the other side.
+    """Yield lines as `answers` does, but only for the entries whose outcome differs on the other
+    side.
 
     The reader takes the lines of both sides in step, and the sides wait for each other. So each tells
     the reader how far it is before it waits again, or the other might never get rid of its lines.
@@ -199,8 +200,11 @@ def _answers(
     egress: bytes,
     failures: Mapping[int, Failure],
 ) -> Iterator[bytes]:
-    """A line for each command of the last entry. The effects and timers that it starts or cancels
-    follow its reply. So does one of these `failures` that no reply shows, such as a timer's."""
+    """Yield a line for each command of the last entry.
+
+    A command's reply is followed by the effects and timers that it starts or cancels, and by any of
+    these `failures` that no reply shows, such as a timer's.
+    """
     later, app = outcomes.take(), outcomes.machine.app
     for line, slots in outputs_by_command(app, entry, body, egress, {*later, *failures}):
         outputs = outcomes.outputs(line, slots) + later.get(line["ordinal"], [])
@@ -305,7 +309,8 @@ def _wanted_actors(
 def _compared_actors(
     machine: Machine, only: Collection[Actor] | None, agreement: Agreement
 ) -> Iterator[bytes]:
-    """As `_wanted_actors`. If any actor may differ, the sides first ask each other whether one does."""
+    """Describe actors as `_wanted_actors` does. If any actor may differ, the sides first ask each
+    other whether one does."""
     if only is None:
         digest = digest_of_all(machine)
         if agreement.holds_for(digest or b"") and digest:
@@ -314,8 +319,8 @@ def _compared_actors(
 
 
 def _narrowed(changed: set[Actor] | None) -> Generator[bytes, None, set[Actor] | None]:
-    """Name the actors that this side has changed. Returns those of both sides, which are the only
-    ones that can differ; None if a side does not know."""
+    """Name the actors that this side has changed. Return the changed actors of both sides, which
+    are the only ones that can differ; None if a side does not know."""
     yield _packed(None if changed is None or len(changed) >= OBSERVED_MAX else [*changed])
     yield b""
     if not (line := take_stdin().readline()):
@@ -409,7 +414,7 @@ def upgraded(
     if active.sources and active.rules < NEWEST:
         machine = _under_newest_rules(machine, active, history, first, last)
     if not builds.local_record.is_called(active.name):
-        machine.check_calls(True)  # As they will be for a new build.
+        machine.check_calls(True)  # Check the calls, as they will be checked for a new build.
     changed = _observed(machine)
     machine = _migrate(machine, history, transfer)
     yield from _continue(machine, builds.local_record, history, first, last, agreement)
@@ -502,7 +507,7 @@ def _take_over(machine: Machine, history: History, app: App) -> Machine:
 
 def _hand_over(machine: Machine, history: History, app: App) -> tuple[Machine, Transfer]:
     """A machine of this app that continues from another one's state, and what its migrations need.
-    It drops whatever the app has no place for."""
+    It drops whatever the app cannot hold."""
     limits, seed, state = machine.limits, machine.seed, machine.state
     indexes = machine.indexes if rules_of(state.build).version == machine.rules else None
     try:

@@ -1,4 +1,4 @@
-"""Which invariants a release breaks: those that fail after it, and did not before.
+"""Which invariants a release breaks, so that they fail after it and did not before.
 
 A method is judged actor by actor, so one actor that was wrong already does not excuse the others.
 Each side is checked with the invariants of its own build, which are matched by name.
@@ -22,7 +22,8 @@ from .actor_digests import Actor
 EXAMPLES_MAX = 3
 
 Outcome = Literal["holds", "broken", "broken_before", "unsettled", "not_checked", "removed"]
-"""`unsettled`: it fails where a backfill is incomplete, or the state before is unknown."""
+"""What a release does to an invariant. `unsettled` means that the invariant fails where a backfill
+is incomplete, or that the state before is unknown."""
 
 
 @frozen
@@ -33,7 +34,7 @@ class InvariantResult:
     outcome: Outcome
     is_new: bool = False
     actors: int = 0
-    """For a method, how many actors have that outcome."""
+    """How many actors have this outcome, if the invariant is a method."""
     examples: list[str] = Factory(list[str])
     """Keys and exceptions, or why it was not checked."""
 
@@ -44,12 +45,12 @@ class Checked:
 
     check: Check
     failures: dict[bytes | None, str] | None
-    """As `Check.failures` returns them; None if that took too long."""
+    """The failures as `Check.failures` returns them, or None if that took too long."""
 
 
 Findings = dict[tuple[int | None, str, int], Checked]
-"""By the id of the class, which a rename keeps, the name of the function, and how many invariants of
-other modules have had that name before."""
+"""The checked invariants. The key is the id of the class, which a rename keeps, the name of the
+function, and how many invariants of other modules have had that name before."""
 
 
 def has_invariants(machine: Machine) -> bool:
@@ -61,8 +62,8 @@ def has_invariants(machine: Machine) -> bool:
 
 
 def check_all(machine: Machine) -> Findings:
-    """Each invariant gets the CPU time that a replica allows for all. Raises DefinitionError or
-    NameError if one is declared wrongly."""
+    """Check all invariants, giving each the CPU time that a replica allows for all. Raises
+    DefinitionError or NameError if one is declared wrongly."""
 
     def interrupt(*_: object) -> None:
         raise OutOfTime
@@ -86,7 +87,8 @@ def check_all(machine: Machine) -> Findings:
 def compare(
     before: Findings, after: Findings, finished: set[Actor] | None
 ) -> Iterator[InvariantResult]:
-    """While backfills are incomplete, only the `finished` actors can break an invariant."""
+    """Compare the invariants before and after a release. While backfills are incomplete, only the
+    `finished` actors can break an invariant."""
     for identity, now in after.items():
         yield _result(before.get(identity), now, finished)
     for identity, was in before.items():

@@ -12,7 +12,8 @@ from ....actors.schema.schema import Type, split_type
 
 
 def with_member_names(app: App, actor_type: int, fields: Any) -> Any:
-    """Some plain fields of an actor, with each such member as in "Status.PAID"."""
+    """Return some plain fields of an actor, with each member of a numbered enum written as in
+    "Status.PAID"."""
     schema = app.shared_schema()
     if not schema["enums"] or fields.__class__ is not dict:
         return fields

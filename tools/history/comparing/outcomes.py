@@ -20,7 +20,8 @@ from ..outputs import outputs_of
 
 @define(eq=False)
 class Outcomes(LaterWork):
-    """Also learns why an imported command has failed, since the importer's own reply is OK."""
+    """Follows a machine's later work, and also learns why an imported command has failed, since the
+    importer's own reply is OK."""
 
     _index: int = field(default=0, init=False)
     _reasons: dict[Position, str] = field(factory=dict[Position, str], init=False)
@@ -58,7 +59,7 @@ class Outcomes(LaterWork):
         return line | {"message": name, "cause": cause, "key": shown}
 
     def failed(self, position: Position, status: Status, reason: object) -> None:
-        """An import gives its reason as text."""
+        """Keep the reason of a failed import, which is given as text."""
         if position[0] != self._index:
             self._index, self._reasons = position[0], {}
         if isinstance(reason, str):
@@ -90,7 +91,8 @@ class Outcomes(LaterWork):
 
     @cached_property
     def _handlers(self) -> dict[str, object]:
-        """By the name of the method, and by that of its message."""
+        """Return the handlers' functions, by the name of the method and by the name of its
+        message."""
         app = self.machine.app
         routes = (*app.results.values(), *(app.commands | app.timers).values())
         return {

@@ -31,9 +31,9 @@ BUDGET_S = 0.5
 NAMES_SHOWN_MAX = 10
 
 Outcomes = dict[int, dict[bytes, str]]
-"""By the id of the query and the key of the actor: its error, or an empty string for an answer."""
+"""Each query's error, or an empty string for an answer, by the query's id and the actor's key."""
 Keys = dict[int, list[bytes]]
-"""By the id of the query."""
+"""The keys of the actors to ask, by the id of the query."""
 _decode_report = msgspec.json.Decoder(tuple[int, list[tuple[bytes, str]]]).decode
 
 
@@ -44,7 +44,7 @@ class QueryTrial:
     failures: list[str] = Factory(list[str])
     """A sentence for each query that fails for an actor that it has answered for."""
     untried: list[str] = Factory(list[str])
-    """The names of those that could not be compared on any actor."""
+    """The names of the queries that could not be compared on any actor."""
 
     def not_tried(self) -> Iterator[str]:
         """What the trial has left out, with the reason."""
@@ -102,7 +102,7 @@ def _in_forks(machine: Machine, keys: Keys) -> Outcomes:
         with open(reading, "rb") as file:
             reports = [*map(_decode_report, file)]
         process.wait()
-        if not reports:  # It has not come as far as the first query.
+        if not reports:  # The fork has not come as far as the first query.
             break
         for id, found in reports:
             waiting.pop(id, None)

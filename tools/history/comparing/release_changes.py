@@ -48,7 +48,7 @@ class Change(StrEnum):
     DELETED = "deleted"
     DROPPED = "dropped"
     RESET = "reset"
-    """To its default."""
+    """The field was reset to its default."""
     CHANGED = "changed"
     ADDED = "added"
     CREATED = "created"
@@ -60,7 +60,7 @@ class FieldChange:
 
     actor: str
     field: str
-    """Empty for whole actors."""
+    """The field's name, or empty if whole actors have changed."""
     change: Change
     actors: int = 0
     examples: list[Difference] = Factory(list[Difference])
@@ -75,7 +75,8 @@ class ReleaseChanges:
     migrations: list[str]
     changes: list[FieldChange]
     dropped: list[str]
-    """As the replicas have reported it, which includes timers and other stored messages."""
+    """What was dropped, as the replicas have reported it. That includes timers and other stored
+    messages."""
     has_backfill: bool
     difference: str
     """Where this replay differs from what clients received; empty if it does not."""
@@ -104,7 +105,7 @@ def _result(directory: Path) -> Iterator[bytes]:
     index = history.end = history.last + 1
     builds = builds_of(history, None)
     machine = worker.never_freed(fold(history, builds.app, index - 1, load=builds.load))
-    gc.disable()  # As on a replica.
+    gc.disable()  # A replica disables the collector too.
     old = machine.app
     before = encodings_of(worker.never_freed(machine.state), _keyed(old))
     jobs = {job.id for job in machine.state.jobs}
@@ -218,7 +219,7 @@ class _Tally:
 
 def _field_pairs(old: ActorType, new: ActorType) -> list[tuple[str, str]]:
     """The old and the new name of each field; empty in the build that lacks it."""
-    # In a rollback, it is the outgoing class that knows both names.
+    # In a rollback, it is the outgoing class that knows both names of a field.
     old_names = {
         name: {name, *former_names_of(old.cls).get(name, ())} for name in field_names(old.cls)
     }

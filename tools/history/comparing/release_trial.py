@@ -31,7 +31,7 @@ class ReleaseTrial:
 
     backfills: list[Backfill] = Factory(list[Backfill])
     backfilled: CountedDifferences = Factory(CountedDifferences)
-    """What they make of the state that the migrations leave."""
+    """What the backfills make of the state that the migrations leave."""
     invariants: list[InvariantResult] = Factory(list[InvariantResult])
     started_timers: int = 0
     """The timers and effects that migrations and backfills have left pending."""
@@ -59,7 +59,7 @@ class ReleaseTrial:
                 yield f"invariant {each.name}: the new code does not have it"
 
     def to_dict(self) -> Line:
-        """As plain values."""
+        """Convert the trial's results to plain values."""
         return {
             "backfills": [*map(attrs.asdict, self.backfills)],
             "backfilled": self.backfilled.to_dict(),

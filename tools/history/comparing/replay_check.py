@@ -47,7 +47,8 @@ class Span:
     last: int
     commands: int
     suspects: list[Difference]
-    """Some of their commands, with the new answers. Refusals come first, since they hold text."""
+    """Some of the span's commands, with the new answers. Refusals come first, since they hold
+    text."""
 
 
 @define
@@ -134,7 +135,7 @@ class Comparer:
             self._is_comparable &= _is_original(machine, self._builds)
         if entry.kind == EntryKind.QUARANTINE:
             record = QuarantineRecord.read(bytes(body))
-            if record.is_first:  # It starts the digest again.
+            if record.is_first:  # The first quarantine record starts the digest again.
                 quarantine = record.quarantine
                 self._result.forget_from(0 if quarantine is None else quarantine.index)
                 self._span_start, self._uncorrected = entry.index, machine.digest

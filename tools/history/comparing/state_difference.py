@@ -25,7 +25,7 @@ class Difference:
     b: Any
 
     def line(self) -> Line:
-        """As plain values."""
+        """Convert the difference to plain values."""
         return {
             "actor": self.actor,
             "key": self.key,
@@ -46,7 +46,7 @@ class StateDifferences:
     """The actor types that have another name on the second side."""
 
     def add(self, a: Line | None, b: Line | None) -> None:
-        """Add one actor whose lines differ; None: that side does not have it."""
+        """Add one actor whose lines differ. A line is None if that side lacks the actor."""
         if a and b and a["actor"] != b["actor"]:
             self.renamed[a["actor"]] = b["actor"]
             if encode(a | {"actor": b["actor"]}) == encode(b):  # `==` would ignore order and types.
@@ -63,7 +63,7 @@ class StateDifferences:
         self.actors += 1
 
     def to_dict(self) -> Line:
-        """As plain values."""
+        """Convert the differences to plain values."""
         by_type = sorted(self.differences, key=lambda difference: difference.actor)
         return {
             "different_actors": self.actors,
@@ -74,7 +74,7 @@ class StateDifferences:
 
 
 def actor_differences(a: Line | None, b: Line | None) -> Iterator[Difference]:
-    """The differences of one actor; None: that side does not have it."""
+    """Yield the differences of one actor. A line is None if that side lacks the actor."""
     known = b or a
     assert known is not None
     name, key = known["actor"], known["key"]

@@ -34,7 +34,7 @@ from .worker import Forker, never_freed, take_stdin, take_stdout
 
 AFTER, BEFORE = CHANNELS = range(2)
 ALL = -1
-"""In place of the size of a sample."""
+"""The size of a sample that stands for all actors."""
 
 
 class Ending(msgspec.Struct):
@@ -80,7 +80,8 @@ def try_release(history: History, builds: Builds, sample: int, forker: Forker) -
 def _check_active_build(machine: Machine, builds: Builds) -> Findings:
     assert builds.load is not None
     builds.load(machine.build or builds.start)  # Invariants are found in the loaded modules.
-    with suppress(DefinitionError, NameError):  # Then all those of the new build count as new.
+    # If this fails, all invariants of the new build count as new.
+    with suppress(DefinitionError, NameError):
         return invariant_trial.check_all(machine)
     return {}
 

@@ -1,12 +1,13 @@
 """What new code of an app would change, before it is rolled out.
 
 The verdict comes from activating the new build on the current state, as a replica would, and from
-nothing else. So it is that of a cluster with the same data.
+nothing else. So it is the verdict of a cluster with the same data.
 
-Unless it is refused, the last commands are replayed twice, by the active build and by the new code, both from
-the state before the first of them. Then the answers are compared, and the states, both as the new
-code reads them; a new field that keeps its default is no difference. Each side runs in its own
-process. Both run under this Python and its libraries, so replay_check.py checks those separately.
+Unless it is refused, the last commands are replayed twice, by the active build and by the new code,
+both from the state before the first of them. Then the answers are compared, and the states, both as
+the new code reads them; a new field that keeps its default is no difference. Each side runs in its
+own process. Both run under this Python and its libraries, so replay_check.py checks Python and the
+libraries separately.
 
 That comparison hides what upcasters do, so their effect on the current state is listed on its own.
 The same goes for new migrations, which the new code runs before those commands and the active build
@@ -109,7 +110,8 @@ class UpgradeCheck:
     verdict: Literal["accepted", "refused", "unknown"] = "unknown"
     """What the cluster would do. It is unknown if the log cannot be replayed here."""
     drops: list[Drop] = field(factory=list[Drop])
-    """The stored values that the release drops; after a refusal, those that were found until then."""
+    """The stored values that the release drops. After a refusal, it has the values that were found
+    until then."""
     warnings: list[str] = field(factory=list[str])
     errors: list[str] = field(factory=list[str])
     """Mistakes that the cluster would accept, such as an upcaster that would run twice."""
@@ -119,15 +121,16 @@ class UpgradeCheck:
     not_compared: str = ""
     """Why the comparison has failed, although the build would be accepted."""
     has_begun: bool = False
-    """Whether both sides could load the state before those commands."""
+    """Whether both sides could load the state before the replayed commands."""
     left_out: int = 0
     """How many earlier commands were asked for, but ran on a state that a side cannot load."""
     active: str = ""
     """The name of the active build; empty if the log names none."""
     active_schema: Schema | None = None
-    """None if the comparison has not come that far."""
+    """The active build's schema, or None if the comparison has not come that far."""
     is_known: bool = False
-    """Whether the log has its sources. If not, the new code replayed in its place."""
+    """Whether the log has the active build's sources. If not, the new code replayed in its
+    place."""
     rules: int = NEWEST
     """The active cluster version. The new code replays under this release's."""
     findings: list[Incompatibility] = field(factory=list[Incompatibility])
@@ -135,19 +138,21 @@ class UpgradeCheck:
     answers: int = 0
     """How many commands are answered differently."""
     shown: list[Difference] = field(factory=list[Difference])
-    """The first of them."""
+    """The first of the commands that are answered differently."""
     state: CountedDifferences = field(factory=CountedDifferences)
-    """Between the result of the active build, as the new code reads it, and that of the new code."""
+    """The differences between the active build's final state, as the new code reads it, and the new
+    code's."""
     raises_a_version: bool = False
     """Whether the new code has a later version of an actor, which the active build cannot read."""
     added_classes: list[str] = field(factory=list[str])
-    """The actor classes that only the new code has. The active build cannot read those either."""
+    """The actor classes that only the new code has, which the active build cannot read."""
     upcast: CountedDifferences = field(factory=CountedDifferences)
     """What the new code's upcasters make of the current state. That is their job, so it passes."""
     migrations: list[str] = field(factory=list[str])
     """The migrations that the upgrade would run."""
     migrated: CountedDifferences = field(factory=CountedDifferences)
-    """What they make of the current state, after the upcasters. It passes too."""
+    """What the migrations make of the current state, after the upcasters. These changes do not fail
+    the check."""
     migration_seconds: float = 0.0
     """The CPU time that they took here, for which clients would wait."""
     given_up: list[str] = field(factory=list[str])
@@ -207,7 +212,7 @@ class UpgradeCheck:
         return parts
 
     def to_dict(self) -> Line:
-        """As plain values."""
+        """Convert the check's results to plain values."""
         return {
             "verdict": "refused" if self.mistakes else self.verdict,
             "is_safe": self.is_safe,
@@ -471,18 +476,18 @@ def _unsettled(result: UpgradeCheck, old: Line, new: Line) -> Iterator[Incompati
             taken and (taken["kind"] == "on_timer" or taken["internal"])
         )
         if taken and str(taken["actor"]) not in new["actors"]:
-            yield attrs.evolve(finding, breaks=False)  # It has gone with its class.
+            yield attrs.evolve(finding, breaks=False)  # The field has gone with its class.
         elif not is_only_stored or id not in old[table]:
             yield finding
         elif finding.lost_field and finding.breaks and result.undeclared:
-            yield finding  # It looks like a rename without `Was`, and values are lost.
+            yield finding  # This looks like a rename without `Was`, and values are lost.
         elif id in new[table] and not finding.lost_field:
             yield attrs.evolve(finding, breaks=False)
 
 
 def _checked_replay(output: WorkerOutput) -> ReplayCheck:
     output.side = attrs.evolve(output.side, label="The log")
-    output.ask_for({})  # It has waited for its turn.
+    output.ask_for({})  # This fork has waited for its turn.
     return msgspec.json.decode(b"".join(output.lines()), type=ReplayCheck)
 
 

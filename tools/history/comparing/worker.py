@@ -71,7 +71,7 @@ def start(
 
 @define
 class Fork:
-    """A fork of a worker, with those parts of a `Popen` that its reader needs."""
+    """A fork of a worker, with the parts of a `Popen` that its reader needs."""
 
     worker: subprocess.Popen[bytes] | ForkedProcess
     stdin: BinaryIO
@@ -81,7 +81,7 @@ class Fork:
     returncode: int | None = None
 
     def wait(self) -> int:
-        """Its exit code; the worker's, if that has ended first."""
+        """Wait for the fork's exit code, or return the worker's if the worker has ended first."""
         if self.returncode is None:
             with self.status:
                 self.returncode = int(self.status.read() or self.worker.wait() or 1)
@@ -100,7 +100,7 @@ def fork(run: Callable[[], int]) -> ForkedProcess:
     code = 1
     try:
         die_with_parent(parent)
-        take_stdin.cache_clear()  # That stream is this process's.
+        take_stdin.cache_clear()  # The cached stream belongs to the parent process.
         code = run()
     except BaseException:  # noqa: BLE001 (as the interpreter would)
         traceback.print_exc()
@@ -153,8 +153,8 @@ def start_forks(
 
 
 def start_own_forks(main: Callable[[Forker], int], errors: Sequence[int]) -> list[Fork]:
-    """Like `start_forks`, but with a fork of this process as the worker. This process must be a
-    worker itself."""
+    """Start forks as `start_forks` does, but with a fork of this process as the worker. This
+    process must be a worker itself."""
     channels = Channels.open(errors)
 
     def run() -> int:
@@ -168,7 +168,7 @@ def start_own_forks(main: Callable[[Forker], int], errors: Sequence[int]) -> lis
 
 @define
 class Forker:
-    """In the worker: starts the forks that `start_forks` expects."""
+    """Starts, within the worker, the forks that `start_forks` expects."""
 
     _channels: dict[int, list[int]]
     _statuses: dict[int, int] = field(factory=dict[int, int], init=False)
@@ -206,8 +206,8 @@ class Forker:
 
 
 def serve(chunks: Iterator[bytes]) -> int:
-    """In the worker: write these to stdout, and flush it for an empty one. On failure, print the
-    error and return 1."""
+    """Write the worker's chunks to stdout, and flush at each empty one. On failure, print the error
+    and return 1."""
     result = take_stdout()
     take_stdin()
     try:
@@ -227,14 +227,14 @@ def serve(chunks: Iterator[bytes]) -> int:
 
 
 def never_freed(value: T) -> T:
-    """In a fork, which exits without a clean-up: keep a state. Freeing each of its actors would take
-    as long as converting it."""
+    """Keep a state alive in a fork, which exits without a clean-up. Freeing each of its actors
+    would take as long as converting it."""
     _kept.append(value)
     return value
 
 
 def take_stdout() -> BinaryIO:
-    """In the worker: the stream for its result. What the app prints from now on is dropped."""
+    """Return the stream for the worker's result. What the app prints from now on is dropped."""
     result = open(os.dup(sys.stdout.fileno()), "wb")  # noqa: SIM115 - it lives as long as the process.
     with open(os.devnull, "wb") as nowhere:
         os.dup2(nowhere.fileno(), sys.stdout.fileno())
@@ -243,7 +243,7 @@ def take_stdout() -> BinaryIO:
 
 @cache
 def take_stdin() -> BinaryIO:
-    """In the worker: the stream from its parent. The app reads nothing from it."""
+    """Return the stream from the worker's parent. The app reads nothing from it."""
     stream = open(os.dup(sys.stdin.fileno()), "rb")  # noqa: SIM115 - as above.
     with open(os.devnull, "rb") as nothing:
         os.dup2(nothing.fileno(), sys.stdin.fileno())
