@@ -151,6 +151,7 @@ static int empty_counterpart(struct heap_copy *self, size_t number)
 
 static int fill_counterpart(struct heap_copy *self, size_t number)
 {
+    set_serial(counterpart_of(self, number), serial_of(original_of(self, number)));
     return !self->progress[number].is_stale || fill_entry(&self->reader, number, 0);
 }
 
@@ -219,7 +220,7 @@ static PyObject *run_stage(PyObject *object, PyObject *arguments, stage run)
     Py_ssize_t start, end;
     if (!PyArg_ParseTuple(arguments, "nn", &start, &end))
         return NULL;
-    adoption = (struct adoption){.owner = self->owner, .is_loading = 1};
+    adoption = (struct adoption){.owner = self->owner, .is_loading = 1, .keeps_serials = 1};
     int done = 1;
     for (size_t at = (size_t)start; done && at < (size_t)end && at < self->met_count; at++)
         done = run(self, self->met[at]);
@@ -243,6 +244,15 @@ static PyObject *begin_round(PyObject *object, PyObject *Py_UNUSED(unused))
 }
 
 static PyObject *count_met(PyObject *object, PyObject *Py_UNUSED(unused)) { return PyLong_FromSize_t(((struct heap_copy *)object)->met_count); }
+
+static PyObject *list_originals(PyObject *object, PyObject *Py_UNUSED(unused))
+{
+    const struct heap_copy *self = (struct heap_copy *)object;
+    PyObject *new_list = PyList_New((Py_ssize_t)self->met_count);
+    for (size_t at = 0; new_list && at < self->met_count; at++)
+        PyList_SET_ITEM(new_list, (Py_ssize_t)at, Py_NewRef(original_of(self, self->met[at])));
+    return new_list;
+}
 
 static PyObject *list_layouts(PyObject *object, PyObject *Py_UNUSED(unused)) { return PyDict_Keys(((struct heap_copy *)object)->writer.layouts); }
 
@@ -323,6 +333,7 @@ int add_heap_copy(PyObject *module)
     static PyMethodDef methods[] = {
         {"begin_round", begin_round, METH_NOARGS, "It has met only the actor so far."},
         {"count", count_met, METH_NOARGS, "How many entries this round has met. Each stage takes a range of those."},
+        {"originals", list_originals, METH_NOARGS, "The entries that this round has met, as the former build has them."},
         {"layouts", list_layouts, METH_NOARGS, "Those of all rounds, as `write_heap` lists them."},
         {"write", write_some, METH_VARARGS, "(start, end): write them, and meet those that they refer to."},
         {"begin_reading", begin_reading, METH_VARARGS, "(a reading for each layout, an open place): all entries are written."},

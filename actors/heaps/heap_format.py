@@ -1,6 +1,6 @@
 """The format of a *heap*, which depends only on the actor. It is a msgpack extension of the type HEAP:
 
-    u8 format │ u32 length of the layouts │ u32 number of entries │ layouts │ entries
+    u8 format │ u32 length of the layouts │ u32 number of entries │ layouts │ entries │ serials
 
 Each object that has an identity is an *entry*, and the actor is the first. They are numbered in the order
 in which a breadth-first walk meets them. So cycles and long chains need no stack.
@@ -12,6 +12,8 @@ in which a breadth-first walk meets them. So cycles and long chains need no stac
               an entry, as an extension of the type 0 with its number in four bytes
               a leaf, as an array of its layout's number and its parts (graphs/leaves.py)
               a tuple, a frozenset or a record without identity, as an entry would be
+    serials   a msgpack integer for each entry (transaction/serials.c). They are absent if the actor has
+              none, as before cluster version 18
 
 Numbers are big-endian. Classes are stored by name (graphs/names.py), except for the few below.
 """

@@ -357,11 +357,26 @@ int meet_needs(struct heap *self, size_t count)
     return result > 0 && fill_keys(self, count);
 }
 
+static int read_serials(struct heap *self, size_t count)
+{
+    for (size_t at = 0; at < count; at++) {
+        uint64_t serial;
+        const uint8_t *head = next(&self->bytes, 1);
+        if (!head || !next_int(&self->bytes, *head, &serial))
+            return damaged() != NULL;
+        if (self->layouts[self->entries[at].layout].kind == AN_OBJECT)
+            set_serial(PyList_GET_ITEM(self->objects, (Py_ssize_t)at), serial);
+    }
+    return 1;
+}
+
 static int read_heap(struct heap *self, size_t count)
 {
     for (size_t at = 0; at < count; at++)
         if (!make_empty(self, at))
             return 0;
+    if (self->bytes.at != self->bytes.end && !read_serials(self, count))
+        return 0;
     if (self->bytes.at != self->bytes.end)
         return damaged() != NULL;
     for (size_t at = 0; at < count; at++)

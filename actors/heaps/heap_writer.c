@@ -306,6 +306,22 @@ void end_writer(struct writer *self)
     *self = (struct writer){0};
 }
 
+static int has_serials(const struct writer *self)
+{
+    for (Py_ssize_t at = 0; at < Py_SIZE(self->entries); at++)
+        if (serial_of(PyList_GET_ITEM(self->entries, at)))
+            return 1;
+    return 0;
+}
+
+static int write_serials(struct writer *self)
+{
+    for (Py_ssize_t at = 0; at < Py_SIZE(self->entries); at++)
+        if (!reserve(self, SCALAR_BYTES_MAX) || !write_positive(&self->at, self->end, serial_of(PyList_GET_ITEM(self->entries, at))))
+            return 0;
+    return 1;
+}
+
 static PyObject *write_heap_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
 {
     struct writer self = {0};
@@ -317,6 +333,8 @@ static PyObject *write_heap_from_python(PyObject *Py_UNUSED(module), PyObject *a
     int done = start_writer(&self, forms, actor);
     for (Py_ssize_t at = 0; done && at < Py_SIZE(self.entries); at++)
         done = write_entry(&self, PyList_GET_ITEM(self.entries, at));
+    if (done && has_serials(&self))
+        done = write_serials(&self);
     if (done)
         new_result = Py_BuildValue("NnN", PyDict_Keys(self.layouts), Py_SIZE(self.entries), bytes_from(self.start, (size_t)(self.at - self.start)));
     active_log = log;

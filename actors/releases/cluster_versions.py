@@ -11,6 +11,7 @@ from enum import Enum, Flag, auto
 from attrs import evolve, frozen
 from msgspec import UNSET
 
+from .. import _native
 from ..app import App
 from ..clock.schedules import follow_new_zones
 from ..effect import options_by_id
@@ -267,6 +268,13 @@ def _lift_limits_of_posts(switch: Switch) -> None:
     switch.state.streams.lift_limits_of_posts(switch.state.events)
 
 
+def _number_objects(switch: Switch) -> None:
+    for id, actor in switch.app.actor_types.items():
+        instances = switch.state.actors.get(id)
+        for instance in instances.values() if instances and actor.heaps.is_always else ():
+            _native.begin_serials(switch.app.shapes.classes[actor.cls], instance)
+
+
 def _raise_version_of_previous_build(switch: Switch) -> None:
     state = switch.state
     state.previous_build = _with_raised_version(state.previous_build, switch)
@@ -321,6 +329,7 @@ ADAPTATIONS: dict[Stage, list[tuple[str, When, Callable[[Switch], None]]]] = {
         ("timers_ordered", When.ENDS, _forget_overrun),
         ("sources_recognized", When.ENDS, _forget_origins),
         ("owed_work_kept", When.BEGINS, _lift_limits_of_posts),
+        ("objects_numbered", When.IS_ON, _number_objects),
     ],
 }
 """Each row has a rule of protocol/rules.py, what must happen to that rule, and what is done then."""

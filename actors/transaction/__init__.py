@@ -26,6 +26,7 @@ adopt_value.c      makes that value a part of the state
 An actor that shares objects, or holds undeclared ones, is a *graph*. Start at graph.h.
 
 owners.c           which actor holds an object
+serials.c          the lasting number of each object
 open_shapes.py     the shapes of undeclared values
 open_values.c      logs the writes to plain objects, and visits their parts
 bare_values.py     refuses the attributes of values that are stored without any

@@ -220,8 +220,11 @@ int claim(const struct shape *shape, PyObject *value, PyObject *original)
     } else if (shape->kind != OBJECT && !has_shape(shape, value)) {
         set_tracked(shape, value, 1);
     }
-    if (shape->kind == OBJECT) /* its hash was tried for another owner */
-        set_note(value, NULL);
+    if (shape->kind == OBJECT) {
+        set_note(value, NULL); /* its hash was tried for another owner */
+        if (!pass_serial(value, original))
+            return 0;
+    }
     set_owner(value, adoption.owner);
     return 1;
 }
@@ -358,10 +361,18 @@ int adopt_as_graph(const struct shape *shape, PyObject *instance, owner_id owner
     return adopt_parts(shape, instance, 0) && adopt_waiting();
 }
 
-int end_adoption(int done)
+int adopt_new_keys(void)
 {
+    int done = 1;
     for (Py_ssize_t at = 0; done && keyed && at < Py_SIZE(keyed); at++)
         done = may_go_on(adopt_newest_keys(PyList_GET_ITEM(keyed, at))) && adopt_waiting();
+    Py_CLEAR(keyed);
+    return done;
+}
+
+int end_adoption(int done)
+{
+    done = done && adopt_new_keys();
     for (Py_ssize_t at = 0; done && unnoted && at < Py_SIZE(unnoted); at++)
         done = note_hashes(PyList_GET_ITEM(unnoted, at));
     adoption = (struct adoption){0};

@@ -153,6 +153,11 @@ extern struct adoption {
     owner_id owner; /* of the place that gets the value; 0 while trees are adopted */
     int is_loading; /* nothing outside of the actor refers to its objects */
     int is_commit;  /* it may meet garbage */
+    /* For serials.c: */
+    const struct shape *open_place; /* any, in a commit that gives serials; otherwise NULL */
+    owner_id former_owner;          /* of an actor that is adopted anew */
+    int keeps_serials;              /* the actor was read, or is a release's copy */
+    int has_unnumbered;             /* such an actor has an object without a serial */
 } adoption;
 
 /* What `adopt_value` does for a value with identity. `original` differs from `value` if it was converted. */
@@ -174,8 +179,23 @@ int may_go_on(int done);
 int adopt_waiting(void);
 /* Adopt all that an actor holds, except for what has this number already. */
 int adopt_as_graph(const struct shape *shape, PyObject *instance, owner_id owner);
+int adopt_new_keys(void);
 /* Adopt the counted keys, and forget the copies. After a failure, it only forgets. */
 int end_adoption(int done);
+
+/* serials.c */
+
+/* Whether a pending change has written no object that its actor lacks. */
+int brings_nothing_new(struct change *change);
+/* An actor is claiming an instance, which is the original itself or a copy of it. */
+int pass_serial(PyObject *object, PyObject *original);
+/* Number the objects that a commit has added to these actors. After a failure, it only forgets them. */
+int number_arrivals(int done, PyObject *const *actors, size_t count);
+/* Number all objects of an actor, if it should have serials and has none yet. */
+int begin_serials(const struct shape *shape, PyObject *actor);
+/* After an actor was read: number the objects that a release has added, or drop all serials if its class has none now. */
+int complete_serials(const struct shape *shape, PyObject *actor, int has_unnumbered);
+int add_serials(PyObject *module);
 
 /* graph_commit.c */
 

@@ -7,7 +7,7 @@ enum { CAPACITY_FIRST = 32, NEIGHBORHOOD_BYTES = 4096 };
 
 struct region **regions, *newest_region;
 uint8_t search_parity;
-int owners_repeat;
+int has_wide_serials;
 static owner_id last_owner;
 static size_t owned_count; /* how many objects have an actor's number */
 static struct hash_table notes;
@@ -67,6 +67,20 @@ void set_owner(PyObject *object, owner_id owner)
     owned_count += (size_t)is_actors(owner) - (size_t)is_actors(former);
 }
 
+void set_serial(PyObject *object, uint64_t serial)
+{
+    if (serial_of(object) == serial || !PyType_IS_GC(Py_TYPE(object)))
+        return;
+    if (serial)
+        forget_when_freed(Py_TYPE(object));
+    struct region *region = region_for(object);
+    size_t grain = grain_of(object);
+    region->lower_serials[grain] = (uint32_t)serial;
+    has_wide_serials |= serial > UINT32_MAX;
+    if (has_wide_serials)
+        region->upper_serials[grain] = (uint32_t)(serial >> 32);
+}
+
 void forget_object(PyObject *object)
 {
     owner_id former = owner_number(object);
@@ -76,6 +90,7 @@ void forget_object(PyObject *object)
         region->owners[grain_of(object)] = 0;
         region->marks[grain_of(object)] = 0;
     }
+    set_serial(object, 0);
     set_note(object, NULL);
 }
 
@@ -95,25 +110,52 @@ void free_alike(PyTypeObject *class, PyTypeObject *other)
     }
 }
 
-owner_id new_owner(void)
+/* The numbers that were in use when the numbers last began again, in ascending order. */
+static struct {
+    owner_id *all;
+    size_t count, passed;
+} in_use;
+
+static int by_number(const void *a, const void *b)
 {
-    if (last_owner == OWNER_MAX) {
-        last_owner = 0;
-        owners_repeat = 1;
-    }
-    return ++last_owner;
+    owner_id left = *(const owner_id *)a, right = *(const owner_id *)b;
+    return (left > right) - (left < right);
 }
 
-void skip_owners_of(PyObject *const *instances, size_t count)
+static void list_block(const struct region *region, size_t start)
 {
-    for (size_t at = 0; owners_repeat && at < count;) {
-        if (OWNER_MAX - last_owner < count)
-            last_owner = 0;
-        owner_id owner = owner_number(instances[at++]);
-        if (owner > last_owner && owner - last_owner <= count) {
-            last_owner = owner;
-            at = 0;
-        }
+    for (const owner_id *owner = region->owners + start; owner < region->owners + start + BLOCK_GRAINS; owner++) {
+        int is_repeated = in_use.count && in_use.all[in_use.count - 1] == *owner;
+        if (is_actors(*owner) && !is_repeated && in_use.count < owned_count)
+            in_use.all[in_use.count++] = *owner;
+    }
+}
+
+/* This reads all numbers once in four billion graphs. */
+static void begin_again(void)
+{
+    free(in_use.all);
+    in_use.all = zeroed(owned_count + 1, sizeof *in_use.all);
+    in_use.count = 0;
+    in_use.passed = 0;
+    for (const struct region *region = newest_region; region; region = region->older)
+        for (size_t start = 0; start < REGION_GRAINS; start += BLOCK_GRAINS)
+            if (region->are_used[start / BLOCK_GRAINS])
+                list_block(region, start);
+    qsort(in_use.all, in_use.count, sizeof *in_use.all, by_number);
+    last_owner = 0;
+}
+
+owner_id new_owner(void)
+{
+    for (;;) {
+        if (last_owner == OWNER_MAX)
+            begin_again();
+        last_owner++;
+        while (in_use.passed < in_use.count && in_use.all[in_use.passed] < last_owner)
+            in_use.passed++;
+        if (in_use.passed == in_use.count || in_use.all[in_use.passed] != last_owner)
+            return last_owner;
     }
 }
 
@@ -284,10 +326,9 @@ static PyObject *any_has_owner(PyObject *Py_UNUSED(module), PyObject *instances)
 
 static PyObject *count_owned(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused)) { return PyLong_FromSize_t(owned_count); }
 
-static PyObject *repeat_owner(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
+static PyObject *exhaust_owners(PyObject *Py_UNUSED(module), PyObject *Py_UNUSED(unused))
 {
-    last_owner -= last_owner > 0;
-    owners_repeat = 1;
+    last_owner = OWNER_MAX;
     Py_RETURN_NONE;
 }
 
@@ -297,7 +338,7 @@ int add_owners(PyObject *module)
         {"has_owner", has_owner, METH_O, "(object): whether it is a graph, or a part of one."},
         {"any_has_owner", any_has_owner, METH_O, "(actors by key): whether one of them is a graph."},
         {"count_owned", count_owned, METH_NOARGS, "How many objects are in graphs, or were and are not freed yet."},
-        {"repeat_owner", repeat_owner, METH_NOARGS, "For tests: the next graph gets the number of the last."},
+        {"exhaust_owners", exhaust_owners, METH_NOARGS, "For tests: the numbers of graphs begin again with the next one."},
         {NULL, NULL, 0, NULL},
     };
     return PyModule_AddFunctions(module, functions) == 0;

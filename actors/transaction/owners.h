@@ -30,6 +30,8 @@ enum mark {
 struct region {
     owner_id owners[REGION_GRAINS];
     uint8_t marks[REGION_GRAINS];
+    /* The halves of each serial (serials.c). The pages of the upper halves take no memory until a serial needs them. */
+    uint32_t lower_serials[REGION_GRAINS], upper_serials[REGION_GRAINS];
     uint8_t are_used[REGION_GRAINS / BLOCK_GRAINS]; /* whether a block has ever had a mark */
     uintptr_t start;
     struct region *older;
@@ -39,6 +41,8 @@ struct region {
 extern struct region **regions, *newest_region;
 /* 0 or PARITY. A new object counts as reached. */
 extern uint8_t search_parity;
+/* Whether any serial has needed more than 32 bits. */
+extern int has_wide_serials;
 
 static inline size_t region_of(const void *object) { return (uint64_t)(uintptr_t)object % (UINT64_C(1) << ADDRESS_BITS) >> REGION_BITS; }
 static inline size_t grain_of(const void *object) { return (uintptr_t)object % (1 << REGION_BITS) >> GRAIN_BITS; }
@@ -52,22 +56,32 @@ static inline owner_id owner_number(const void *object)
     return owner && PyType_IS_GC(Py_TYPE((PyObject *)object)) ? owner : 0;
 }
 
+/* 0: it has none. */
+static inline uint64_t serial_of(const void *object)
+{
+    const struct region *region = regions ? regions[region_of(object)] : NULL;
+    if (!region || !PyType_IS_GC(Py_TYPE((PyObject *)object)))
+        return 0;
+    uint64_t upper = has_wide_serials ? region->upper_serials[grain_of(object)] : 0;
+    return upper << 32 | region->lower_serials[grain_of(object)];
+}
+
+/* For an instance. Freeing it clears the serial. */
+void set_serial(PyObject *object, uint64_t serial);
+
 static inline int is_actors(owner_id owner) { return owner && owner < CONSTANT; }
 
 /* Freeing the object must clear it. This arranges that for instances, and the classes of containers do it themselves. */
 void set_owner(PyObject *object, owner_id owner);
-/* The object is being freed, or is no longer tracked. This also drops its note. */
+/* The object is being freed, or is no longer tracked. This also drops its note and its serial. */
 void forget_object(PyObject *object);
 /* From now on, freeing an instance of this class calls `forget_object`. */
 void forget_when_freed(PyTypeObject *class);
 /* The same for both classes if it holds for one, since Python compares them before it assigns to `__class__`. */
 void free_alike(PyTypeObject *class, PyTypeObject *other);
 
+/* A number that no object has. */
 owner_id new_owner(void);
-/* Whether the numbers have begun again, so that two actors may have the same. */
-extern int owners_repeat;
-/* None of these actors has any of the next `count` numbers. */
-void skip_owners_of(PyObject *const *instances, size_t count);
 
 /* A *note* is an object that is kept for another, which has no room for a pointer. Borrowed, or NULL. */
 PyObject *note_of(const void *object);

@@ -45,6 +45,7 @@ enum {
     HAS_NO_PARTS = 64,  /* it is a value that the garbage collector tracks, although it refers to no object */
     HAS_FACTORY = 128,  /* it is a defaultdict in an open place, whose factory is stored */
     IS_TOTAL = 256,     /* it is a LEAF that stays bare, and any value without attributes can be stored */
+    HAS_SERIALS = 512,  /* it is an actor with an open field, whose objects are numbered (serials.c) */
 };
 
 /* So large that an app's classes rarely displace each other. */

@@ -364,6 +364,8 @@ class Shapes:
             cls = get_origin(info.cls) or info.cls
             self.classes[cls] = shape
             self._declare(cls)
+            if "__actor__" in vars(cls) and holds_undeclared(cls):
+                shape.extend(traits=Trait.HAS_SERIALS)
             return self._record(shape, cls, info)
         if isinstance(info, inspect.EnumType | NamedTupleType):
             self._declare(info.cls)

@@ -64,7 +64,7 @@ static void reset(struct undo_log *log)
 {
     log->count = log->floor = log->covered = log->uncounted = log->indexed = log->held_count = 0;
     log->has_shifts = log->has_unindexed = log->has_touched = log->has_mutable = log->has_exposed = 0;
-    log->has_new_class = log->renumbers = 0;
+    log->has_new_class = 0;
     Py_CLEAR(log->new_orders);
     if (log->capacity > CAPACITY_KEPT) {
         free(log->changes);
@@ -140,13 +140,31 @@ int check_changes(struct undo_log *log, size_t *height)
 
 static int adopt_change(struct undo_log *log, struct change *change)
 {
-    if (Py_REFCNT(change->owner) == 1) /* an owner to which only the log refers has left the state */
+    /* An owner to which only the log refers has left the state. See serials.c for the exception. */
+    if (Py_REFCNT(change->owner) == 1 && !adoption.open_place)
         return 1;
     if (!log->has_graphs)
         return change->kind->adopt(log, change);
     /* Any other owner is new, or its actor is adopted as a whole. */
     adoption.owner = owner_number(change->owner);
-    return !is_actors(adoption.owner) || log->renumbers || (may_go_on(change->kind->adopt(log, change)) && adopt_waiting());
+    return !is_actors(adoption.owner) || log->has_new_class || (may_go_on(change->kind->adopt(log, change)) && adopt_waiting());
+}
+
+/* The values of `is_pending` during a commit. */
+enum turn { FIRST_TURN = 1, LAST_TURN };
+
+static int adopt_changes(struct undo_log *log, enum turn turn, size_t count, int done)
+{
+    for (size_t at = 0; count; at++) {
+        INVARIANT(at < log->count);
+        struct change *change = &log->changes[at];
+        if (change->is_pending == turn) {
+            count--;
+            done = done && adopt_change(log, change);
+            release(change);
+        }
+    }
+    return done;
 }
 
 int commit_changes(struct undo_log *log)
@@ -155,13 +173,14 @@ int commit_changes(struct undo_log *log)
     INVARIANT(log->indexed <= log->count && log->uncounted <= log->count && savepoints_are_sound(log));
     /* Adoption copies whatever has a second reference. So the log first gives up all of its own that it can. */
     int done = 1;
-    size_t pending = 0;
+    size_t counts[LAST_TURN + 1] = {0};
     for (size_t at = log->count; at-- > 0;) {
         struct change *change = &log->changes[at];
         if (change->kind->finish)
             done = done && change->kind->finish(change);
         if (change->is_pending) {
-            pending++;
+            change->is_pending = adoption.open_place && brings_nothing_new(change) ? LAST_TURN : FIRST_TURN;
+            counts[change->is_pending]++;
             Py_CLEAR(change->old);
             Py_CLEAR(change->value);
         } else {
@@ -169,15 +188,8 @@ int commit_changes(struct undo_log *log)
         }
     }
     copies_constants = log->keeps_values;
-    for (size_t at = 0; pending; at++) {
-        INVARIANT(at < log->count);
-        struct change *change = &log->changes[at];
-        if (change->is_pending) {
-            pending--;
-            done = done && adopt_change(log, change);
-            release(change);
-        }
-    }
+    done = adopt_changes(log, FIRST_TURN, counts[FIRST_TURN], done);
+    done = adopt_changes(log, LAST_TURN, counts[LAST_TURN], done);
     copies_constants = 0;
     reset(log);
     return done;

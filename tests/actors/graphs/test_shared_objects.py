@@ -252,10 +252,10 @@ class Twin:
     named: dict[int, Node] = field(default_factory=dict)
 
 
-@pytest.mark.parametrize("has_one_number", [False, True])
+@pytest.mark.parametrize("reuses_numbers", [False, True])
 @pytest.mark.parametrize("seed", range(10))
 def test_commands_match_plain_python_with_a_copy_of_each_actor_after_each(
-    seed: int, has_one_number: bool
+    seed: int, reuses_numbers: bool
 ) -> None:
     rng, held = random.Random(seed), list[object]()
     fold, twins = (
@@ -271,8 +271,8 @@ def test_commands_match_plain_python_with_a_copy_of_each_actor_after_each(
         number, fails = rng.randrange(1 << 30), rng.random() < 0.2
         if rng.random() < 0.3:  # Replicas count references differently.
             held = rng.sample(all := reachable(fold.actor(Graph, first)), len(all) // 2)
-        if has_one_number:  # As after four billion graphs.
-            _native.repeat_owner()
+        if reuses_numbers:  # As after four billion graphs.
+            _native.exhaust_owners()
         try:
             fold.at(Graph, first).step("".join(others), number, fails)
             scramble([twins[key] for key in (first, *others)], number)

@@ -1,0 +1,166 @@
+/* Gives each stored object a *serial*: a number that stays with it for as long as its actor holds it.
+ *
+ * Sets sort by serials where nothing else tells two members apart, and the tools use them as ids. Unlike the number of an
+ * owner (owners.h), a serial is replicated state: it is the same on all replicas, and a serialized graph stores it.
+ *
+ * Only the instances in an actor with an open field have serials, since any other actor may be stored as a tree. Containers
+ * have none. The actor's own entry is its counter, which holds the next serial. It is 0 until the actor is first numbered.
+ *
+ * A commit numbers its new objects in the order in which it adopts them. So that order must not depend on the process:
+ *
+ * - The commit also adopts what was written to dropped objects, since a reference count cannot tell the same on each replica.
+ * - A replica does not log a write of the object that is already there, and a restart changes which values are one object.
+ *   So the writes that bring nothing new are adopted after all others.
+ */
+#include "graph.h"
+
+/* The objects that the running commit has added to an actor, or NULL. They get their serials when it ends, so that sorting
+ * sees the same serials whether the commit has taken an object or has copied it. */
+static PyObject *arrivals;
+
+/* Commits */
+
+/* A `visitproc`, whose context is the change. */
+static int is_new_to_owner(PyObject *value, void *context)
+{
+    const struct change *change = context;
+    if (kind_of(value) || owner_number(value) == owner_number(change->owner))
+        return 0;
+    if (PyTuple_Check(value) || PyFrozenSet_Check(value))
+        return Py_TYPE(value)->tp_traverse(value, is_new_to_owner, context);
+    const struct shape *shape = open_shape_of(adoption.open_place, value);
+    return shape ? has_identity(shape) || shape->kind == METHOD : is_mutable_container(value) || has_stand_in(value);
+}
+
+int brings_nothing_new(struct change *change)
+{
+    if (!is_actors(owner_number(change->owner)))
+        return 0;
+    return change->value ? !is_new_to_owner(change->value, change) : change->kind == &field_written;
+}
+
+int pass_serial(PyObject *object, PyObject *original)
+{
+    int stays = adoption.keeps_serials || (adoption.former_owner && owner_number(original) == adoption.former_owner);
+    if (stays) {
+        set_serial(object, serial_of(original));
+        adoption.has_unnumbered |= !serial_of(object);
+        return 1;
+    }
+    if (!adoption.open_place) {
+        set_serial(object, 0);
+        return 1;
+    }
+    if (!arrivals)
+        arrivals = PyList_New(0);
+    return arrivals && PyList_Append(arrivals, object) == 0;
+}
+
+static void give_next_serial(PyObject *actor, PyObject *object)
+{
+    uint64_t serial = actor ? serial_of(actor) : 0;
+    set_serial(object, serial);
+    if (serial)
+        set_serial(actor, serial + 1);
+}
+
+static int number_listed(PyObject *objects, PyObject *const *actors, size_t count)
+{
+    struct object_map ranks = {0}; /* of the actors, by owner */
+    int done = 1;
+    for (size_t at = 0; done && count > 1 && at < count; at++) {
+        struct mapped *entry = map_object(&ranks, Py_None, owner_number(actors[at]), NULL);
+        done = entry != NULL;
+        if (entry)
+            entry->number = at;
+    }
+    for (Py_ssize_t at = 0; done && count && at < Py_SIZE(objects); at++) {
+        PyObject *object = PyList_GET_ITEM(objects, at);
+        const struct mapped *entry = find_object(&ranks, Py_None, owner_number(object), NULL);
+        PyObject *actor = actors[entry ? entry->number : 0];
+        /* The command may have deleted the object's actor. */
+        give_next_serial(owner_number(actor) == owner_number(object) ? actor : NULL, object);
+    }
+    free_objects(&ranks);
+    return done;
+}
+
+int number_arrivals(int done, PyObject *const *actors, size_t count)
+{
+    done = done && (!arrivals || number_listed(arrivals, actors, count));
+    Py_CLEAR(arrivals);
+    return done;
+}
+
+/* Whole actors */
+
+/* A `part_visitor`. The map lists the values with an identity in the order of a breadth-first walk, with their shapes as tags. */
+static int find_part(void *found, const struct shape *place, PyObject *part, const struct part *Py_UNUSED(field))
+{
+    const struct shape *shape = kind_of(part) ? NULL : shape_for(place, part);
+    if (!shape || shape->kind == LEAF)
+        return 1;
+    /* Such a value may have several places in one process, and a copy for each in another. */
+    if (!has_identity(shape))
+        return visit_parts_of(shape, part, find_part, found);
+    return map_object(found, part, 0, shape) != NULL;
+}
+
+/* With a counter of 0, this takes all serials away. */
+static int renumber(const struct shape *shape, PyObject *actor, int keeps_serials)
+{
+    struct object_map found = {0};
+    int done = map_object(&found, actor, 0, shape) != NULL;
+    for (size_t at = 0; done && at < found.count; at++) {
+        struct mapped entry = found.all[at];
+        const struct shape *entry_shape = entry.tag;
+        if (at && entry_shape->kind == OBJECT && !(keeps_serials && serial_of(entry.object)))
+            give_next_serial(actor, entry.object);
+        done = visit_parts_of(entry_shape, entry.object, find_part, &found);
+    }
+    free_objects(&found);
+    return done;
+}
+
+int begin_serials(const struct shape *shape, PyObject *actor)
+{
+    if (!(shape->traits & HAS_SERIALS) || serial_of(actor))
+        return 1;
+    set_serial(actor, 1);
+    return renumber(shape, actor, 0);
+}
+
+int complete_serials(const struct shape *shape, PyObject *actor, int has_unnumbered)
+{
+    if (!serial_of(actor))
+        return 1;
+    if (shape->traits & HAS_SERIALS)
+        return !has_unnumbered || renumber(shape, actor, 1);
+    set_serial(actor, 0);
+    return renumber(shape, actor, 0);
+}
+
+/* For Python */
+
+static PyObject *serial_from_python(PyObject *Py_UNUSED(module), PyObject *object) { return PyLong_FromUInt64(serial_of(object)); }
+
+static PyObject *begin_from_python(PyObject *Py_UNUSED(module), PyObject *arguments)
+{
+    struct shape *shape;
+    PyObject *actor;
+    if (!PyArg_ParseTuple(arguments, "O!O", shape_type, &shape, &actor))
+        return NULL;
+    if (shape->kind != OBJECT || Py_TYPE(actor) != shape->type)
+        return PyErr_Format(PyExc_TypeError, "an object of another class");
+    return begin_serials(shape, actor) ? Py_NewRef(Py_None) : NULL;
+}
+
+int add_serials(PyObject *module)
+{
+    static PyMethodDef functions[] = {
+        {"serial_of", serial_from_python, METH_O, "(stored object): its lasting number within its actor, or 0."},
+        {"begin_serials", begin_from_python, METH_VARARGS, "(shape, actor): number its objects, unless they have serials."},
+        {NULL, NULL, 0, NULL},
+    };
+    return PyModule_AddFunctions(module, functions) == 0;
+}
