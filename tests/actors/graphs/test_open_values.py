@@ -325,9 +325,12 @@ def test_the_bytes_of_a_heap_stay_the_same() -> None:
         box.content = thing = Thing(price=Decimal("1.10"), pair=(1, {2}))
         thing.itself = thing
 
-    fold = Folded(boxes)
+    fold, former = Folded(boxes), Folded(boxes, rules=17)
     run(fold, fill)
-    assert written(fold, Box).hex() == (
+    run(former, fill)
+    serials = bytes([2, 1, 0, 0, 0])
+    assert written(fold, Box)[5:] == written(former, Box)[5:] + serials
+    assert written(former, Box).hex() == (
         "c9000000d910010000009d00000005969404a56163746f7293a7636f6e74656e74a76e756d62657273a57465"
         "787473009404bb73616d706c65732e6f626a6563745f776f726c64733a5468696e6793a57072696365a47061"
         "6972a6697473656c66009400af646563696d616c3a446563696d616c90009401ae6275696c74696e733a7475"
