@@ -122,6 +122,9 @@ recording/stopwatch.c
 recording/field_changes.c
                    finds the fields that a command has changed, for the console
                    tests/tools/console/test_console_api.py
+recording/written_objects.c
+                   notes the objects that commits write to, for the console and the mirror
+                   tests/tools/objects/test_graph.py
 replay_only/nested_values.c
                    checks a sample of an actor's values, under cluster version 5
                    tests/actors/machine/replay_only/test_nested_values.py

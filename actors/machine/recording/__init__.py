@@ -8,5 +8,6 @@ witness.py       tells tools about timers, results and commands inside system re
 stopwatch.[ch]   divides the thread's time among methods and other activities, and keeps the slow ones
 activities.py    those activities, and the stopwatch's records
 handler_times.c  counts the calls of each handler, and times the nested ones
+written_objects.c  which objects the commits have written to, for the console and the mirror
 slot_columns.c, field_changes.c  what SQL and the console do for each message (recording.h)
 """
