@@ -42,7 +42,8 @@ from .source import fields_of, is_record
 
 Strategy = st.SearchStrategy[Any]
 Replace = Callable[[Any, str, Sequence[Any]], Any]
-"""It gets a scalar, the name of the field that holds it, and the metadata around it."""
+"""A function that replaces a scalar. It gets the scalar, the name of the field that holds it, and
+the metadata around it."""
 
 KEYS: dict[type, Sequence[Any]] = {
     str: ("a", "b", "c"),
@@ -298,7 +299,8 @@ def _class_of(hint: Any) -> Any:
 
 
 def _mix(*strategies: Strategy) -> Strategy:
-    """Like `one_of`, but a strategy that is listed twice is chosen twice as often."""
+    """Combine strategies as `one_of` does, but choose a strategy twice as often if it is listed
+    twice."""
     return st.sampled_from(strategies).flatmap(lambda strategy: strategy)
 
 
@@ -372,6 +374,7 @@ def _simpler(value: Any, pool: list[Any]) -> list[Any]:
 
 
 def _complexity(value: Any) -> tuple[int, bytes]:
-    """In msgpack, small positive numbers and short strings come first."""
+    """Return a key that sorts simple values first. In msgpack, those are small positive numbers and
+    short strings."""
     encoded = encode_body(value)
     return len(encoded), encoded

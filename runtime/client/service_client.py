@@ -55,7 +55,8 @@ def _ignore_report(level: str, message: str) -> None:
 
 
 def _raise_if_cancelled() -> None:
-    """If a stream's library swallowed a cancellation, the process would ignore SIGTERM."""
+    """Raise if this task was cancelled. A stream's library may swallow the cancellation, and the
+    process would then ignore SIGTERM."""
     task = asyncio.current_task()
     if task is not None and task.cancelling():
         raise asyncio.CancelledError
@@ -112,7 +113,7 @@ class Outage:
 
 @define(eq=False)
 class ServiceClient:
-    """For any number of tasks of one event loop."""
+    """A client that retries until the cluster answers. Any tasks of one event loop may share it."""
 
     addresses: str
     report: Report
@@ -128,7 +129,8 @@ class ServiceClient:
     _connecting: asyncio.Lock = field(factory=asyncio.Lock, init=False)
     _outage: Outage = field(init=False)
     _awaits_space: bool = field(default=False, init=False)
-    """A full disk has refused a command. It still serves queries, so those do not end the outage."""
+    """Whether a command was refused because the disk is full. The cluster still answers queries
+    then, so an answered query does not end the outage."""
 
     async def __aenter__(self) -> Self:
         self._outage = self.outage_of("the cluster")
@@ -164,15 +166,19 @@ class ServiceClient:
         return await self._send(request, is_query=False)
 
     async def ask_or_end(self, request: Command[Reply]) -> Reply:
-        """Like `ask`, for a command without which the process cannot continue."""
+        """Send a command that the process cannot do without, and raise OperatorError if it is
+        rejected."""
         try:
             return await self.ask(request)
         except Rejected as rejected:
             raise OperatorError(f"The cluster refuses: {rejected.reason}.") from None
 
     async def ask_all(self, requests: Sequence[Command[Reply]]) -> list[Reply]:
-        """Like `ask_or_end` for each, pipelined. After a failure the list is shorter: that request is
-        sent again, and the outcome of the later ones is unknown."""
+        """Send the commands pipelined, and return their replies, as `ask_or_end` does for one.
+
+        After a failure the list is shorter: the failed request is sent again, and the outcome of
+        the later ones is unknown.
+        """
         client = self._client or await self._connect()
         replies: list[Reply] = []
         with suppress(ClientError):
@@ -185,8 +191,10 @@ class ServiceClient:
         return replies
 
     async def ask_each(self, requests: Sequence[Command[Reply]]) -> list[Reply]:
-        """Like `ask` for each, pipelined. Only those that fail are sent again, so their order must
-        not matter."""
+        """Send the commands pipelined, and return their replies, as `ask` does for one.
+
+        Only the commands that fail are sent again, so their order must not matter.
+        """
         if len(requests) < 2:  # A batch has a higher fixed cost.
             return [await self.ask(request) for request in requests]
         client = self._client or await self._connect()

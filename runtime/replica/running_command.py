@@ -49,10 +49,12 @@ COSTS_BYTES_MAX = 64 * 1024
 SIZE_BYTES = COSTS_AT + COSTS_BYTES_MAX
 
 IDLE, APPLYING, QUERYING, PREPARING = range(4)
-"""The values of the word RUNNING. A query never parks the replica, because a restart does not run it
-again. Nor does a slice of the preparation for a new build, whose ORDINAL counts the slices."""
+"""The values of the word RUNNING. Only a command can park the replica: a restart repeats neither a
+query nor a slice of the preparation for a new build. During a preparation, ORDINAL counts the
+slices."""
 PREPARATION = "preparation"
-"""Among the fingerprints of crashed queries, it says that a slice has crashed logic."""
+"""The fingerprint, among those of crashed queries, which says that a slice of a preparation has
+crashed logic."""
 
 
 @define

@@ -294,7 +294,7 @@ class MessageReader:
     parse: Parse | None = None
     _routes: dict[str, list[Route]] = field(factory=dict[str, list[Route]], init=False)
     _renamed: dict[str, list[Route]] = field(factory=dict[str, list[Route]], init=False)
-    """By former name, which the messages in a stream may still have."""
+    """The routes by former name, which the messages in a stream may still use."""
     _read_plain: ReadPlain = field(init=False)
 
     def __attrs_post_init__(self) -> None:
@@ -307,7 +307,7 @@ class MessageReader:
 
     @property
     def names(self) -> list[str]:
-        """Those of the app's commands."""
+        """The names of the app's commands."""
         return [*self._routes]
 
     def route_named(self, name: str) -> Route:

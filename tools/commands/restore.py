@@ -248,8 +248,8 @@ def _write_forgotten(logs: LaterLogs, time_ns: int, path: Path | None) -> Summar
 
 
 def _difference(directory: Path) -> str:
-    """Where a replay of the restored log differs from what clients received, if the libraries that
-    it records have changed."""
+    """Return where a replay of the restored log differs from what clients received, or "". The log
+    is replayed only if the libraries that it records have changed."""
     try:
         if any(map(BuildLoader.changes, recorded_builds(open_history(directory)))):
             return digest_log(directory).difference
@@ -259,7 +259,7 @@ def _difference(directory: Path) -> str:
 
 
 def _open_backup(source: Path, label: str) -> tuple[History, datetime]:
-    """Its log, and when it was taken."""
+    """Verify a backup, and return its log and the time at which it was taken."""
     taken = datetime.fromtimestamp(verify(source, label).created_ns / NS_PER_S, UTC)
     return open_history(source), taken
 
@@ -481,7 +481,7 @@ def _restore_journal(
 
 
 def _without_members(run: bytearray) -> bytearray:
-    """The same entries, with the old cluster's membership changes replaced.
+    """Return the entries of `run`, with the old cluster's membership changes replaced.
 
     They become SKIP entries for a command that does not exist, which change no state.
     """

@@ -187,7 +187,8 @@ def _findings(old: Schema, app: App, name: str) -> list[Incompatibility]:
     findings += (Incompatibility("app", 0, False, each) for each in warnings)
     findings += (Incompatibility("access", 0, False, each) for each in widenings(old, app))
     for unused in unused_functions(app, code):
-        # It was probably written to move the values that this release drops.
+        # A new migration that is unused was probably meant to move the values that this release
+        # drops.
         is_new = unused.kind == "migration" and unused.name not in old.get("ids", ())
         drops = any(each.kind == "actor" and each.lost_field for each in compare(old, new))
         findings.append(Incompatibility("app", 0, is_new and drops, str(unused)))
@@ -272,7 +273,7 @@ def _mode() -> int:
 
 
 def _text(schema: Schema) -> str:
-    """One field per line, so that a change shows as a one-line diff."""
+    """Format a schema with one field per line, so that a change shows as a one-line diff."""
     encoded = msgspec.json.encode(schema, order="sorted")
     return msgspec.json.format(encoded, indent=2).decode() + "\n"
 

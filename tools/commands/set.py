@@ -204,7 +204,7 @@ def _set_rows(
 
 
 def _apply(bulk: BulkCorrection, why: Attribution) -> str:
-    """Returns why it has stopped early, if it has."""
+    """Apply the corrections. Return why that stopped early, or "" if it did not."""
     try:
         bulk.apply(why)
     except KeyboardInterrupt:
@@ -252,7 +252,8 @@ def _plan_lines(bulk: BulkCorrection) -> Iterator[str]:
 
 
 def _report_replaced(client: OperatorClient, request: PrepareCorrection) -> None:
-    """Warn of the places that do not hold what was set, which has succeeded in any case."""
+    """Warn about each value that no longer is what the correction set. The correction has succeeded
+    in any case."""
     with suppress(ClientError, Rejected):
         for row in client.query(NO_KEY, request).rows:
             # In a whole object, hooks are expected to fill in their fields.

@@ -87,7 +87,7 @@ def _wait(replicas: list[Address], entry: int, wait_s: float) -> dict[str, Any] 
     deadline = time.monotonic() + wait_s
     while time.monotonic() < deadline:
         for replica in replicas:
-            with suppress(OperatorError):  # It is restarting.
+            with suppress(OperatorError):  # The replica is restarting.
                 status = ask(replica, CONTROL_STATUS)
                 if status["role"] == "leader" and status["applied"] >= entry:
                     return status

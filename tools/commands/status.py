@@ -229,8 +229,8 @@ def ask_replica(directory: Path) -> dict[str, Any]:
 
 
 def _damaged_batch(directory: Path) -> str | None:
-    """Whom the cluster waits for because of a damaged batch. A replica that has started during that
-    wait is not ready, so this asks any that listens."""
+    """Say which replicas the cluster waits for because of a damaged batch, if any. A replica that
+    has started during that wait is not ready, so the replica is asked as long as it listens."""
     if is_running(directory) and (address := recorded_address(directory)):
         with suppress(OperatorError), AdminClient(address, REPLY_TIMEOUT_S) as client:
             return damaged_batch(json_module.loads(client.control(CONTROL_MEMBERS).body)) or None

@@ -57,7 +57,7 @@ TABLES = {
 }
 """The tables by their hotkeys, most important first."""
 OFTEN_EMPTY = ("v", "s")
-"""Without rows, these are shown only on request."""
+"""The tables that, while they have no rows, are shown only on request."""
 
 
 def top(

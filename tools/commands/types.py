@@ -223,7 +223,8 @@ class Declarations:
         yield f'readonly "~events"?: {{ {"; ".join(events)} }};'
 
     def _alternatives(self, union: list[Any], *, sent: bool) -> Iterator[str]:
-        """Where a union has several classes, `$type` tells them apart."""
+        """Yield the TypeScript type of each member of a union. If several of them are classes,
+        `$type` tells those apart."""
         classes: list[Any] = [member for member in union if member[0] == "class"]
         for member in union:
             text = self._type(member, sent=sent)

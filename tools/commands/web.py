@@ -174,7 +174,8 @@ def web(
     connect = find_cluster(directory, connect, config).awaited_address_list()
     if end_with is not None:
         die_with_parent(end_with)
-    # Before the app is loaded, so that a start which fails there counts as a restart too.
+    # This comes before the app is loaded, so that a start which fails there counts as a restart
+    # too.
     report_to = replica_directory() if processes == 1 else None
     metrics = ServerMetrics.reporting_to(report_to, web_process_name(process_number))
     try:

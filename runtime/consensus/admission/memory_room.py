@@ -7,20 +7,22 @@ commands that free memory; `Thresholds` divides it. There are two figures. The k
 *taken*. What is *in use* leaves out what logic has freed and can reuse
 (runtime/logic/reusable_memory.py), although such holes may be of the wrong size.
 
-The invariant: whatever is refused, there is room for the commands that free memory. They may emit the
-actors' data as events, so in an app that could do that, the room for retained events always counts as
-taken. Beyond that room, events wait for an exporter, and so do those commands once little is left.
+The invariant: whatever is refused, there is room for the commands that free memory. They may emit
+the actors' data as events, so in an app that could do that, the room for retained events always
+counts as taken. Beyond that room, events wait for an exporter, and once little memory is left, the
+freeing commands wait too.
 
-Timers and posts from other clusters go on while memory is full, since they may free some. But the cluster
-drops nothing that it owes, so those that emit events or start effects would use up the reserve. So during
-a refusal, both wait while an exporter is behind. Posts also wait once logic has grown by a `step`, and
-timers (../proposing/time_entries.py) once they have grown it by that much themselves. What is marked
-`frees=True` waits only when such commands do.
+Timers and posts from other clusters go on while memory is full, since they may free some. But the
+cluster drops nothing that it owes, so timers and posts that emit events or start effects would use
+up the reserve. So during a refusal, both wait while an exporter is behind. Posts also wait once
+logic has grown by a `step`, and timers (../proposing/time_entries.py) once they have grown it by
+that much themselves. A timer or a post that is marked `frees=True` waits only when the freeing
+commands do.
 
-Memory is measured at each housekeeping. If the growth per command could use up the room
-between two of those, the leader is *paced*: it takes no more commands than will fit. Python then
-measures before each entry. The fast path goes on until it has taken that many, or logic has worked
-long enough to fill half of the room. While memory is full, the leader is paced and stays in Python.
+Memory is measured at each housekeeping. If the growth per command could use up the room between two
+measurements, the leader is *paced*: it takes no more commands than will fit. Python then measures
+before each entry. The fast path goes on until it has taken that many, or logic has worked long
+enough to fill half of the room. While memory is full, the leader is paced and stays in Python.
 """
 
 from collections.abc import Callable
@@ -56,7 +58,7 @@ ASK_SOON_NS, ASK_RARELY_NS = 400_000_000, 60_000_000_000
 BURST_COMMANDS, BURST_BYTES = 200_000, 2 * GIB
 """About the most that logic applies, or allocates, between two housekeepings."""
 FILL_BYTES_PER_NS = 10
-"""The same limit on allocation, as a rate."""
+"""About the fastest rate at which logic allocates memory."""
 FIRST_GUESS_BYTES, RECENT_COMMANDS = 256 * 1024, 2048
 """The growth per command that is assumed at first, and over how many commands it is averaged."""
 HALF_LIFE_COMMANDS = 50_000
@@ -70,7 +72,8 @@ WARNINGS = {
 }
 REMEDY = "Delete actors, or give every replica more memory."
 OWED_COUNT_NAMED = 1_000
-"""From this many on, effects, results and dropped timers are named as a cause."""
+"""The number of effects, results and dropped timers from which they are named as a cause of full
+memory."""
 EXPORT_REMEDY = "Commands that free memory are refused too, until an exporter has caught up."
 
 
@@ -88,7 +91,8 @@ class Thresholds(NamedTuple):
     also how many bytes of events may always wait for an exporter, and what timers and posts may add
     during a refusal."""
     last_resort: int
-    """No such step goes beyond this. The rest is for commands that free memory."""
+    """The limit for all such steps together. Memory beyond it is kept for the commands that free
+    memory."""
 
     @classmethod
     def of(cls, limit: int) -> Thresholds:
@@ -116,7 +120,8 @@ class MemoryRoom:
 
     gauge: MemoryGauge
     running: RunningCommand | None
-    """None where no logic process runs, as in tests."""
+    """The logic process's status in shared memory, or None if there is no such process, as in
+    tests."""
     apply: Producer
     counters: Counters
     report: Callable[[dict[str, Any]], None]
@@ -125,11 +130,11 @@ class MemoryRoom:
     waits_for_export: bool = field(default=False, init=False)
     """Whether the commands that free memory are refused as well."""
     timers_wait: bool = field(default=False, init=False)
-    """Whether timers wait too."""
+    """Whether timers wait for memory too."""
     posts_wait: bool = field(default=False, init=False)
-    """Whether the posts of other clusters do."""
+    """Whether the posts of other clusters wait for memory too."""
     timers_index: int = field(default=0, init=False)
-    """The last entry that may fire any timer. Those who propose one set it."""
+    """The last entry that may fire a timer. Whoever proposes such an entry sets this field."""
     is_paced: bool = field(default=False, init=False)
     commands_max: int = field(default=0, init=False)
     """While paced: how many commands may be unapplied."""
@@ -145,9 +150,10 @@ class MemoryRoom:
     _grown_max_bytes: int = field(default=0, init=False)
     """What logic may use during this refusal, before posts wait."""
     _excused_bytes: int = field(default=0, init=False)
-    """How much it has grown in this refusal while no timer ran."""
+    """How much logic has grown during this refusal while no timer ran."""
     _settled_index: int = field(default=0, init=False)
-    """The last entry from before this refusal or this term. Timers are not blamed for those."""
+    """The last entry from before this refusal or this term. Timers are not blamed for growth up to
+    this entry."""
     _applied_index: int = field(default=0, init=False)
     _peak_bytes: float = field(default=FIRST_GUESS_BYTES, init=False)
     _grown_bytes: int = field(default=0, init=False)
@@ -172,8 +178,11 @@ class MemoryRoom:
     def poll(
         self, now_ns: int, applied_index: int, commands: int | None, last_index: int = 0
     ) -> None:
-        """Measure. `commands` counts those that this replica has proposed and applied; it is None
-        unless the replica serves as the leader. `last_index` is the end of its log."""
+        """Measure the memory in use, and decide what to refuse.
+
+        `commands` counts the commands that this replica has proposed and applied, and is None
+        unless the replica serves as the leader. `last_index` is the end of its log.
+        """
         logic = 0 if self.running is None else self.running.words[PID]
         if not logic:
             return
@@ -217,7 +226,8 @@ class MemoryRoom:
         self._reusable_bytes = max(0, self._reusable_bytes - filled_bytes)
 
     def _event_figures(self) -> tuple[int, int]:
-        """The room that is set aside for more events, and the size of those beyond that room."""
+        """Return the room that is set aside for more events, and the size of the events beyond that
+        room."""
         assert self.running is not None
         kept = self.running.words[EVENT_BYTES]
         if not self.running.words[MAY_ARCHIVE]:
@@ -281,7 +291,7 @@ class MemoryRoom:
         return self.running.words[EVENT_BYTES] > EVENTS_KEPT_BYTES + at.step
 
     def _remedy(self, at: Thresholds) -> str:
-        """It names what the cluster owes, if that is much."""
+        """Say how to free memory, naming the pending events and effects if there are many."""
         assert self.running is not None
         event_bytes, owed_count = self.running.words[EVENT_BYTES], self.running.words[OWED_COUNT]
         causes: list[str] = []

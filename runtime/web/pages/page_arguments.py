@@ -40,7 +40,7 @@ Checked = tuple[Route, Frame | Outcome]
 
 
 def needs_check(route: Route) -> bool:
-    """Whether `checked_frame` may have to visit each value of such a request."""
+    """Return whether `checked_frame` may have to visit each value of a request on this route."""
     cls = route.message
     return needs_constructors(cls) or holds_any(cls) or may_be_extreme(cls) or _holds_datetimes(cls)
 

@@ -77,7 +77,7 @@ class Check:
     def __init__(
         self, server: ForkServer, app: str, directory: Path, last: int, skips: Sequence[str] = ()
     ) -> None:
-        """Start it. It does not run the commands in `skips`. Raises OperatorError."""
+        """Start the check, which does not run the commands in `skips`. Raises OperatorError."""
         server.prepare()
         arguments = [app, str(directory), str(last), *skips]
         environment = {**server.environment(), "PYTHONDONTWRITEBYTECODE": "1"}
@@ -193,8 +193,8 @@ def _refusal(
 
 
 def _watch(history: History, words: memoryview, replay: ForkedProcess) -> int:
-    """Wait for the exit code. Raises EndlessCommand, but never for a command that the replica has
-    finished: that one is only slow."""
+    """Wait for the replay's exit code. Raises EndlessCommand if the replay is stuck in a command,
+    unless the replica has finished that command, which is then only slow."""
     seen, waits = (0, 0), 0
     while True:
         with suppress(subprocess.TimeoutExpired):

@@ -45,15 +45,15 @@ def is_save(path: Path, root: Path, data: Path, app: str, *, is_new: bool) -> bo
 
 
 def _is_data(path: Path, root: Path, data: Path) -> bool:
-    """Whether it is in the data directory, or in one that was set aside. A replica keeps the sources
-    of other builds there."""
+    """Whether the path is in the data directory, or in a data directory that was set aside. A
+    replica keeps the sources of other builds there."""
     name = re.compile(rf"{re.escape(data.name)}(\.\d+)?")
     folders = (each for each in (path, *path.parents) if root in each.parents)
     return any(each.parent == data.parent and name.fullmatch(each.name) for each in folders)
 
 
 def _files_under(folder: Path) -> Iterator[Path]:
-    """Without those in ignored folders."""
+    """Yield the files under a folder, except those in ignored folders."""
     for directory, folders, names in os.walk(folder):
         folders[:] = itertools.filterfalse(_is_ignored, folders)
         yield from (Path(directory, name) for name in names)

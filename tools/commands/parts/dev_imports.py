@@ -29,7 +29,8 @@ def _files_of(root: Path, module: str) -> Iterator[Path]:
 
 
 def _imports_in(file: Path, package: tuple[str, ...]) -> Iterator[str]:
-    """Also the names in `from module import name`, which may be modules."""
+    """Yield the modules that a file imports, and the names in `from module import name`, which may
+    be modules too."""
     try:
         tree = ast.parse(file.read_bytes())
     except OSError, SyntaxError, ValueError:  # Whatever imports the file reports that.

@@ -1,6 +1,7 @@
 """Finds out, before `leftfold dev` starts anything, whether its directory and its ports are free.
 
-All clashes are reported together. No save would end one, so `dev` does not wait for that.
+All clashes are reported together. Saving a file cannot resolve one, so `dev` does not wait for a
+save.
 """
 
 import errno
@@ -24,7 +25,7 @@ class WantedPort:
     host: str
     number: int
     option: str
-    """How to choose another."""
+    """The option with which the user chooses another port."""
 
     def listen(self) -> socket.socket:
         """Raises OperatorError."""

@@ -62,7 +62,7 @@ class Generation:
     servers: list[Sidecar]
 
     def stop(self) -> None:
-        """Stop them, and wait until they have exited."""
+        """Stop the servers and the replica, and wait until they have exited."""
         for _ in range(2):  # The replica may get its servers while it is being stopped.
             for process in (*self.servers, self.replica):
                 process.stop()
@@ -70,7 +70,7 @@ class Generation:
 
 @define(eq=False)
 class Processes:
-    """Starts and stops them. Their events arrive on other threads."""
+    """Starts and stops the replica and its servers. Their events arrive on other threads."""
 
     app: str
     directory: Path
@@ -83,24 +83,25 @@ class Processes:
     is_insecure: bool = False
     routes: DevRoutes | None = None
     console_port: int | None = None
-    """None until the console has chosen one."""
+    """The console's port, or None until the console has chosen one."""
     _console_secret: str = field(factory=new_secret, init=False)
     _web_socket: socket.socket | None = field(default=None, init=False)
-    """The same as `pages`, unless a proxy serves that."""
+    """The web server's listening socket. It is `pages`, unless a proxy serves `pages`."""
     is_ready: bool = field(default=False, init=False)
     """Whether the replica has become ready since its last start."""
     is_stuck: bool = field(default=False, init=False)
-    """Whether it runs a command that may never end, for which a stop does not wait."""
+    """Whether the replica runs a command that may never end. A stop does not wait for that
+    command."""
     _display: Display = field(
         default=Factory(lambda self: Display(self.directory), takes_self=True), init=False
     )
     _running: Generation | None = field(default=None, init=False)
     _interpreters: dict[str, ForkServer] = field(factory=dict[str, ForkServer], init=False)
-    """By the command that each forks."""
+    """The fork servers, by the command that each forks."""
     _new_hash_seed: int = field(factory=lambda: secrets.randbits(32), init=False)
     """The seed for a directory that holds no replica yet."""
     _address: str = field(default="", init=False)
-    """Where the last replica has served."""
+    """The address at which the last replica served."""
     _fix: Sidecar | None = field(default=None, init=False)
     """The last acceptor, whose arguments name the port that it had."""
     _console: Sidecar | None = field(default=None, init=False)
@@ -175,7 +176,7 @@ class Processes:
         self._console.start()
 
     def stop_console(self) -> bool:
-        """Returns whether it had been started."""
+        """Stop the console, and return whether it had been started."""
         console, self._console = self._console, None
         if console is not None:
             console.stop()

@@ -51,7 +51,7 @@ class DevProxy:
         while not self._stopping.is_set():
             try:
                 client, _ = self.listener.accept()
-            except OSError:  # Such as a lack of descriptors.
+            except OSError:  # For example, the process is out of descriptors.
                 self._stopping.wait(ACCEPT_PAUSE_S)
             else:
                 threading.Thread(target=self._serve, args=[client], daemon=True).start()
@@ -73,7 +73,8 @@ class DevProxy:
 
 
 def _read_head(client: socket.socket) -> bytes:
-    """It may return more than the head, or less if that is too long or never ends."""
+    """Read the head of a request. The result may hold more than the head, or less if the head is
+    too long or never ends."""
     received = b""
     while END_OF_HEAD not in received and len(received) <= HEAD_BYTES_MAX:
         if not (data := client.recv(CHUNK_BYTES)):

@@ -60,13 +60,13 @@ class DevRoutes:
     say: Callable[[str], None]
     _held: ExitStack = field(factory=ExitStack, init=False)
     _listener: socket.socket | None = field(default=None, init=False)
-    """None if the author runs the service."""
+    """The service's listening socket, or None if the app's author runs the service."""
     _interpreter: ForkServer = field(
         factory=lambda: ForkServer(PROGRAM, os.environ.copy), init=False
     )
     _service: Sidecar | None = field(default=None, init=False)
     _replica: str = field(default="", init=False)
-    """Its address, while it serves."""
+    """The replica's address, while it serves."""
     _changing: threading.Lock = field(factory=threading.Lock, init=False)
     """The replica's events start the service on another thread."""
 

@@ -28,7 +28,7 @@ async def _not_loaded(scope: dict[str, Any], _receive: object, send: Any) -> Non
 
 
 def _print_failure(error: Exception) -> None:
-    """Without the frames of the import system."""
+    """Print an error's traceback, without the frames of the import system."""
     report = traceback.TracebackException.from_exception(error)
     importers = (__file__, uvicorn.importer.__file__, importlib.__file__, "<frozen ")
     report.stack[:] = [frame for frame in report.stack if not frame.filename.startswith(importers)]

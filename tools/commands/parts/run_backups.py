@@ -33,7 +33,8 @@ LOOK_AGAIN_S = 2.0
 
 
 def lasting_location(location: str | None) -> str | None:
-    """The same place for backups, for a start in another working directory."""
+    """Return the backups' location in a form that holds for a start in another working
+    directory."""
     if not location or location == NEVER or "://" in location:
         return location or None
     return str(lasting_path(Path(location)))

@@ -41,7 +41,7 @@ class ProgressKind:
     def describe(self, done: int, of: int, rate: float, left_s: float | None) -> str:
         """The progress, rate and remaining time, as far as they are known."""
         size = self.size
-        if size > 1 and max(done, of) < size:  # It would read "0 MiB".
+        if size > 1 and max(done, of) < size:  # The amount would read "0 MiB".
             return f"{self.label}."
         total = f" of {of / size:.0f}" if of else ""
         speed = f", {rate / size:.0f} {self.unit}/s" if rate else ""
@@ -80,7 +80,7 @@ class Display:
     last_plain_s: float = field(default=0.0, init=False)
     last_plain: str = field(default="", init=False)
     quiet_until_s: float = field(default=0.0, init=False)
-    """Until then, neither progress nor the duration of a recovery is shown."""
+    """The time until which neither progress nor the duration of a recovery is shown."""
 
     def print_json(self, event: str, fields: dict[str, Any], at_s: float) -> None:
         """Print one event of the supervisor as a JSON object."""

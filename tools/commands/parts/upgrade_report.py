@@ -20,9 +20,10 @@ from ..diff import print_fields
 
 SHOWN_MAX = 40
 LISTED_MAX = 10
-"""More changes to stored data than these are counted by class and field."""
+"""The most changes to stored data that are listed. More are only counted, by class and field."""
 LONG_WAIT_S = 0.5
-"""For a migration that takes longer than a failover, a job is suggested."""
+"""A migration that takes longer than this, about a failover's time, gets the advice to use a
+job."""
 INVARIANT_SENTENCES = {
     "broken": "error: The release breaks the {}{}",
     "broken_before": "warning: Even before the release, the {} is broken{}",
@@ -31,7 +32,7 @@ INVARIANT_SENTENCES = {
 
 
 def print_check(result: UpgradeCheck) -> None:
-    """Print all of it."""
+    """Print the whole result of the check."""
     console = stdout_console(soft_wrap=True, markup=False)
     report = result.to_dict()
     if result.mistakes:

@@ -25,13 +25,15 @@ from ...replicas.run_settings import Setting
 from ..config import checked_options
 
 NEEDED_FILES = ("tls-certificate", "tls-key", "tls-authority", "token-file", "members")
-"""Pages and dictionaries are left out, since they may be put in place together with the code."""
+"""The settings whose files must exist. Pages and dictionaries are left out, since they may be
+installed together with the code."""
 
 
 def check_start(name: str, history: History) -> list[str]:
     """Return the warnings about this app. Raises OperatorError if it would not start."""
     file, replica = SettingsFile.find(), history.directory.resolve()
-    reads_file = not (replica.parent / CLUSTER_NAME).exists()  # Those of `leftfold up` do not.
+    # The replicas of `leftfold up` do not read the config file.
+    reads_file = not (replica.parent / CLUSTER_NAME).exists()
     app, warnings = configured_app(name, file, strict=reads_file)
     _import_as_replica(name, file, history.identity.hash_seed)
     if not reads_file:
