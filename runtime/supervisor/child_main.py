@@ -33,7 +33,7 @@ from ..metrics import recording
 from ..replica import duty_cycle, shared_memory
 from ..replica.clock import Clock
 from ..replica.config import NS_PER_S, GatewayLimits, ReplicaConfig
-from ..replica.identity import RESTORED_FORMAT, Identity, load_identity
+from ..replica.identity import Identity, load_identity
 from ..replica.installed import installation
 from ..replica.placement import SHARED, is_local, spin_ns
 from ..replica.reporting import reporting
@@ -306,7 +306,6 @@ def _peers(
         build="",
         resp=resp_address,
         release=str(installation()),
-        has_marked_restore=identity.format >= RESTORED_FORMAT,
     )
     return Peers(
         own,

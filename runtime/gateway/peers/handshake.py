@@ -40,8 +40,6 @@ from ...protocol.release import OLDEST_LIVE_RELEASE, VERSION
 from ...replica.host_address import host_and_port
 
 PROTOCOL_VERSION = 1
-FIRST_WITH_MARKED_RESTORES = 17
-"""The newest cluster version of the first release that knows the entry `Restored`."""
 MAGIC = b"leftpeer"
 HELLO, REFUSED, ALIVE = 1, 2, 3
 NAMES = RELEASE = KEYS = ALIVE
@@ -103,9 +101,6 @@ class Hello:
     keys: bytes = field(default=b"", repr=False)
     """The members' keys, as `MemberKeys` encodes them."""
     version: int = PROTOCOL_VERSION
-    has_marked_restore: bool = False
-    """Whether the replica's directory was restored, and its log marks that. This field is not
-    sent."""
 
     def encode(self) -> bytes:
         """Encode HELLO, and the frames that it announces."""
@@ -320,11 +315,6 @@ def object_to(
             f"{subject} runs a leftfold before {OLDEST_LIVE_RELEASE}, which cannot link with "
             f"{VERSION}. Upgrade every replica to {OLDEST_LIVE_RELEASE} first, one at a time, or "
             f"stop them all and start them with {VERSION}."
-        )
-    if own.has_marked_restore and hello.rules < FIRST_WITH_MARKED_RESTORES:
-        return (
-            f"{subject} runs a leftfold that would misread the log of this restored cluster: install "
-            f"{VERSION} there, and start it again."
         )
     if hello.source == own.source:
         return (

@@ -24,7 +24,7 @@ from samples.object_worlds import restart
 
 from leftfold import Actor, App, Folded, Rejected, command, query
 from leftfold.actors import _native
-from leftfold.actors.protocol.rules import OLDEST_LIVE
+from leftfold.actors.protocol.rules import CACHES_SWEPT
 from leftfold.actors.transaction import cached_results
 
 
@@ -202,7 +202,7 @@ def test_a_function_of_the_actor_itself_is_swept():
 
 
 def test_only_the_rules_of_version_17_drop_a_result():
-    _, till = new_till(rules=OLDEST_LIVE)
+    _, till = new_till(rules=CACHES_SWEPT - 1)
     assert [till.grow("cache", "line"), till.grow("cache", "line")] == [2, 2]
     assert CACHES["cache"].cache_info().currsize
     new_till()[1].count(0)

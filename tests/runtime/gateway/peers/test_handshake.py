@@ -171,15 +171,6 @@ def objection(
     return object_to(OWN, other, expected, any_build=any_build)
 
 
-def test_a_restored_replica_refuses_a_release_that_lacks_its_mark() -> None:
-    older = attrs.evolve(OTHER, rules=16)
-    restored = attrs.evolve(OWN, has_marked_restore=True)
-
-    assert object_to(OWN, older, None, any_build=True) is None
-    assert "would misread the log" in object_to(restored, older, None, any_build=True)
-    assert object_to(restored, OTHER, None, any_build=True) is None
-
-
 def test_a_valid_peer_is_accepted() -> None:
     assert objection() is None
     assert objection(expected=1) is None
