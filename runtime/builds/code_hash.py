@@ -130,7 +130,7 @@ def libraries_among(names: Collection[str], app: App, module: str | None) -> set
         for name, file in files.items()
         if file and package_of(name) in own
     }
-    libraries = set(PYDANTIC)
+    libraries = set[str](PYDANTIC)
     for package in {*map(package_of, names)} - own:
         is_beside_app = any(root.find(package) for root in own_roots)
         roots = () if is_beside_app else roots_of(package)
