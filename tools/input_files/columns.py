@@ -5,8 +5,8 @@ cell that shows them; the rest of its batch counts too. An ambiguous cell before
 so is one that contradicts it. A cell that does not look like its kind stays as it is, for the check
 of its type. Most columns need no change, which one match over the whole batch finds out.
 
-A column of numbers may have one currency sign, or percent signs. A column with a refused cell is left
-out from there on, and the rest of the file is still read, so that one error names all such columns.
+A column of numbers may have one currency, or a percent sign in every cell. A column with a refused cell
+is left out from there on, and the rest of the file is still read, so that one error names all of them.
 """
 
 import re
@@ -29,7 +29,11 @@ BATCH_ROWS = 1_000
 LISTED_MAX = 50
 ROUNDED = re.compile(r"-?\d([.,]\d+)?E\+(0?(1[1-9]|[2-9]\d)|[1-3]\d\d)")
 """How a spreadsheet saves a number of twelve digits or more. LibreOffice pads the exponent."""
-TOTALS = re.compile(r"(grand |sub)?(totals?|sum|summe|gesamt|totale|totaal):?", re.IGNORECASE)
+TOTALS = re.compile(
+    r"(\S+ )?(sub-?)?(totals?|totale|totaal)([\s:(]|$)|(sum|summe|gesamt\w*)([\s:(]|$)",
+    re.IGNORECASE,
+)
+"""How the label of a row of totals begins: Total amount, Grand total, Sum of cents, Gesamtbetrag."""
 TRUTHS = {
     **dict.fromkeys(("true", "t", "yes", "y", "1"), "true"),
     **dict.fromkeys(("false", "f", "no", "n", "0"), "false"),
@@ -90,6 +94,8 @@ class ColumnReader:
     refusals: dict[int, TableError] = field(factory=dict[int, TableError], init=False)
     """By position, why a column cannot be read."""
     _units: dict[int, str] = field(factory=dict[int, str], init=False)
+    _bare_numbers: dict[int, str] = field(factory=dict[int, str], init=False)
+    """By position, the first number other than zero that had no unit."""
     _sign: DecimalSign | None = field(init=False)
     _order: DateOrder | None = field(init=False)
 
@@ -124,6 +130,9 @@ class ColumnReader:
                         self.refuse(at, line, f"{quoted(cell)} is in a column with no name")
                         break
             changing = [at for at in self._readable() if not self._is_plain(at, columns[at])]
+            for at in self._readable():
+                if at not in changing and self.kinds[at] in NUMBERS:
+                    self._note_plain_numbers(at, columns[at])
             for at in changing:
                 self._learn(self.kinds[at], columns[at])
             for at in changing:
@@ -161,21 +170,33 @@ class ColumnReader:
             yield batch
 
     def _are_totals(self, line: int, cells: Cells) -> bool:
-        first = next(filter(None, cells))
-        if self.options.last_row is None and TOTALS.fullmatch(first):
-            remedy = "pass --last-row totals to leave it out, or else --last-row data"
-            raise self.table.error(line, f"{quoted(first)} may begin a row of totals: {remedy}")
-        return self.options.last_row == "totals"
+        if self.options.last_row is not None:
+            return self.options.last_row == "totals"
+        keys = () if self.key_at is None else cells[self.key_at : self.key_at + 1]
+        for cell in (next(filter(None, cells)), *filter(None, keys)):
+            if TOTALS.match(notation.clean(cell)):
+                remedy = "pass --last-row totals to leave it out, or else --last-row data"
+                raise self.table.error(line, f"{quoted(cell)} may begin a row of totals: {remedy}")
+        return False
 
     def _is_plain(self, at: int, cells: Sequence[str | None]) -> bool:
         kind, text = self.kinds[at], "\n".join([*filter(None, cells), ""])
         if kind is CellKind.TEXT:
             return "E+" not in text and "'" not in text
+        if self._units.get(at) == "%":
+            return False
         if kind is CellKind.NUMBER and self._sign == ".":
             return PLAIN_DECIMALS.fullmatch(text) is not None
         if kind in NUMBERS:
             return PLAIN_INTEGERS.fullmatch(text) is not None
         return kind is CellKind.DATE and PLAIN_DATES.fullmatch(text) is not None
+
+    def _note_plain_numbers(self, at: int, cells: Sequence[str | None]) -> None:
+        """Remember a number without a unit, which a later percentage would contradict."""
+        if at in self._bare_numbers:
+            return
+        if first := next((cell for cell in cells if cell and cell.strip("-0.")), None):
+            self._bare_numbers[at] = first
 
     def _learn(self, kind: CellKind, cells: Sequence[str | None]) -> None:
         if kind in NUMBERS and self._sign is None:
@@ -223,6 +244,13 @@ class ColumnReader:
         plain = notation.plain_number(amount.number, self._sign)
         if amount.unit:
             plain = self._without_unit(at, cell, plain, amount.unit)
+        elif Decimal(plain):
+            self._bare_numbers.setdefault(at, cell)
+        if self._units.get(at) == "%" and at in self._bare_numbers:
+            raise CellError(
+                f"the column has percentages, but {quoted(self._bare_numbers[at])} has no percent "
+                "sign: write one in every cell, or in none"
+            )
         if kind is CellKind.INTEGER and (value := Decimal(plain)) == value.to_integral_value():
             return f"{value.to_integral_value():f}"
         return plain
@@ -232,10 +260,10 @@ class ColumnReader:
         if unit != first:
             raise CellError(f"{quoted(cell)} is not in {first}, as earlier rows are: convert it")
         if unit != "%":
-            if self.kinds[at] is CellKind.INTEGER and "." in plain:
+            if self.kinds[at] is CellKind.INTEGER and Decimal(plain):
                 raise CellError(
-                    f"{quoted(cell)} has decimals, but whole numbers may count {unit} or its cents: "
-                    "write the number itself"
+                    f"{quoted(cell)} is an amount of money, but whole numbers may count {unit} or its "
+                    "cents: write the number that is meant, without the currency"
                 )
             return plain
         if self.options.percent is None:

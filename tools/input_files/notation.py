@@ -10,6 +10,8 @@ from datetime import date
 from decimal import Decimal
 from typing import Literal, NamedTuple
 
+from .currency_codes import CURRENCY_CODES
+
 SHOWN_CHARACTERS = 40
 SECOND_NS = 1_000_000_000
 
@@ -27,8 +29,10 @@ AMBIGUOUS = re.compile(r"[-+]?[1-9]\d{0,2}[.,]\d{3}", re.ASCII)
 """One separator followed by three digits: 1.234 is 1234 in Berlin, and 1234/1000 in Boston."""
 AMOUNT = re.compile(r"([^\d.,]{0,16})([.,]?\d(?:[\d ',.]*\d)?)([^\d.,]{0,16})", re.ASCII)
 """What precedes the digits of an amount, the digits, and what follows them."""
-UNIT = re.compile(r"[A-Z]{1,3}\$|[^-+() ]")
-"""It may be a currency sign, such as € or US$, or a percent sign."""
+UNIT = re.compile(r"[A-Z]{1,3}\$|[A-Z]{3}|[^-+() ]")
+"""It may be a currency sign, such as € or US$, a currency code, or a percent sign."""
+ACCOUNTING_ZERO = re.compile(r"(\S+?) *[-\u2013\u2014]|[-\u2013\u2014] *(\S+)")
+"""The accounting format of spreadsheets shows zero as a dash beside the currency."""
 SIGNS = {("", ""): "", ("+", ""): "", ("-", ""): "-", ("", "-"): "-", ("(", ")"): "-"}
 """By what is left on both sides of the digits without the unit."""
 CLOCK = re.compile(
@@ -83,7 +87,7 @@ class Amount(NamedTuple):
     number: str
     """Its digits as they were, after a minus sign if it is negative."""
     unit: str
-    """A currency sign, a percent sign, or nothing."""
+    """A currency sign or code, a percent sign, or nothing."""
 
 
 def amount_in(text: str) -> Amount | None:
@@ -94,7 +98,7 @@ def amount_in(text: str) -> Amount | None:
         return Amount(cleaned, "")
     match = AMOUNT.fullmatch(cleaned)
     if match is None:
-        return None
+        return _accounting_zero(cleaned)
     before, digits, after = match.groups()
     units = UNIT.findall(before) + UNIT.findall(after)
     if len(units) > 1 or not all(map(_is_unit, units)):
@@ -104,8 +108,18 @@ def amount_in(text: str) -> Amount | None:
     return None if sign is None else Amount(sign + digits, "".join(units))
 
 
+def _accounting_zero(text: str) -> Amount | None:
+    match = ACCOUNTING_ZERO.fullmatch(text)
+    unit = match[1] or match[2] if match else ""
+    return Amount("0", unit) if UNIT.fullmatch(unit) and _is_currency(unit) else None
+
+
 def _is_unit(text: str) -> bool:
-    return text == "%" or unicodedata.category(text[-1]) == "Sc"
+    return text == "%" or _is_currency(text)
+
+
+def _is_currency(text: str) -> bool:
+    return text in CURRENCY_CODES or unicodedata.category(text[-1]) == "Sc"
 
 
 def as_fraction(percentage: str) -> str:

@@ -156,12 +156,23 @@ class TableMessages:
         self._columns = ColumnReader(table, kinds, self.options, self._key_at)
         for at, name in enumerate(table.names):
             if name and at not in kinds and not self.options.ignores(name):
-                self._columns.refusals[at] = self._header_error(
-                    f"{self._usage()} has no argument {quoted(name)}: give that column to one with "
-                    f"--column ARGUMENT={quoted(name)}, or leave it out with --ignore {quoted(name)}"
-                )
+                self._columns.refusals[at] = self._header_error(self._why_unused(name))
         if self._missing:  # This may not be the header at all, so the rows would only add noise.
             raise combined([*self._missing, *self._columns.refusals.values()])
+
+    def _why_unused(self, name: str) -> str:
+        """Say why no argument takes this column."""
+        leave_out = f"leave it out with --ignore {quoted(name)}"
+        for argument, column in self.named_columns.items():
+            if plain_name(argument) == plain_name(name):
+                return (
+                    f"{argument} would be filled twice, by --column from {quoted(column)} and by the "
+                    f"column {quoted(name)}: drop that option to use {quoted(name)}, or {leave_out}"
+                )
+        return (
+            f"{self._usage()} has no argument {quoted(name)}: give that column to one with "
+            f"--column ARGUMENT={quoted(name)}, or {leave_out}"
+        )
 
     def _check_named_columns(self) -> None:
         for argument in self.named_columns:

@@ -184,6 +184,13 @@ def rates(*cells):
         ("(5,25 €)", "-5.25"),
         ("R$ 5,25", "5.25"),
         ("\uffe5500", "500"),
+        ("USD 1,234.50", "1234.50"),
+        ("(5.25 CHF)", "-5.25"),
+        ("-EUR5", "-5"),
+        ("$-", "0"),
+        (" $ -   ", "0"),
+        ("- €", "0"),
+        ("USD \u2013", "0"),
     ],
 )
 def test_an_amount_is_read_as_accountants_write_it(read, cell, number):
@@ -192,7 +199,10 @@ def test_an_amount_is_read_as_accountants_write_it(read, cell, number):
 
 @pytest.mark.parametrize(
     "cell",
-    ["(-5)", "-5-", "(5", "5)", "(5)-", "5,-", "$5€", "$5%", "$$5", "5 CR", "5k", "$", "-", "()"],
+    [
+        *("(-5)", "-5-", "(5", "5)", "(5)-", "5,-", "$5€", "$5%", "$$5", "5 CR", "5k", "$", "-"),
+        *("()", "5 MIO", "5 USD €", "5 USDT", "%-", "--", "$--", "USD"),
+    ],
 )
 def test_anything_else_around_a_number_is_refused(read, cell):
     with pytest.raises(TableError, match="line 2, column rate: rate takes"):
@@ -202,17 +212,70 @@ def test_anything_else_around_a_number_is_refused(read, cell):
 @pytest.mark.parametrize(
     ("percent", "numbers"),
     [
-        ("fraction", ["0.125", "-0.03", "0.5", "1.23456789012345678901234567891"]),
-        ("number", ["12.5", "-3", "0.5", "123.456789012345678901234567891"]),
+        ("fraction", ["0.125", "-0.03", "0", "1.23456789012345678901234567891"]),
+        ("number", ["12.5", "-3", "0", "123.456789012345678901234567891"]),
     ],
 )
 def test_a_percentage_means_what_the_option_says(read, percent, numbers):
-    content = rates("12,5 %", "(3%)", "0,5", "123,456789012345678901234567891%")
+    content = rates("12,5 %", "(3%)", "0", "123,456789012345678901234567891%")
     assert [row[2] for row in read(content, percent=percent)] == numbers
 
 
 def test_an_amount_shows_the_decimal_sign_of_its_file(read):
-    assert read(f"{HEADER}a;(3.000 €);1,5 €;2026-01-01") == [("a", -3000, "1.5", "2026-01-01")]
+    assert read(f"{HEADER}a;(3.000);1,5 €;2026-01-01") == [("a", -3000, "1.5", "2026-01-01")]
+
+
+@pytest.mark.parametrize(
+    "cells",
+    [("5%", "7"), ("7", "5%"), ("0,5", "5%"), (*["7"] * 1_000, "5%"), (*["5%"] * 1_000, "7")],
+    ids=["after", "before", "fraction", "earlier batch", "later batch"],
+)
+@pytest.mark.parametrize("percent", ["fraction", "number"])
+def test_a_column_that_mixes_percentages_with_bare_numbers_is_refused(read, cells, percent):
+    with pytest.raises(TableError, match=r"column rate: .* '(7|0,5)' has no percent sign"):
+        read(rates(*cells), percent=percent)
+
+
+@pytest.mark.parametrize("cell", ["$250", "250 €", "(USD 250)", "$1,000.00"])
+def test_a_currency_is_refused_for_an_integer(read, cell):
+    with pytest.raises(TableError, match=r"line 2, column cents: .* or its cents"):
+        read(f"{HEADER}a;{cell};1;2026-01-01")
+
+
+def test_zero_is_the_same_in_dollars_and_in_cents(read):
+    assert read(f"{HEADER}a;$-;1;2026-01-01")[0][1] == 0
+
+
+@pytest.mark.parametrize(
+    "key",
+    [
+        "Total amount",
+        "TOTAL:",
+        "Totals (2)",
+        "Sub-total",
+        "Q1 Total",
+        "Sum of cents",
+        "Gesamtbetrag",
+    ],
+)
+def test_a_last_row_with_the_label_of_a_total_is_refused(read, key):
+    for content in (f"{CLEAN}{key},5,1,2026-01-01", f"cents;rate;due_on;key\n5;1;2026-01-01;{key}"):
+        with pytest.raises(TableError, match="pass --last-row totals"):
+            read(content)
+        assert read(content, last_row="data")[-1][0] == key
+
+
+@pytest.mark.parametrize("key", ["Summer", "Totality", "sum@example.com", "total-42", "Dim Sum"])
+def test_a_last_row_that_only_resembles_one_is_data(read, key):
+    assert read(f"{CLEAN}{key},5,1,2026-01-01")[-1][0] == key
+
+
+def test_an_argument_that_two_columns_would_fill_is_named(read):
+    content, columns = "key;Amount;cents;rate;due_on\na;5;7;1;2026-01-01", {"cents": "Amount"}
+    with pytest.raises(TableError, match="cents would be filled twice, by --column from 'Amount'"):
+        read(content, columns=columns)
+
+    assert read(content, columns=columns, ignored=("cents",))[0][1] == 5
 
 
 def test_text_that_looks_like_an_amount_stays_text(read):
@@ -225,6 +288,7 @@ def test_text_that_looks_like_an_amount_stays_text(read):
         (rates("5%"), "'5%' is 0.05 or 5: pass --percent fraction or --percent number"),
         (rates("$5", "7", "5 €"), "line 4, column rate: '5 €' is not in $"),
         (rates(*["$5"] * 1_000, "US$5"), "line 1002, column rate: 'US$5' is not in $"),
+        (rates("USD 5", "EUR 5"), "line 3, column rate: 'EUR 5' is not in USD"),
         (rates("(1.234)"), "pass --decimal-sign"),
         (f"{HEADER}a;$12.00;1;2026-01-01", "whole numbers may count $ or its cents"),
         (f"{HEADER}{'ü' * 513};1;1;2026-01-01", "line 2, column key: the key has 1,026 bytes"),
