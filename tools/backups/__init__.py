@@ -8,6 +8,7 @@ remembered_keys.py  a replica's public keys, for `leftfold backup`
 histories.py        tells apart the logs of clusters with the same id
 series.py           backup names, retention, and which backup a restore uses
 stores.py           the folder or the bucket: list, put, get, remove
+single_backup.py    makes a folder's single backup the first of a series
 schedule.py         when a backup is due, and on which replica
 sidecar.py          runs the schedule as a child of `leftfold run`
 

@@ -51,6 +51,7 @@ from ..backups.series import (
     other_histories_warning,
     split_own,
 )
+from ..backups.single_backup import holds_backup_of, start_series
 from ..backups.stores import Folder, Store, open_store, owner_to_serve
 from ..backups.targets import STDOUT, Target, open_target
 from ..history.cluster_log import choose_replica
@@ -91,7 +92,8 @@ def backup(
 
     `leftfold restore` creates a new replica from the backup. With --every, --keep or --max-age, and
     in S3, the target holds a series of backups, each of which is verified by replaying it. A
-    directory that already holds a series gets one more.
+    directory that already holds a series gets one more backup, and one that holds a single backup
+    becomes a series.
 
     Parameters
     ----------
@@ -134,11 +136,16 @@ def backup(
     if not (encrypt_to or no_encryption or end_with):  # A replica passes its keys to its sidecar.
         encrypt_to = tuple(configured_backup_keys()) or remembered_keys(directory)
     recipients = parse_recipients(encrypt_to)
-    if (every, keep, max_age) != (None, None, None) or is_series(target):
+    wants_series = (every, keep, max_age) != (None, None, None) or is_series(target)
+    is_second = not wants_series and _holds_single_backup(target, directory)
+    if wants_series or is_second:
         if from_:
             raise OperatorError(
-                "Each backup of a series reaches back to the one before it: omit --from."
+                "Each backup of a series reaches back to the one before it: omit --from, or name a "
+                "new target."
             )
+        if is_second:
+            _keep_first_backup(target, directory)
         retention = Retention.parse("all" if keep is None else keep, max_age)
         _series(lasting_path(directory), target, every, retention, split_keys(encrypt_to), json)
         return
@@ -174,6 +181,28 @@ def backup(
         f"restores to any entry from {manifest.first} to {manifest.last}, {begins} to {ends}.",
         file=output,
     )
+
+
+def _holds_single_backup(target: str, directory: Path) -> bool:
+    """Tell whether the target is a folder that an earlier run has filled with a backup of this cluster.
+    The cluster of an encrypted backup is unknown without its secret key."""
+    if target == STDOUT or not Path(target).is_dir():
+        return False
+    cluster_id = load_identity(directory).cluster_id.hex()
+    return Path(target, ENCRYPTED_NAME).is_file() or holds_backup_of(Path(target), cluster_id)
+
+
+def _keep_first_backup(target: str, directory: Path) -> None:
+    """Make the target's single backup the first of a series, if it can be read."""
+    if (encrypted := Path(target, ENCRYPTED_NAME)).is_file():
+        print(
+            f"leftfold: {target} now holds a series of backups. Its first backup, {encrypted}, is no "
+            "part of the series: restore it by that name, and remove it yourself.",
+            file=sys.stderr,
+        )
+        return
+    with _scratch_directory() as scratch:
+        start_series(Path(target), open_store(target, owner_to_serve(directory)), scratch)
 
 
 def _open_from(directory: Path, from_: str | None) -> tuple[History, int | None]:

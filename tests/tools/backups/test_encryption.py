@@ -78,7 +78,11 @@ def test_any_of_the_keys_restores_and_only_encrypted_bytes_are_stored(target: st
     assert not restores(name, "--identity", "other") and "other keys" in capsys.readouterr().err
     assert not restores(name, "--identity", "data/identity.json")
     assert "no usable secret key" in capsys.readouterr().err
-    if " " not in target:
+    if target == "folder":
+        assert call(["backup", "data", name, *keys]) == 0
+        assert f"{stored}, is no part of the series" in capsys.readouterr().err
+        assert restores(name, "--identity", "a") and restores(str(stored), "--identity", "a")
+    elif " " not in target:
         assert call(["backup", "data", name, *keys]) == 1, "nothing is overwritten"
 
 

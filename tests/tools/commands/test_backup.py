@@ -31,6 +31,7 @@ from leftfold.runtime.journal.journal import Journal
 from leftfold.runtime.protocol.snapshot_file import contents, read_header
 from leftfold.runtime.replica.identity import load_identity, open_identity
 from leftfold.tools.backups.manifest import BLOCK_BYTES, NAME
+from leftfold.tools.backups.series import backups_among
 from leftfold.tools.backups.stores import Folder
 from leftfold.tools.cli import call
 from leftfold.tools.commands import backup as backup_module
@@ -195,11 +196,38 @@ def test_retention_cannot_remove_files_during_a_backup(
     assert open_history(tmp_path / "copy").last == LAST
 
 
+@pytest.mark.campaign
+def test_a_second_backup_to_a_folder_is_added_to_the_first(log: WrittenLog, tmp_path: Path) -> None:
+    folder = tmp_path / "copy"
+    call_quietly("backup", log.directory, folder, "--from", "25")
+    first_files = files(folder)
+
+    call_quietly("backup", log.directory, folder)
+
+    first, second = backups_among(os.listdir(folder))
+    assert set(os.listdir(folder)) == {first.name, second.name} and first.taken < second.taken
+    with tarfile.open(folder / first.name) as tar:
+        assert {each.name: tar.extractfile(each).read() for each in tar} == first_files
+    call_quietly("restore", folder, tmp_path / "early", "--to", "25")
+    call_quietly("restore", folder, tmp_path / "late")
+    assert (restored_to(tmp_path / "early"), restored_to(tmp_path / "late")) == (25, LAST)
+
+
+def test_a_damaged_first_backup_is_left_as_it_is(log: WrittenLog, copy: Path, capsys) -> None:
+    (copy / "identity.json").write_text("{}")
+    before = files(copy)
+
+    assert call(["backup", str(log.directory), str(copy)]) == 1
+    assert "identity.json" in capsys.readouterr().err and files(copy) == before
+
+
 @pytest.mark.parametrize("target", ["copy", "copy.tar"])
 def test_a_non_empty_target_is_refused(
     log: WrittenLog, tmp_path: Path, target: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     call_quietly("backup", log.directory, tmp_path / target)
+    if target == "copy":  # It is no finished backup.
+        (tmp_path / target / NAME).unlink()
     before = files(tmp_path)
 
     code = call(["backup", str(log.directory), str(tmp_path / target)])
