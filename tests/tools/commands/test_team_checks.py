@@ -284,6 +284,22 @@ def test_only_a_refusal_ends_a_wait_early(changes, words, is_final):
     assert words in obstacle and is_over == is_final
 
 
+@pytest.mark.parametrize(("name", "mentions_timeout"), [("30", True), ("2026-11-23.4", False)])
+def test_a_wait_says_at_once_that_no_replica_offers_the_build(
+    monkeypatch, capsys, name, mentions_timeout
+):
+    answers = iter([ACTIVE, ACTIVE, ACTIVE | {"build": name}])
+    monkeypatch.setattr(upgrade_wait, "find_leader", lambda _: (None, next(answers)))
+    monkeypatch.setattr(upgrade_wait, "POLL_S", 0)
+    cluster = SimpleNamespace(addresses=list)
+
+    assert upgrade_wait.wait_for_build(cluster, upgrade_wait.build_named(name), 600) == ""
+
+    (notice,) = capsys.readouterr().err.splitlines()
+    assert f"No replica offers a build named '{name}'; the active build is old." in notice
+    assert ("--timeout" in notice) == mentions_timeout
+
+
 @pytest.mark.long
 def test_a_pipeline_waits_for_its_own_build(tmp_path):
     source = "FEE = 5" + account(body=PAY)

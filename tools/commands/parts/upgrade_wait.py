@@ -4,6 +4,7 @@ It succeeds only once the leader has that build active. It outlasts restarts and
 early if the cluster has refused the build or rolled it back.
 """
 
+import re
 import sys
 import time
 from contextlib import redirect_stderr, redirect_stdout
@@ -21,6 +22,8 @@ from ...replicas.token_refusals import BadToken
 from ...terminal.progress_bar import waiting
 
 POLL_S = 0.25
+NOT_OFFERED = "no voter offers it, since none was started with this code and these [app] settings"
+DURATION = re.compile(r"\d+(\.\d+)?[smh]?")
 
 
 def build_named(text: str) -> Build:
@@ -36,7 +39,7 @@ def wait_for_build(cluster: Target, build: Build, timeout_s: float) -> str:
     """Return why the build is not active, or an empty string once it is. Raises OperatorError if
     there is still no leader at the end."""
     deadline = time.monotonic() + timeout_s
-    has_warned = False
+    has_warned = has_named_offers = False
     with waiting(f"waiting for build {build}"):
         while True:
             try:
@@ -54,7 +57,21 @@ def wait_for_build(cluster: Target, build: Build, timeout_s: float) -> str:
                 obstacle, is_final = obstacle_to(build, members)
                 if is_final or time.monotonic() >= deadline:
                     return obstacle and f"Build {build} is not active: {obstacle}."
+                if obstacle == NOT_OFFERED and not has_named_offers:
+                    print(_not_offered_notice(build, members, timeout_s), file=sys.stderr)
+                    has_named_offers = True
             time.sleep(POLL_S)
+
+
+def _not_offered_notice(build: Build, members: dict[str, Any], timeout_s: float) -> str:
+    """Explain a wait that may be a mistake. It goes on, since a pipeline may be restarting the replicas."""
+    notice = (
+        f"leftfold: No replica offers a build named {str(build)!r}; the active build is "
+        f"{members['build']}. Waiting up to {timeout_s:g} s for the replicas to be started with it."
+    )
+    if DURATION.fullmatch(str(build)):
+        notice += " --wait takes a build or an app. To limit the time, use --timeout SECONDS."
+    return notice
 
 
 def obstacle_to(build: Build, members: dict[str, Any]) -> tuple[str, bool]:
@@ -77,7 +94,7 @@ def obstacle_to(build: Build, members: dict[str, Any]) -> tuple[str, bool]:
     if members.get("withdrawn_build") == name:
         return "it was refused or rolled back, and `leftfold upgrade --now` tries it again", True
     if len(others) == len(voters):
-        return "no voter was started with this code and these [app] settings", False
+        return NOT_OFFERED, False
     if others:
         return f"it is not offered by replica {' or '.join(others)}", False
     return "the replicas have not finished preparing for it", False

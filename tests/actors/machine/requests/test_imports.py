@@ -297,3 +297,14 @@ def test_c_consumes_a_tracked_source_as_python_does():
         fold.check_replay()
 
     assert sources[0] == sources[1]
+
+
+def test_carry_names_a_missing_cluster_and_keeps_the_post(bank):
+    posts = list(bank.east.posts)
+
+    with pytest.raises(
+        ValueError, match=r"'east' has posted to the cluster 'west', but .* only 'east'"
+    ):
+        carry({"east": bank.east})
+
+    assert bank.east.posts == posts != []
