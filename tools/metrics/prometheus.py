@@ -208,7 +208,7 @@ ALIASES = {
     (GATEWAY, "bytes_out"): "leftfold_gateway_sent_bytes",
     (JOURNAL, "bytes"): "leftfold_journal_written_bytes",
 }
-"""Aliases with the unit at the end."""
+"""The preferred names of these counters, with the unit at the end."""
 
 
 def help_of(process: str, name: str) -> str:
@@ -439,9 +439,11 @@ def _counters(reading: Reading) -> Iterator[Metric]:
         for name, value in reading.roles[process].counters.items():
             is_gauge = name in GAUGES or name.endswith("_used_bytes")
             family = GaugeMetricFamily if is_gauge else CounterMetricFamily
-            yield family(f"leftfold_{process}_{name}", help_of(process, name), value)
-            if (process, name) in ALIASES:
-                yield family(ALIASES[process, name], help_of(process, name), value)
+            text = help_of(process, name)
+            if preferred := ALIASES.get((process, name)):
+                yield family(preferred, text, value)
+                text = f"An older name of {preferred}_total, with the same value. Use that one."
+            yield family(f"leftfold_{process}_{name}", text, value)
 
 
 def _rings(reading: Reading) -> Iterator[Metric]:
