@@ -98,7 +98,7 @@ if TYPE_CHECKING:
     from .invariants import invariant
     from .machine_state.jobs import Job
     from .message import Command, event, message
-    from .migration import FormerTimer, former, migration, take_timers
+    from .migration import FormerTimer, former, inverse, migration, restore_timer, take_timers
     from .plain.actor_class import Actor
     from .plain.methods import command, query, timer
     from .post import Returned
@@ -144,6 +144,7 @@ __all__ = [
     "handler",
     "index",
     "invariant",
+    "inverse",
     "message",
     "migration",
     "on_result",
@@ -151,6 +152,7 @@ __all__ = [
     "on_timer",
     "query",
     "remember_login",
+    "restore_timer",
     "returned",
     "runs",
     "setting",
@@ -179,7 +181,7 @@ _NAMES = {
     "machine_state.jobs": "Job",
     "message": "Command event message",
     "codec.former_names": "Was",
-    "migration": "FormerTimer former migration take_timers",
+    "migration": "FormerTimer former inverse migration restore_timer take_timers",
     "plain.actor_class": "Actor",
     "plain.methods": "command query timer",
     "post": "Returned",

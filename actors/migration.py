@@ -3,11 +3,12 @@
 A migration is an internal command without a key, so its name gets an id from the log when its build
 becomes active, and keeps it forever (protocol/assigned_ids.py). That is the record of its having run.
 machine/machine.py runs them, and releases/converting/former_state.py gives them what their build removes.
+Their inverses are such commands too, which releases/undoing.py runs.
 """
 
 import inspect
 import linecache
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from datetime import datetime, timedelta
 from types import FunctionType
@@ -19,8 +20,10 @@ from . import _native
 from .errors import ContextMisuse, DefinitionError
 from .plain.methods import command
 from .schema.removals import listed_names
+from .versions import mark_inverse
 
 F = TypeVar("F", bound=Callable[..., None])
+C = TypeVar("C", bound=Callable[..., object])
 
 
 @attrs.frozen
@@ -97,14 +100,9 @@ def migration(
         )
 
     def decorate(function: Any) -> Any:
-        method: object = cast(Any, command(internal=True, was=was))(function)
-        if type(method) is not _native.Method or attrs.fields(method.message):
-            raise DefinitionError(
-                f"{function.__qualname__}: a @migration is a function outside of any class, whose only "
-                "parameter may be a Context"
-            )
+        method = _as_command(function, was, "a @migration")
         # By the time of an upgrade, its file may hold other code.
-        cast(Any, method.message).__migration__ = MigrationMark(
+        method.message.__migration__ = MigrationMark(
             source_of(inspect.unwrap(function)),
             again,
             repeatable,
@@ -115,6 +113,71 @@ def migration(
         return method
 
     return decorate if function is None else decorate(function)
+
+
+def _as_command(function: Any, was: str | Iterable[str], kind: str) -> Any:
+    method: object = cast(Any, command(internal=True, was=was))(function)
+    if type(method) is not _native.Method or attrs.fields(method.message):
+        raise DefinitionError(
+            f"{function.__qualname__}: {kind} is a function outside of any class, whose only "
+            "parameter may be a Context"
+        )
+    return method
+
+
+def inverse(
+    conversion: Callable[..., object],
+    /,
+    *,
+    types: Mapping[str, object] | None = None,
+    reinterprets: Iterable[str] = (),
+) -> Callable[[C], C]:
+    """Mark a function that undoes an upcaster or a migration, so that its release can be rolled back.
+
+        class Wallet(Actor[str], version=1):
+            cents: int = 0
+
+            @upcast(from_version=0, drops=["euros"])
+            @staticmethod
+            def from_euros(fields: Fields) -> Fields:
+                return {"cents": 100 * fields["euros"]}
+
+            @inverse(from_euros)
+            @staticmethod
+            def to_euros(fields: Fields) -> Fields:
+                return {"euros": fields["cents"] // 100}
+
+    An upcaster's inverse takes the fields that the upcaster returns, and returns those that it takes.
+    It runs whenever a build with the lower version takes over. `types` and `reinterprets` work as in
+    `@upcast`.
+
+    A migration's inverse is a function like the migration. It runs in a rollback, before the inverses
+    of upcasters, and the migration then counts as not run. It may change and delete actors, assign to
+    `former(actor)`, and call `take_timers` and `restore_timer`. It must not emit events, or start
+    effects or jobs.
+
+    Each result is converted forward again. If that does not give the stored value, as with 1,050 cents
+    above, the rollback is refused without `--drop-values`.
+    """
+    message: Any = conversion.message if type(conversion) is _native.Method else None
+    upcaster: Any = getattr(conversion, "__func__", conversion)
+    is_migration = message is not None and "__migration__" in vars(message)
+    if not is_migration and not hasattr(upcaster, "__upcasts__"):
+        raise DefinitionError("@inverse(...): give the upcaster or the migration that it undoes")
+    if is_migration and (types or reinterprets):
+        raise DefinitionError("@inverse(...): `types` and `reinterprets` are only for an upcaster")
+
+    def decorate(function: Any) -> Any:
+        if not is_migration:
+            mark_inverse(function, upcaster, types, reinterprets)
+            return function
+        if "__inverse__" in vars(message):
+            raise DefinitionError(f"the migration {message.__name__} has two inverses: keep one")
+        method = _as_command(function, (), "the inverse of a migration")
+        message.__inverse__ = (method,)  # A bare method would bind to its class.
+        return method
+
+    return decorate
 
 
 def source_of(function: FunctionType) -> str:
@@ -156,6 +219,7 @@ class PreviousBuild(Protocol):
 
     def fields_of(self, actor: Any) -> Any: ...
     def take_timers(self, actor: Any, method: str) -> list[FormerTimer]: ...
+    def restore_timer(self, timer: FormerTimer, method: str, arguments: dict[str, Any]) -> None: ...
 
 
 class Migrating:
@@ -182,6 +246,8 @@ def former(actor: object) -> Any:
 
     If a field is unchanged, or an upcaster has converted it, read it from the actor itself.
     Otherwise the build is refused.
+
+    In the `@inverse` of a migration, assign to these attributes to refill the older build's fields.
     """
     return _previous("former").fields_of(actor)
 
@@ -204,6 +270,16 @@ def take_timers(actor: object, method: str) -> list[FormerTimer]:
     set: recreate it with `Context.schedule` instead of `set_timer`.
     """
     return _previous("take_timers").take_timers(actor, method)
+
+
+def restore_timer(timer: FormerTimer, method: str, arguments: dict[str, Any]) -> None:
+    """In the `@inverse` of a migration, give a timer from `take_timers` to a method of the older build.
+    The timer keeps its id, its due time and its schedule.
+
+        def in_euros(timer: FormerTimer) -> None:
+            restore_timer(timer, "refund", {"euros": timer.arguments["cents"] // 100})
+    """
+    _previous("restore_timer").restore_timer(timer, method, arguments)
 
 
 def _previous(name: str) -> PreviousBuild:

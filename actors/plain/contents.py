@@ -55,7 +55,7 @@ class Contents:
         ]
         nearby += (value for value in namespace.values() if is_migration(value))
         if functions := list(dict.fromkeys((*functions, *nearby))):
-            self._add_functions(functions)
+            self._add_functions(_with_inverses(functions))
         self.names = names_of([cls for cls, _ in self.actors])
         self.shared_events: dict[type, SharedEvents] = {}
         """The shared events of each plain actor class."""
@@ -117,6 +117,13 @@ def _check_names_differ(names_by_class: dict[type, tuple[str, ...]]) -> None:
                 f"{other.__module__}.{other.__qualname__} and {cls.__module__}.{cls.__qualname__} "
                 "have the same name: give the newer one a name that was never used"
             )
+
+
+def _with_inverses(functions: list[Any]) -> list[Any]:
+    """Add the inverses of the migrations, which an App need not list."""
+    migrations = filter(is_migration, functions)
+    inverses = (each for one in migrations for each in vars(one.message).get("__inverse__", ()))
+    return list(dict.fromkeys((*functions, *inverses)))
 
 
 def _is_function(thing: object) -> bool:

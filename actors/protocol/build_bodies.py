@@ -3,7 +3,14 @@
 from attrs import evolve, frozen
 
 from .build_parts import IN_PARTS
-from .build_record import BuildRecord, dropped_classes, is_rollback, may_drop_values, refusal_in
+from .build_record import (
+    BuildRecord,
+    dropped_classes,
+    is_rollback,
+    may_drop_values,
+    refusal_in,
+    undoes_migrations,
+)
 from .slot_layout import EntryKind
 
 
@@ -20,6 +27,8 @@ class BuildBody:
     entropy: bytes = b""
     may_drop: bool = False
     """Whether an operator has consented to the loss of stored values."""
+    undoes_migrations: bool = False
+    """Whether an operator has asked to treat the switch to the record's build as a rollback."""
     is_rollback: bool = False
     dropped_classes: tuple[str, ...] = ()
     """The classes whose actors an operator wants a rollback to drop."""
@@ -39,6 +48,7 @@ def decode(kind: int, body: bytes, parts: bytes) -> BuildBody:
             history_id=logged.history_id,
             entropy=logged.entropy,
             may_drop=may_drop,
+            undoes_migrations=undoes_migrations(body),
         )
     if kind != EntryKind.UPGRADE:
         return BuildBody(text=body)

@@ -18,6 +18,9 @@ bit of `rules` is set, and the id precedes the sources. The first such entry of 
 version 13 on, the id is followed by entropy for `context.uuid()`. In an entry of its own, that would
 come too late for the build's migrations.
 
+From version 18 on, the third highest bit of `rules` asks to treat the switch as a rollback, so that the
+inverses of migrations run.
+
 Once all voters know version 9, a leader whose preparation has failed says so in an UPGRADE entry:
 
     REFUSING │ the reason, on one line │ newline │ the names of the build
@@ -44,6 +47,8 @@ ENTROPY_BYTES = 32
 _RULES = Struct("<H")
 _MAY_DROP = 1 << 15
 _HAS_HISTORY_ID = 1 << 14
+_UNDOES_MIGRATIONS = 1 << 13
+_REQUESTS = _MAY_DROP | _UNDOES_MIGRATIONS
 _PYTHON_IN_NAME = re.compile(rb"^[0-9a-f]{16} leftfold-\S+ python-3\.(\d{1,3})$", re.MULTILINE)
 
 
@@ -83,7 +88,7 @@ class BuildRecord:
         if not end or len(rest) < _RULES.size:
             return None
         (marked_rules,) = _RULES.unpack_from(rest)
-        rules = marked_rules & ~(_MAY_DROP | _HAS_HISTORY_ID)
+        rules = marked_rules & ~(_REQUESTS | _HAS_HISTORY_ID)
         entropy_at = _RULES.size + HISTORY_ID_BYTES
         sources_at = entropy_at + entropy_bytes_under(rules)
         if not marked_rules & _HAS_HISTORY_ID or len(rest) < sources_at:
@@ -99,7 +104,7 @@ class BuildRecord:
     def encode(self) -> bytes:
         """The bytes that `read` reads."""
         drawn = self.history_id + self.entropy
-        assert len(drawn) in (0, HISTORY_ID_BYTES + entropy_bytes_under(self.rules & ~_MAY_DROP))
+        assert len(drawn) in (0, HISTORY_ID_BYTES + entropy_bytes_under(self.rules & ~_REQUESTS))
         rules = _RULES.pack(self.rules | (_HAS_HISTORY_ID if drawn else 0))
         return self.names.encode() + END_OF_NAMES + rules + drawn + self.sources
 
@@ -157,9 +162,10 @@ def dropped_classes(rollback: bytes) -> tuple[str, ...]:
 
 def may_drop_values(body: bytes) -> bool:
     """Whether an operator has let this UPGRADE entry drop stored values."""
-    rest = body.partition(END_OF_NAMES)[2]
-    is_marked = len(rest) >= _RULES.size and _RULES.unpack_from(rest)[0] & _MAY_DROP
-    return bool(is_marked) or body.partition(DROPPING_ACTORS)[0] == DROPPING_ROLLBACK
+    return (
+        bool(_requests_in(body) & _MAY_DROP)
+        or body.partition(DROPPING_ACTORS)[0] == DROPPING_ROLLBACK
+    )
 
 
 def dropping_values(body: bytes) -> bytes:
@@ -167,7 +173,28 @@ def dropping_values(body: bytes) -> bytes:
     record = BuildRecord.read(body)
     if record is None:
         return DROPPING_ROLLBACK
-    return evolve(record, rules=record.rules | _MAY_DROP).encode()
+    return evolve(record, rules=record.rules | _requests_in(body) | _MAY_DROP).encode()
+
+
+def undoes_migrations(body: bytes) -> bool:
+    """Tell whether an operator has asked to treat the build in this UPGRADE entry as a rollback."""
+    return bool(_requests_in(body) & _UNDOES_MIGRATIONS)
+
+
+def undoing_migrations(body: bytes) -> bytes:
+    """Add that request to the body of an UPGRADE entry that has a record. An older cluster version has
+    no inverses, and its replicas would misread the request."""
+    record = BuildRecord.read(body)
+    assert record is not None
+    if not Rules(record.rules).conversions_inverted:
+        return body
+    return evolve(record, rules=record.rules | _requests_in(body) | _UNDOES_MIGRATIONS).encode()
+
+
+def _requests_in(body: bytes) -> int:
+    """Return the bits of `rules` that an operator has set."""
+    rest = body.partition(END_OF_NAMES)[2]
+    return _RULES.unpack_from(rest)[0] & _REQUESTS if len(rest) >= _RULES.size else 0
 
 
 def refusing(names: str, reason: str) -> bytes:

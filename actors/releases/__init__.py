@@ -9,6 +9,7 @@ activation.py        the steps of the entry that names a build
 cluster_versions.py  adapts the state to the new build's cluster version
 judges.py            chooses between the strict rules and the frozen ones
 judge_protocol.py    what the other steps need of either
+undoing.py           runs the inverses of migrations
 transfer.py          carries out a judge's plan
 report.py            what an activation has done to the stored values
 

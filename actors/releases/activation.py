@@ -32,6 +32,7 @@ from ..protocol.build_record import (
 from ..protocol.entry_rules import RUNNING_ENTRY
 from ..protocol.rules import FIRST, NEWEST, Rules
 from ..protocol.slot_layout import EntryKind
+from ..schema.routes import Route
 from ..snapshot.jobs import check_jobs_can_continue
 from ..snapshot.reader import LoadBuild
 from . import cluster_versions
@@ -42,16 +43,18 @@ from .converting.former_state import FormerState, serving_former_state
 from .converting.preparation import Preparation, Prepared, is_worthwhile
 from .converting.timer_successors import TimerSuccessors
 from .judge_protocol import Judge, MigrationRun, Verdict
-from .judges import compares_values, goes_back, transfer_for, try_upcasters
+from .judges import compares_values, goes_back, transfer_for, try_upcasters, way_back_to
 from .judging.build_pair import BuildPair
 from .judging.message_rewrites import MessageRewrites
 from .judging.refusals import fitting
+from .judging.way_back import UndoneMigrations
 from .judging.zone_changes import zone_faults
 from .predicting.attribute_types import retyping_warnings
 from .predicting.refusal_reasons import RefusalReasons
 from .predicting.skipped_hooks import skipped_hook_warnings
 from .report import ReleaseReport, counted
 from .transfer import Transfer
+from .undoing import invertible_migrations, undo
 
 ABORTED = "an operator has aborted its activation"
 REFUSAL_MAX = 4_000
@@ -106,6 +109,13 @@ class Request:
     """Whether an operator has consented to the loss of stored values."""
     dropped_classes: tuple[str, ...] = ()
     """The classes whose actors an operator wants a rollback to drop."""
+    undoes_migrations: bool = False
+    """Whether an operator has asked to treat the switch as a rollback, though the build is not the
+    previous one."""
+
+    def is_rollback_of(self, state: State) -> bool:
+        """Tell whether the switch counts as a rollback."""
+        return self.undoes_migrations or goes_back(self.record, state)
 
     @property
     def rules(self) -> Rules:
@@ -138,7 +148,8 @@ def _request_in(machine: Upgradable, kind: int, body: BuildBody) -> Request | No
         return None
     if kind == EntryKind.TERM_START and record.is_called(state.withdrawn_build):
         return None  # An election must not undo a rollback, or overrule a refusal.
-    return Request(record, build, withdrawn, body.may_drop, body.dropped_classes)
+    undoes = body.undoes_migrations and Rules(record.rules).conversions_inverted
+    return Request(record, build, withdrawn, body.may_drop, body.dropped_classes, undoes)
 
 
 def _abort(machine: Upgradable, record: BuildRecord | None) -> None:
@@ -189,6 +200,7 @@ class Activation:
     """The converted state; None if the App stays the same."""
     migrations: list[str] = Factory(list[str])
     """The names of the migrations that have to run."""
+    undone: UndoneMigrations = Factory(UndoneMigrations)
 
     def run(self) -> None:
         """Activate the build, or refuse it."""
@@ -239,7 +251,8 @@ class Activation:
             if id in old.messages and old.versions.get(id, 0) != version:
                 report.converted.append(new.messages[id].__name__)
         losses = report.drops, machine.dropped_values, machine.given_up
-        changes = report.converted, machine.migrated
+        report.undone = [*self.undone.names]
+        changes = report.converted, machine.migrated, report.undone
         report.changes_values = any((*changes, *losses)) or self._may_hide_changes()
 
     def _may_hide_changes(self) -> bool:
@@ -273,11 +286,12 @@ class Activation:
             return
 
         old_build = self.old_state.build
-        RUNNING_ENTRY.zone_files = build_change.conversion_zone_files(old_build, request.build)
         numbered = app.numbered(build_change.ids_with(app, self.old_app, self.old_state))
+        source = self._undo_migrations(numbered)
+        RUNNING_ENTRY.zone_files = build_change.conversion_zone_files(old_build, request.build)
         try_upcasters(self.old_app, numbered, request.rules)
         self.transfer = _transfer(
-            machine, numbered, request, self.old_state, is_rollout=not request.withdrawn
+            machine, numbered, request, source, is_rollout=not request.withdrawn, undone=self.undone
         )
         judge = self.transfer and self.transfer.judge
         prepared = self._finish_preparation(app)
@@ -289,16 +303,40 @@ class Activation:
             machine.limits,
             machine.seed,
             request.build,
-            self.old_indexes,
+            self.old_indexes if source is self.old_state else None,
             prepared.actors,
             compares_types=judge is None or judge.compares_types,
         )
         machine.app = app
         machine.state = self.takeover.state
+        if self.transfer is not None and self.verdict is not None:
+            self.transfer.return_timers(self.verdict.plan, machine.state)
+        for pending in self.undone.timers:
+            pending.put_into(machine.state.timers)
         if judge is not None:
             self.migrations = judge.pending
         elif self.old_record is not None:  # The first build has no data to migrate.
             self.migrations = app.migrations_after(self.old_state.ids)
+
+    def _undo_migrations(self, older: App) -> State:
+        """Run the inverses of the migrations that a rollback withdraws, and return the state to
+        convert. If any have run, that is a copy. Raises BuildRefused."""
+        machine, request, stored = self.machine, self.request, self.old_state
+        names = invertible_migrations(self.old_app, older)
+        if not (names and request.rules.conversions_inverted and request.is_rollback_of(stored)):
+            return stored
+        machine.stop_preparing()
+        with way_back_to(request.record, stored, machine.load).in_active_build():
+            try:
+                copy = build_change.copy_of(self.old_app, stored, machine.limits, machine.seed)
+                machine.state = copy
+                executor = machine.renew_executor(_limits_of_migrations(machine))
+                run = partial(_run_in_active_build, machine, executor)
+                self.undone = undo(names, self.old_app, older, stored, copy, run)
+            finally:
+                machine.state = stored
+                machine.renew_executor(indexes=self.old_indexes)
+        return copy
 
     def _judge(self, transfer: Transfer, prepared: Prepared) -> State:
         """Obtain the verdict, and return the state to convert. Raises ActorsError."""
@@ -325,15 +363,15 @@ class Activation:
     def _plan_rewrites(self, judge: Judge) -> None:
         rules = self.request.rules
         if compares_values(self.old_state, rules):
-            is_going_back = goes_back(self.request.record, self.old_state)
+            is_going_back = self.request.is_rollback_of(self.old_state)
             builds = BuildPair(
                 judge.old, judge.new, rules, is_rollback=is_going_back, compares_values=True
             )
             self.rewrites = MessageRewrites(builds)
-            self.rewrites.plan(self.old_state)
-            self.machine.release.warnings += skipped_hook_warnings(builds, self.old_state)
+            self.rewrites.plan(judge.state)
+            self.machine.release.warnings += skipped_hook_warnings(builds, judge.state)
             if is_going_back:  # Nothing screens an operator's rollback.
-                self.machine.release.warnings += retyping_warnings(builds, self.old_state)
+                self.machine.release.warnings += retyping_warnings(builds, judge.state)
 
     def _finish_preparation(self, app: App) -> Prepared:
         """End this replica's preparation. Its result is empty unless it was for this build."""
@@ -377,7 +415,8 @@ class Activation:
                 self._note_data_release(switch)
             else:
                 # A rollback cannot itself be rolled back.
-                state.previous_build = b"" if request.withdrawn else switch.old_build
+                is_final = request.withdrawn or request.undoes_migrations or self.undone.names
+                state.previous_build = b"" if is_final else switch.old_build
                 state.previous_code = b""
                 state.fingerprints = {}
             state.withdrawn_build = request.withdrawn
@@ -447,12 +486,28 @@ def migrate(
     failure = ""
     machine.migration_error = None
     if names:
-        limits = evolve(machine.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX)
-        executor = machine.renew_executor(limits, indexes)
+        executor = machine.renew_executor(_limits_of_migrations(machine), indexes)
         indexes = machine.indexes
         failure = _run_migrations(machine, executor, names, transfer)
     machine.migrated = [] if failure else names
     machine.renew_executor(indexes=indexes)
+    return failure
+
+
+def _limits_of_migrations(machine: Upgradable) -> Limits:
+    return evolve(machine.limits, outputs_per_command_max=MIGRATION_OUTPUTS_MAX)
+
+
+def _run_in_active_build(
+    machine: Upgradable,
+    executor: Executor,
+    routes: list[Route],
+    review: Callable[[Iterable[Output]], None],
+) -> str:
+    assert isinstance(executor, TransactionExecutor), "only later rules have inverses"
+    machine.on_migrations({route.message_id: route.method.name for route in routes})
+    failure = executor.migrate(routes, review)
+    machine.migration_error = executor.last_error
     return failure
 
 
@@ -518,22 +573,32 @@ def _ended_schedules(machine: Upgradable, successors: TimerSuccessors) -> list[s
 
 
 def _transfer(
-    machine: Upgradable, new: App, request: Request, state: State, *, is_rollout: bool = False
+    machine: Upgradable,
+    new: App,
+    request: Request,
+    state: State,
+    *,
+    is_rollout: bool = False,
+    undone: UndoneMigrations | None = None,
 ) -> Transfer | None:
     """Create the transfer to this build. Older rules have none."""
     record = request.record
     newer_rules = Rules(max(machine.active_rules.version, record.rules))
     if machine.build is None or not newer_rules.values_kept:
         return None
+    way_back = evolve(way_back_to(record, state, machine.load), undone=undone or UndoneMigrations())
+    if request.undoes_migrations:
+        way_back = evolve(way_back, options="--now --undo-migrations")
     return transfer_for(
         machine.app,
         new,
         state,
         request.rules,
-        is_rollback=goes_back(record, state),
+        is_rollback=request.is_rollback_of(state),
         is_rollout=is_rollout,
         may_drop=request.may_drop,
         dropped_classes=request.dropped_classes,
+        way_back=way_back,
     )
 
 
@@ -551,6 +616,8 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
         if app.written is machine.app.written or not is_worthwhile(machine.app, state, build):
             return None
         new = app.numbered(build_change.ids_with(app, machine.app, state))
+        if invertible_migrations(machine.app, new):  # Their inverses would change what is prepared.
+            return None
         classes = tuple(actor.name for actor in machine.app.actor_types.values() if may_drop)
         request = Request(record, build, "", may_drop, classes)
         # Timers are judged at the switch, since that may take a look at each of them.
@@ -564,7 +631,7 @@ def preparation_for(machine: Upgradable, build: bytes, may_drop: bool) -> Prepar
             machine.indexes,
             transfer and transfer.judge,
             machine.load,
-            None if may_drop else RefusalReasons.of(machine.app, new, state, record),
+            None if may_drop else RefusalReasons.of(machine.app, new, state, record, machine.load),
         )
     except ActorsError:  # The entry is refused before it converts anything.
         return None

@@ -7,9 +7,9 @@ out. judging/strict_judge.py and releases/frozen/version_9.py implement it, and 
 from collections.abc import Callable, Collection, Mapping
 from contextlib import AbstractContextManager
 from functools import cached_property
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
-from attrs import frozen
+from attrs import Factory, frozen
 
 from ..app import App
 from ..context import Output
@@ -18,10 +18,32 @@ from ..machine_state.timers import Timer
 from ..schema.field_compatibility import Schema
 from .converting.build_change import Actors
 from .converting.findings import Check
+from .converting.stored_messages import Message
 from .report import ReleaseReport
 
 GiveUp = tuple[Callable[[State, Any], None], Any]
 """A thing that the new build must not decode, after the function that sees to that."""
+
+
+class Rewrite(NamedTuple):
+    """Gives a thing in the state the messages that inverses have returned."""
+
+    apply: Callable[[State, Any, list[Message | None]], None]
+    thing: Any
+    stored: list[Message | None]
+    results: list[Message | None]
+
+
+@frozen
+class Inversions:
+    """The stored messages that go back to an older version."""
+
+    timers: list[tuple[Timer, Timer]] = Factory(list[tuple[Timer, Timer]])
+    """Each pending timer or effect as it is stored, and as the new build gets it."""
+    early: list[Rewrite] = Factory(list[Rewrite])
+    """The others that the conversion has to load. A refusal undoes these."""
+    late: list[Callable[[State], None]] = Factory(list[Callable[[State], None]])
+    """The changes to make once the build can no longer be refused."""
 
 
 @frozen
@@ -34,6 +56,7 @@ class Plan:
     """The actor types that end with the old build."""
     schemas_to_strip: tuple[Schema, Schema] | None
     """The arguments for converting/removed_fields.py, under the rules that call for it."""
+    inversions: Inversions = Factory(Inversions)
 
 
 @frozen

@@ -10,11 +10,14 @@ back, another leftfold may have been installed over this one.
 """
 
 from collections.abc import Collection
+from contextlib import nullcontext
+from functools import partial
 
 from ..app import App
 from ..machine_state.state import State
 from ..protocol.build_record import BuildRecord
 from ..protocol.rules import NEWEST, Rules
+from ..snapshot.reader import LoadBuild
 from .converting.build_change import rules_of
 from .converting.former_timers import FormerTimers
 from .frozen.version_8 import Version8Handover
@@ -24,6 +27,7 @@ from .judging.build_pair import BuildPair
 from .judging.class_traits import classes_with_code
 from .judging.stored_classes import changed_classes
 from .judging.strict_judge import StrictJudge
+from .judging.way_back import WayBack, switched_to
 from .transfer import Transfer
 
 NEWEST_RULES = Rules(NEWEST)
@@ -39,6 +43,7 @@ def transfer_for(
     is_rollout: bool = False,
     may_drop: bool = False,
     dropped_classes: Collection[str] = (),
+    way_back: WayBack | None = None,
 ) -> Transfer:
     """A transfer, with the judge of whether `new` may take over under `rules`. Both Apps have the ids
     of the log."""
@@ -52,6 +57,7 @@ def transfer_for(
             is_rollback=is_rollback,
             compares_values=is_compared,
             is_rollout=is_rollout,
+            way_back=way_back,
         )
         return Transfer(StrictJudge(builds, state, may_drop, dropped_classes), timers)
     checks_values = rules.stored_values_checked or rules_of(state.build).stored_values_checked
@@ -70,6 +76,13 @@ def goes_back(record: BuildRecord, state: State) -> bool:
         return False
     name = previous.name_beside(BuildRecord.read(state.build))
     return record == previous or record.is_called(name)
+
+
+def way_back_to(record: BuildRecord, state: State, load: LoadBuild | None) -> WayBack:
+    """Describe the switch to a build, in case that is older than the active one."""
+    active = BuildRecord.read(state.build)
+    switch = partial(switched_to, load, active, record) if load and active else nullcontext
+    return WayBack(switch, "--back" if goes_back(record, state) else "--now")
 
 
 def compares_values(state: State, rules: Rules) -> bool:

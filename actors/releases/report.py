@@ -31,6 +31,8 @@ class ReleaseReport:
     drops: list[Drop] = Factory(list[Drop])
     converted: list[str] = Factory(list[str])
     """The classes whose version has changed, apart from actor classes without actors."""
+    undone: list[str] = Factory(list[str])
+    """The migrations whose inverses have run."""
     warnings: list[str] = Factory(list[str])
     """Whatever else the author should know, as sentences."""
     changes_values: bool = False

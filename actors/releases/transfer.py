@@ -1,16 +1,17 @@
 """Carries out a judge's plan: the changes to the state that a release makes besides converting it.
 
-Until `finish`, the old state only loses timers, and `undo` puts those back.
+Until `finish`, the old state only loses timers, and its running jobs may get older messages. `undo`
+reverts both.
 """
 
 from collections.abc import Collection
 
-from attrs import evolve, frozen
+from attrs import Factory, evolve, frozen
 
 from ..machine_state.state import State
 from .converting.former_timers import FormerTimers
 from .converting.removed_fields import strip_removed_fields
-from .judge_protocol import Judge, Plan, Verdict
+from .judge_protocol import Judge, Plan, Rewrite, Verdict
 
 
 @frozen
@@ -19,6 +20,7 @@ class Transfer:
 
     judge: Judge
     timers: FormerTimers
+    _rewritten: list[Rewrite] = Factory(list[Rewrite])
 
     def drop_timers_of(self, classes: Collection[str]) -> None:
         """Set aside the timers and effects of the classes that an operator drops. They end with
@@ -31,7 +33,11 @@ class Transfer:
     def begin(self, plan: Plan) -> State:
         """Set the unreadable timers aside, and return the state without the dropped classes."""
         self.timers.set_aside(plan.unreadable_timers)
+        self.timers.set_aside(stored for stored, _ in plan.inversions.timers)
         state = self.judge.state
+        for rewrite in plan.inversions.early:
+            rewrite.apply(state, rewrite.thing, rewrite.results)
+            self._rewritten.append(rewrite)
         gone = plan.dropped_types
         return evolve(
             state,
@@ -40,13 +46,22 @@ class Transfer:
             quarantined={who: why for who, why in state.quarantined.items() if who[0] not in gone},
         )
 
+    def return_timers(self, plan: Plan, state: State) -> None:
+        """Give the new state the timers that inverses have converted."""
+        for stored, inverted in plan.inversions.timers:
+            evolve(self.timers.with_details(stored), timer=inverted).put_into(state.timers)
+
     def undo(self) -> None:
         """Leave the old state as it was, since the build is refused."""
         self.timers.restore()
+        for rewrite in self._rewritten:
+            rewrite.apply(self.judge.state, rewrite.thing, rewrite.stored)
 
     def finish(self, verdict: Verdict, state: State) -> None:
         """Make the changes to the new state that could not have been undone."""
         assert state is not self.judge.state, "a refusal must find the old state as it was"
+        for rewrite in verdict.plan.inversions.late:
+            rewrite(state)
         for give_up, thing in verdict.give_ups:
             give_up(state, thing)
         if verdict.plan.schemas_to_strip is not None:

@@ -23,6 +23,8 @@ def report_upgrade(
         advice.warn_of_broken_methods(old, machine.app)
         for name in machine.migrated:
             report({"notice": f"The migration {name} has run."})
+        for name in machine.release.undone:
+            report({"notice": f"The inverse of the migration {name} has run."})
         for problem in machine.dropped_values:
             report(
                 {
@@ -53,7 +55,7 @@ def upgrade_warnings(
             warnings += _of_lost_methods(old, new, called)
             warnings += _of_lost_arguments(old, new)
         warnings += widenings_between(old, new, machine.state) if widenings is None else widenings
-        if machine.state.withdrawn_build:
+        if machine.state.withdrawn_build or machine.release.undone:
             warnings += machine.release.warnings
             warnings += _of_rollback(old, machine)
         else:
@@ -132,7 +134,7 @@ def _client_methods(app: App) -> dict[int, str]:
 def _of_rollback(old: App, machine: Machine) -> Iterator[str]:
     """Say what the next build has to do about the migrations that were rolled back."""
     for name, route in old.migrations.items():
-        if route.message_id not in machine.app.messages:
+        if route.message_id not in machine.app.messages and name not in machine.release.undone:
             yield (
                 f"The rollback does not undo the migration {name}. If the next build has it, it needs "
                 '`after_rollback="run"` or `after_rollback="skip"`.'

@@ -17,7 +17,7 @@ SECTIONS = {
             "PermanentError RetryAfter EffectPending"
         ),
         "Pages and logins": "audience UsualAudience Guest remember_login Unbounded",
-        "Releases": "Was upcast Fields migration former take_timers FormerTimer",
+        "Releases": "Was upcast Fields migration former take_timers FormerTimer inverse restore_timer",
         "Shards": "returned Returned",
         "Exceptions": "LeftfoldError ActorsError DefinitionError TargetQuarantined",
         "Exceptions of clients": (

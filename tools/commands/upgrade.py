@@ -59,6 +59,7 @@ def upgrade(
     now: bool = False,
     drop_values: bool = False,
     drop_actors: list[str] | None = None,
+    undo_migrations: bool = False,
     check: str | None = None,
     last: Annotated[int, between(0, 1_000_000_000)] = 100_000,
     sample: Annotated[int | None, between(0, 1_000_000_000)] = None,
@@ -92,6 +93,9 @@ def upgrade(
     drop_actors
         With --back: drop this class, which the previous build lacks. Its actors are deleted, with
         their timers and effects. Repeat the option for each class.
+    undo_migrations
+        With --now: treat the switch as a rollback, although the voters offer a build from before the
+        previous one. This runs the inverse of each migration that the offered build lacks.
     check
         Check this app, given as module:attribute in the current directory. Report whether the
         cluster would accept the release, what data would be dropped, what access would widen, and
@@ -130,6 +134,8 @@ def upgrade(
         raise OperatorError("--drop-values is an option of --back and --now.")
     if drop_actors and not back:
         raise OperatorError("--drop-actors is an option of --back.")
+    if undo_migrations and not now:
+        raise OperatorError("--undo-migrations is an option of --now. --back always does that.")
     if allow_differences and check is None:
         raise OperatorError("--allow-differences is an option of --check.")
     if sample is not None and check is None:
@@ -150,7 +156,9 @@ def upgrade(
     is_offered = set(_offers(members).values()) == {members["build"]}
     if back or (now and not is_offered):
         operation = "back" if back else "now"
-        leader, members = _switch(addresses, leader, members, operation, drop_values, drop_actors)
+        leader, members = _switch(
+            addresses, leader, members, operation, drop_values, drop_actors, undo_migrations
+        )
     status = ask(leader, CONTROL_STATUS)
     report = _report(members)
     report["need_earlier_build"] = _need_earlier_build(leader, members)
@@ -218,6 +226,7 @@ def _switch(
     operation: str,
     drop_values: bool,
     drop_actors: list[str] | None = None,
+    undo_migrations: bool = False,
 ) -> tuple[Address, dict[str, Any]]:
     """Activate another build, and return the leader and its member list afterwards."""
     has_consent = drop_values or bool(drop_actors)
@@ -233,6 +242,8 @@ def _switch(
         consent: dict[str, Any] = {"drop_values": drop_values}
         if drop_actors:
             consent["drop_actors"] = drop_actors
+        if undo_migrations:
+            consent["undo_migrations"] = True
         index = ask(leader, CONTROL_UPGRADE, operation=operation, **consent)["index"]
         with waiting("converting the state, while clients wait"):
             _wait_until_applied(leader, index)
@@ -242,6 +253,7 @@ def _switch(
         reason = reason or "the replicas' output says why"
         if error_texts.would_drop_values(reason):
             given = "".join(f" --drop-actors {name}" for name in drop_actors or ())
+            given += " --undo-migrations" * undo_migrations
             raise OperatorError(
                 f"Build {before['build']} stays active, since the other one would drop stored "
                 f"values: {error_texts.values_dropped(reason)}. To drop them, save them with "

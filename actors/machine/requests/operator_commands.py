@@ -71,7 +71,7 @@ class OperatorCommands:
         """A guard applies to an operator too. A migration runs only with its upgrade."""
         command = request.command
         route = self.app.commands.get(command.message_id)
-        if route in self.app.migrations.values():
+        if route in self.app.release_routes:
             route = None
         if refusal := _refusal(route, command):
             return refusal

@@ -157,12 +157,11 @@ class TerminalQueries:
 
     def _routes(self) -> list[Route]:
         routes = [*self.app.commands.values(), *self.app.queries.values()]
-        migrations = {*self.app.migrations.values()}
         return sorted(
             (
                 route
                 for route in routes
-                if route not in migrations
+                if route not in self.app.release_routes
                 if not (route.method.internal and route.method.kind == "query")
             ),
             key=lambda route: (route.actor.is_keyless, route.actor.name, _short_name(route)),

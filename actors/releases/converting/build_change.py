@@ -88,6 +88,19 @@ def convert(
     return take_over(old, new, state, limits, seed, build, None, {}).state
 
 
+def copy_of(app: App, state: State, limits: Limits, seed: int) -> State:
+    """Return the state as a snapshot would restore it. The two share their sessions, events and
+    stored answers, so the copy must run no client's command and emit no event."""
+    shared = ("sessions", "events", "receipts")
+    empty = writer.empty(limits)
+    rest = attrs.evolve(state, **{name: getattr(empty, name) for name in shared})
+    chunks = writer.write(app, rest, seed, chunk_bytes=limits.snapshot_chunk_bytes, verify=False)
+    _, copy = reader.read(app, limits, seed, chunks)
+    for name in (*shared, "writer_python"):
+        setattr(copy, name, getattr(state, name))
+    return copy
+
+
 def take_over(
     old: App,
     new: App,

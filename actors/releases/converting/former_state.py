@@ -174,6 +174,10 @@ class FormerState:
             actor.context.cancel_timer(each.id)
         return sorted(taken, key=lambda each: (each.due, each.id))
 
+    def restore_timer(self, timer: FormerTimer, method: str, arguments: dict[str, Any]) -> None:
+        """Implement `restore_timer`, which a migration itself cannot use."""
+        raise ContextMisuse("`restore_timer` works only in the @inverse of a migration")
+
     def _identify(self, actor: Any) -> tuple[ActorType, bytes]:
         if not isinstance(actor, _native.ActorBase):
             raise ContextMisuse(f"give an actor, as in Account.at(key), not {type(actor).__name__}")

@@ -10,7 +10,7 @@ from attrs import Factory, define, frozen
 
 from ...machine_state.state import State
 from ...machine_state.timer_causes import cause_of
-from ...machine_state.timers import Parked, Schedule, Timer
+from ...machine_state.timers import Parked, Schedule, Timer, Timers
 from .stored_messages import timers_with
 
 
@@ -27,6 +27,14 @@ class PendingTimer:
         """When the timer is due, or was due before it was parked."""
         deadline_ns = (self.parked or self.timer).deadline_ns
         return deadline_ns - cause_of(self.timer).turn_delay_ns
+
+    def put_into(self, timers: Timers) -> None:
+        """Add the timer to a table, with its parking and its schedule."""
+        timers.restore(self.timer)
+        if self.parked is not None:
+            timers.parked[self.timer.id] = self.parked
+        if self.schedule is not None:
+            timers.schedules[self.timer.id] = self.schedule
 
 
 @define(eq=False)
@@ -64,11 +72,6 @@ class FormerTimers:
 
     def restore(self) -> None:
         """Put back all that were set aside."""
-        timers = self._state.timers
-        for id, pending in self._aside.items():
-            timers.restore(pending.timer)
-            if pending.parked is not None:
-                timers.parked[id] = pending.parked
-            if pending.schedule is not None:
-                timers.schedules[id] = pending.schedule
+        for pending in self._aside.values():
+            pending.put_into(self._state.timers)
         self._aside.clear()

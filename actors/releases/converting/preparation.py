@@ -348,7 +348,7 @@ class Preparation:
             )
         record = BuildRecord.read(self.build)
         if record and self.judge and self.judge.may_drop:
-            reasons = RefusalReasons.of(old, new, self.state, record)
+            reasons = RefusalReasons.of(old, new, self.state, record, self.load)
             self._survey = reasons and Survey(reasons)
 
     def check(self) -> None:

@@ -80,10 +80,11 @@ def _messages_of_effect(timer: Timer) -> list[Message]:
 def rewrite_timer(state: State, timer: Timer, messages: list[Message | None]) -> None:
     """Replace the messages of a timer or an effect, unless it is gone."""
     if pending := state.timers.by_id.get(timer.id):
-        state.timers.restore(_timer_with(state, pending, messages))
+        state.timers.restore(timer_with(state, pending, messages))
 
 
-def _timer_with(state: State, timer: Timer, messages: list[Message | None]) -> Timer:
+def timer_with(state: State, timer: Timer, messages: list[Message | None]) -> Timer:
+    """Return a timer or an effect with other messages, except where the list has None."""
     message, *result = messages
     if timer.message_id != EFFECT:
         assert message is not None
@@ -112,7 +113,7 @@ def rewrite_dropped(state: State, item: Dropped, messages: list[Message | None])
     is_timer = item.timer.message_id != EFFECT
     dropped = state.timers.dropped_timers if is_timer else state.timers.dropped
     if id in dropped:
-        dropped[id] = evolve(dropped[id], timer=_timer_with(state, item.timer, messages))
+        dropped[id] = evolve(dropped[id], timer=timer_with(state, item.timer, messages))
         if is_timer and messages[0] is not None:
             dropped[id] = evolve(dropped[id], version=messages[0].version)
 
@@ -129,7 +130,7 @@ def rewrite_given_up(state: State, item: Dropped, messages: list[Message | None]
     effect = decode_effect(item.timer.body)
     kept = state.timers.given_up.get(effect.message_id)
     if kept is not None and effect.key in kept:
-        kept[effect.key] = evolve(kept[effect.key], timer=_timer_with(state, item.timer, messages))
+        kept[effect.key] = evolve(kept[effect.key], timer=timer_with(state, item.timer, messages))
 
 
 def give_up_dropped(state: State, item: Dropped) -> None:

@@ -49,6 +49,10 @@ class TimerSuccessors:
                 self._by_time[id(time)] = described
         return described
 
+    def taken(self, timer_id: int) -> PendingTimer:
+        """Return a timer that a migration has taken. Raises KeyError for any other."""
+        return self._taken[timer_id]
+
     def note_set(self, timer_id: int, time: object) -> None:
         """Record that a migration has set a timer, with this as its `at`, `cron` or `every`."""
         if described := self._by_time.get(id(time)):

@@ -22,7 +22,10 @@ value_changes.py    compares the object with what its decoder was given
 class_traits.py     what can make a class load differently, though its schema is the same
 actor_check.py      applies class_change.py and load_check.py to actors
 heap_check.py       judges an actor by its objects, where no schema describes them
-findings.py         what it has found in them
+actor_inverse.py    takes an actor back to an older version, and finds what that loses
+message_inverses.py does the same for the stored messages
+way_back.py         what else a switch to an older build needs
+findings.py         what those checks have found in the actors
 unique_values.py    the unique indexes that they would break
 key_check.py        applies class_change.py to their keys
 event_keys.py       applies it to the keys of retained events

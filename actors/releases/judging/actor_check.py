@@ -5,14 +5,16 @@ actors too. Each upcaster and hook then runs once for an actor, and what is judg
 that is kept.
 """
 
+from collections.abc import Callable
 from contextlib import suppress
+from typing import Any
 
 from attrs import Factory, define, evolve
 
-from ...app import App
 from ...codec.former_names import renamer_for
 from ...codec.integers import decode_any, encode
 from ...errors import SnapshotRefused
+from ...heaps.adaptation import Unreadable
 from ...machine import adoption
 from ...protocol.entry_rules import RUNNING_ENTRY
 from ...schema.routes import ActorType
@@ -20,6 +22,8 @@ from ...snapshot.writer import named
 from ...versions import Fields
 from ..converting.findings import Instances
 from ..converting.rewritten_fields import RewrittenFields
+from .actor_inverse import ActorInverse
+from .build_pair import BuildPair
 from .class_change import DECODER_HARMS, ClassChange
 from .declarations import Problem
 from .findings import Findings
@@ -27,6 +31,7 @@ from .heap_check import HeapCheck
 from .inventory import Harm
 from .key_check import KeyCheck
 from .load_check import Examples, LoadCheck
+from .way_back import RestoredFields
 
 
 @define(eq=False)
@@ -35,7 +40,7 @@ class ActorCheck:
 
     old: ActorType
     new: ActorType
-    new_app: App
+    builds: BuildPair
     change: ClassChange
     keys: KeyCheck | None
     rewritten: RewrittenFields | None
@@ -51,7 +56,11 @@ class ActorCheck:
     def converts(self) -> bool:
         """Whether `examine` returns actors of the new class."""
         is_changed = self.old.version != self.new.version or bool(self.change.renames)
-        return is_changed or self._compares or self.heaps.is_needed
+        return is_changed or self._compares or self.heaps.is_needed or bool(self._restored)
+
+    @property
+    def _restored(self) -> RestoredFields:
+        return self.builds.way_back.undone.fields.get(self.old.id, {})
 
     @property
     def _compares(self) -> bool:
@@ -74,6 +83,8 @@ class ActorCheck:
         It may raise SnapshotRefused. Call it within `converting`."""
         self.findings.forget(batch)
         try:
+            if self.builds.inverts_actor(self.old.id):
+                return self._invert(batch)
             return self._examine(batch)
         except SnapshotRefused:
             self.findings.forget(batch)  # The caller keeps nothing of this batch either.
@@ -96,7 +107,7 @@ class ActorCheck:
             except MemoryError:
                 raise
             except Exception as error:  # The app's classes may raise anything.
-                reason = f"its class {self.new.name} cannot read the stored {named(self.old, key)}: {error}"
+                reason = self._reason_for(key, error)
                 if self.loading is None:
                     raise SnapshotRefused(reason) from error
                 self._note_unreadable(key, instance, reason)
@@ -104,10 +115,44 @@ class ActorCheck:
             if result is not None:
                 passed[key] = result
         if self.converts and RUNNING_ENTRY.rules.hooks_keep_writes:
-            adoption.adopt_decoded(self.new_app, self.new, _without(passed, checked))
+            adoption.adopt_decoded(self.builds.new, self.new, _without(passed, checked))
         for key in unchanged:
             self.findings.add_hash(key, passed[key], self.new)
         return passed
+
+    def _invert(self, batch: Instances) -> Instances:
+        """Take each step for the whole batch, since loading another build takes time."""
+        inverse = ActorInverse(self.old, self.new, self.change, self._restored)
+        for key in batch if self.keys else ():
+            assert self.keys is not None
+            self.findings.add(key, self.keys.problems_of(key))
+        with self.builds.converting_back():
+            inverted = self._map(batch, lambda key: inverse.invert(batch[key]))
+        passed = self._map(inverted, lambda key: inverse.load(key, batch[key], inverted[key]))
+        adoption.adopt_decoded(self.builds.new, self.new, passed)
+        with self.builds.converting_back():
+            for key, converted in passed.items():
+                losses = inverse.losses(batch[key], converted)
+                self.findings.add(key, losses)
+                self.examples |= losses
+        return passed
+
+    def _map(self, batch: Instances, convert: Callable[[bytes], Any]) -> Instances:
+        """Return the result for each key. An actor for which `convert` raises is unreadable."""
+        results = Instances()
+        for key in batch:
+            try:
+                results[key] = convert(key)
+            except MemoryError:
+                raise
+            except Exception as error:  # noqa: BLE001 (the app's code may raise anything)
+                self.findings.add(key, [self.unreadable])
+                self.examples[self.unreadable] = self._reason_for(key, error)
+        return results
+
+    def _reason_for(self, key: bytes, error: Exception) -> str:
+        problem = error.problem if isinstance(error, Unreadable) and self.builds.is_older else error
+        return f"its class {self.new.name} cannot read the stored {named(self.old, key)}: {problem}"
 
     def _note_unreadable(self, key: bytes, instance: object, reason: str) -> None:
         with suppress(TypeError, ValueError, OverflowError):  # That may be what has failed.
@@ -120,7 +165,7 @@ class ActorCheck:
     def _read_heap(
         self, key: bytes, instance: object, unchanged: list[bytes], checked: set[bytes]
     ) -> object:
-        result = self.heaps.examine(instance, self.change)
+        result = self.heaps.examine(instance, self.change, self._restored.get(key, {}))
         if result.is_checked:
             checked.add(key)
         self.findings.add(key, result.problems)
@@ -154,6 +199,12 @@ class ActorCheck:
         names = self.old.versions.fields.intersection(self.change.risky_fields)
         fields = {name: getattr(instance, name) for name in names}
         problems = self.change.problems(decode_any(encode(fields)))
+        restored = {name: decode_any(body) for name, body in self._restored.get(key, {}).items()}
+        if restored:
+            owner = self.change.root.old.name, self.change.root.new.name
+            problems = {
+                each for each in problems if not (each.owner in owner and each.name in restored)
+            }
         if self.new.version < self.old.version:
             self.findings.add_hash(key, instance, self.old)
         is_harmed = not all(problem.is_loss for problem in problems)
@@ -165,7 +216,9 @@ class ActorCheck:
         if self.change.has_integers_to_restore:
             body = encode(self.change.with_integers(decode_any(body)))
         if renamer := renamer_for(self.old.cls):
-            body = encode(renamer.renamed(decode_any(body), self._names_for_new_build))
+            body = encode(renamer.renamed(decode_any(body), self.change.names_in_new_build))
+        if restored:
+            body = encode(decode_any(body) | restored)
         converted = self.new.decode(body)
         self.findings.add(key, self._with_changes(problems, body, converted))
         return converted
@@ -179,9 +232,6 @@ class ActorCheck:
         changes = self.loading.changes(body, loaded, stored)
         self.examples |= changes
         return self.loading.combined(problems, changes) if problems or changes else problems
-
-    def _names_for_new_build(self, cls: type, names: tuple[str, ...]) -> list[str]:
-        return sorted(self.change.renames.get((cls.__name__, names[0]), names[:1]))
 
 
 def _without(instances: Instances, keys: set[bytes]) -> Instances:

@@ -1,6 +1,7 @@
 """The two builds of a release, and how each class differs between them."""
 
-from contextlib import AbstractContextManager
+from collections.abc import Generator
+from contextlib import AbstractContextManager, contextmanager
 from functools import cached_property, lru_cache
 
 import msgspec
@@ -16,6 +17,7 @@ from .class_traits import classes_with_code, equates_more
 from .declarations import Declarations
 from .stored_classes import StoredClass, StoredClasses, changed_classes
 from .unit_changes import UnitChanges
+from .way_back import WayBack
 
 
 @lru_cache(2)
@@ -36,6 +38,7 @@ class BuildPair:
         is_rollback: bool,
         compares_values: bool,
         is_rollout: bool = False,
+        way_back: WayBack | None = None,
     ) -> None:
         self.old = old
         self.new = new
@@ -43,6 +46,7 @@ class BuildPair:
         self.is_rollback = is_rollback
         self.is_rollout = is_rollout
         """Whether the voters offer `new`. A rollback may happen that way too, instead of by `--back`."""
+        self.way_back = way_back or WayBack()
         self.compares_values = compares_values
         """Whether the rule `values_compared` applies."""
         self.old_classes = StoredClasses(_decoded(old.schema_json()), old)
@@ -61,6 +65,51 @@ class BuildPair:
         return converting(
             self.old_classes.schema, self.rules, sorts_sets=self._sorts_sets, makes_utc=makes_utc
         )
+
+    @contextmanager
+    def converting_back(self) -> Generator[None]:
+        """Set up for the old build's inverses, and for its upcasters in their round trip."""
+        rules = self.rules
+        sorts_sets = self._sorts_sets or self.new.sorts_sets(rules)
+        setting = converting(
+            self.new_classes.schema,
+            rules,
+            sorts_sets=sorts_sets,
+            makes_utc=self.old.makes_utc(rules),
+        )
+        with self.way_back.in_active_build(), setting:
+            yield
+
+    @cached_property
+    def is_older(self) -> bool:
+        """Whether the new build is evidently earlier code, which no refusal may ask to change."""
+        old, new = self.old, self.new
+        actors = old.actor_types.keys() & new.actor_types.keys()
+        messages = old.versions.keys() & new.messages.keys()
+        return (
+            self.is_rollback
+            or any(new.actor_types[id].version < old.actor_types[id].version for id in actors)
+            or any(new.versions.get(id, 0) < old.versions[id] for id in messages)
+        )
+
+    def inverts_actor(self, id: int) -> bool:
+        """Tell whether the old build's inverses lead to the new build's version of an actor class."""
+        versions = self.old.actor_types[id].versions
+        is_invertible = versions.can_lower_to(self.new.actor_types[id].version)
+        return is_invertible and self.rules.conversions_inverted
+
+    @cached_property
+    def inverted_messages(self) -> set[int]:
+        """The message classes for which the same holds."""
+        old, new = self.old, self.new
+        shared = (
+            old.versions.keys() & new.messages.keys() if self.rules.conversions_inverted else ()
+        )
+        return {
+            id
+            for id in shared
+            if message_versions(old.messages[id]).can_lower_to(new.versions.get(id, 0))
+        }
 
     def may_load_differently(self, kind: str, id: int) -> bool:
         """Whether an "actor" or a "message" class needs a comparison even if its schema is the same."""

@@ -38,6 +38,10 @@ class ClassChange(TypeChanges):
         """A copy of this object, in which the whole numbers that go back to `int` are integers."""
         return _record_with_integers(self.root, stored)
 
+    def names_in_new_build(self, cls: type, names: tuple[str, ...]) -> list[str]:
+        """Return the names under which the new build reads a field. It is a `Naming`."""
+        return sorted(self.renames.get((cls.__name__, names[0]), names[:1]))
+
     def problems_after(self, stored: Fields, results: list[Fields]) -> set[Problem]:
         """Like `problems`, given each upcaster's result, once the new class has decoded the last."""
         problems = {each for each in self.problems(stored) if each.harm not in DECODER_HARMS}

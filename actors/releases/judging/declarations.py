@@ -17,6 +17,7 @@ REQUIRED = "is not stored and has no default"
 DRAWN = "is not stored, and its default would differ on each replica"
 UNLISTED = "which its `Was` no longer lists"
 CHANGES = "would change when it is loaded"
+IRREVERSIBLE = "would not survive the way back"
 BY_POSITION = "since a NamedTuple is stored by position"
 LOSSES = (Harm.DROPPED, Harm.REPLACED)
 

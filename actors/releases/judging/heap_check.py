@@ -4,7 +4,7 @@ It is written as a heap and read with the new build's classes (heaps/loading.py)
 problem like a field that is gone, and whatever else does not fit makes the actor unreadable.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from functools import cached_property
 from typing import Any, NamedTuple
 
@@ -60,10 +60,17 @@ class HeapCheck:
         """If not, the actor is a tree in both builds."""
         return self._takes_all or self.old.heaps.is_needed(instance)
 
-    def examine(self, instance: object, change: ClassChange) -> Result:
-        """Raises if the new build cannot read the actor."""
-        repair = restore_integers if change.restores_integers else None
-        converted, loading = self.new.heaps.take_over(instance, self.old.heaps, repair)
+    def examine(
+        self, instance: object, change: ClassChange, restored: Mapping[str, bytes]
+    ) -> Result:
+        """Convert an actor, or raise if the new build cannot read it. `restored` has the fields
+        that the inverse of a migration has assigned."""
+        old, new = self.old.heaps, self.new.heaps
+        if restored:
+            converted, loading = new.take_back(instance, old, old.invert(instance, new), restored)
+        else:
+            repair = restore_integers if change.restores_integers else None
+            converted, loading = new.take_over(instance, old, repair)
         is_checked = loading.was_early and not any(map(_is_validated, loading.declared_classes))
         if not is_checked:
             self._check_hooks(converted)
@@ -91,8 +98,8 @@ class HeapCheck:
         heaps.shapes.classes[self.new.cls].check(converted)
         if heaps.write(converted) != before:
             raise Unreadable(
-                "a `__post_init__` would change its values: make that change in an upcaster, and "
-                "let the hook leave the result as it is"
+                "a `__post_init__` would change its values",
+                "make that change in an upcaster, and let the hook leave the result as it is",
             )
 
     def _rewritten(self, instance: object, converted: object) -> Iterator[str]:

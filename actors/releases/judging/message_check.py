@@ -22,6 +22,7 @@ from .class_traits import runs_code
 from .declarations import GONE, Problem, removal_of
 from .inventory import EVENTS, HELD_EVENTS, TIMERS, Harm, Part
 from .load_check import Examples, LoadCheck
+from .message_inverses import MessageInverses
 from .message_rewrites import REMEMBERED_MAX, MessageRewrites
 
 Harmed = tuple[Any, set[Problem]]
@@ -59,7 +60,14 @@ class MessageCheck:
         if part not in self._harmed:
             with self.builds.converting():
                 self._harmed[part] = list(self._search(part, self.harms_to(part)))
+                self._harmed[part] += self.inverses.harmed(part)
+            self.examples |= self.inverses.examples
         return self._harmed[part]
+
+    @cached_property
+    def inverses(self) -> MessageInverses:
+        """The check of the classes that go back to an older version, which this one passes over."""
+        return MessageInverses(self.builds, self.state)
 
     def _search(self, part: Part, harms: frozenset[Harm]) -> Iterator[Harmed]:
         builds = self.builds
@@ -67,7 +75,7 @@ class MessageCheck:
         compares = builds.compares_values and Harm.CHANGED in harms
         if part.is_empty(self.state) or not (changed or compares):
             return
-        held = part.classes(builds.old_classes.schema)
+        held = part.classes(builds.old_classes.schema) - builds.inverted_messages
         suspects = {id for id in held & changed if self._may_harm(id, harms)}
         if compares:
             suspects.update(filter(self._may_change, held))

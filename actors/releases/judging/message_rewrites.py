@@ -108,6 +108,8 @@ class MessageRewrites:
         builds = self.builds
         if id not in builds.old.messages or id not in builds.new.messages:
             return None
+        if id in builds.inverted_messages:
+            return None
         pins_defaults = changes_defaults(builds.old.messages[id], builds.new.messages[id])
         if not pins_defaults and id not in builds.changed["message"]:
             return None

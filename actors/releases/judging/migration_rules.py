@@ -6,6 +6,8 @@
 3. None runs while an earlier backfill is unfinished, unless it `overtakes` that.
 4. Those in `past_migrations`, and in the `after=` of an upcaster that runs, must have run: their
    backfills are finished, and their release has not been rolled back since.
+5. One whose inverse has run counts as not run. So that an operator can ask for the inverse, a build that
+   is no rollback must have the migration, or list it in `past_migrations`.
 """
 
 from collections.abc import Iterable, Iterator
@@ -21,6 +23,8 @@ OUTDATED, UNDONE, REVERTED = MARKS = "outdated", "undone", "reverted"
 """What the state can say about a migration, in the form that the frozen rules gave it
 (releases/frozen/migration_history.py). Any release or rollback may pass from those rules to these and
 back. So a rollback here sets the first two: it cannot know that the migration's work has survived."""
+INVERTED = "inverted"
+"""The mark of a migration whose inverse has run."""
 
 
 def dependencies(versions: Versions, stored_version: int) -> Iterator[tuple[str, str]]:
@@ -50,6 +54,7 @@ class MigrationRules:
         self._rules = builds.rules
         self._undoes_a_removal = bool(builds.old.removed - builds.new.removed)
         self._state = state
+        self._undone = builds.way_back.undone.names
         self._returning = [name for name in self._new.migrations if self._returns(name)]
         self.pending = [name for name in self._new.migrations if self._runs(name)]
         """The migrations that are to run, in their order."""
@@ -61,6 +66,13 @@ class MigrationRules:
                 yield returning_fault(name)
         if self._is_rollback and self._is_rollout and self._undoes_a_removal:
             yield from self._ambiguous_returns()
+        for name in () if self._is_rollback else self._old.inverses:
+            if self._new.predates(self._old.migrations[name]) and self._rules.conversions_inverted:
+                yield (
+                    f"it lacks the migration {name}, which has an inverse. If this is older code, run "
+                    "that inverse with `leftfold upgrade --now --undo-migrations`; if you have deleted "
+                    "the migration, list it in `past_migrations`"
+                )
         for dependent, name in self._requirements():
             if reason := self._why_not_run(name):
                 yield f"{dependent} relies on the migration {name}, {reason}"
@@ -82,11 +94,13 @@ class MigrationRules:
         for name in self._returning:
             for mark in MARKS:
                 known.pop(self._key(mark, name), None)
+        for name in self.pending:
+            known.pop(self._key(INVERTED, name), None)
         if not self._is_rollback:
             return known
         for name, route in self._old.migrations.items():
             if route.message_id not in self._new.messages and name not in self._new.past_migrations:
-                for mark in OUTDATED, UNDONE:
+                for mark in [INVERTED] if name in self._undone else [OUTDATED, UNDONE]:
                     known[self._key(mark, name)] = AppliedMigration("", (), ())
         return known
 
@@ -189,7 +203,8 @@ class MigrationRules:
             )
 
     def _is_logged(self, name: str) -> bool:
-        return any(each in self._state.ids for each in self._names_of(name))
+        is_known = any(each in self._state.ids for each in self._names_of(name))
+        return is_known and not self._has(INVERTED, name)
 
     def _is_past(self, name: str) -> bool:
         """Whether the active build vouches for it. A cluster may be younger than a migration."""

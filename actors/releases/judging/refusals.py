@@ -10,12 +10,22 @@ from ...protocol.error_texts import DROPS
 from ...schema.routes import ActorType
 from ..converting.findings import Instances
 from ..report import counted
-from .declarations import BY_POSITION, DRAWN, GONE, LEFT_OUT, REQUIRED, UNKNOWN, UNLISTED, Problem
+from .declarations import (
+    BY_POSITION,
+    DRAWN,
+    GONE,
+    IRREVERSIBLE,
+    LEFT_OUT,
+    REQUIRED,
+    UNKNOWN,
+    UNLISTED,
+    Problem,
+)
 from .inventory import Harm
 
 KEYS_SHOWN_MAX = 5
-ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade --back --drop-values`"
-ROLLBACK_CONSENT = "to accept that, run `leftfold upgrade --back --drop-values`"
+ROLLBACK_REMEDY = "to drop these values, run `leftfold upgrade {} --drop-values`"
+ROLLBACK_CONSENT = "to accept that, run `leftfold upgrade {} --drop-values`"
 RELEASE_CONSENT = "to accept the loss instead, run `leftfold upgrade --now --drop-values`"
 
 
@@ -34,10 +44,11 @@ class Obstacle:
 
 
 def refusal_for(
-    obstacles: list[Obstacle], faults: Collection[str], cautions: list[str], *, is_rollback: bool
+    obstacles: list[Obstacle], faults: Collection[str], cautions: list[str], *, going_back: str
 ) -> BuildRefused:
     """The error for these faults and obstacles. It asks for consent only if that would lift them
-    all, and then adds the `cautions`."""
+    all, and then adds the `cautions`. For an older build, `going_back` has the options of
+    `leftfold upgrade` that activate it."""
     firm = [each for each in obstacles if not each.can_be_dropped]
     shown = firm + [each for each in obstacles if each.can_be_dropped]
     verdict = "it cannot read some stored values correctly" if firm else DROPS
@@ -47,10 +58,11 @@ def refusal_for(
         verdict = f"{'; '.join(faults)}. Besides, {verdict if firm else 'values would be lost'}"
     problems = "; ".join(each.problem for each in shown)
     remedies = [each.remedy for each in shown]
-    if is_rollback and not firm:
+    if going_back and not firm:
         problems = "; ".join([problems, *(() if faults else cautions)])
-        remedies = [ROLLBACK_CONSENT if any(each.is_change for each in shown) else ROLLBACK_REMEDY]
-    elif is_rollback and len(firm) < len(shown):
+        consent = ROLLBACK_CONSENT if any(each.is_change for each in shown) else ROLLBACK_REMEDY
+        remedies = [consent.format(going_back)]
+    elif going_back and len(firm) < len(shown):
         remedies = [*(each.remedy for each in firm), "the others then need --drop-values"]
     elif not (firm or faults) and all(each.offers_consent for each in shown):
         remedies.append(RELEASE_CONSENT)
@@ -60,6 +72,8 @@ def refusal_for(
 
 def holding(problem: Problem, count: int, noun: str) -> str:
     """Say how many things have a problem."""
+    if problem.change == IRREVERSIBLE:
+        return f"{problem} in {counted(count, noun)}"
     if not problem.name:  # It is about a whole message.
         return f"{problem}, and has {counted(count, noun)}"
     if problem.change in (REQUIRED, DRAWN, UNKNOWN):
@@ -162,6 +176,14 @@ def fitting(class_name: str, version: int, *, is_rollback: bool) -> str:
     return (
         f"keep the field as it was, or give {class_name} version={version + 1} and an "
         f"@upcast(from_version={version})"
+    )
+
+
+def inverting(subject: str) -> str:
+    """The remedy for what only an inverse can take back to an older build."""
+    return (
+        f"give {subject} an @inverse in the active code, release that, and then restart the replicas "
+        "with this build"
     )
 
 

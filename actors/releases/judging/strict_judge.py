@@ -25,7 +25,7 @@ from ..judge_protocol import GiveUp, MigrationRun, Plan, Records, Verdict
 from ..report import Drop, ReleaseReport, counted
 from .actor_check import ActorCheck
 from .build_pair import BuildPair
-from .declarations import DRAWN, GONE, REQUIRED, Declarations, Problem, removal_of
+from .declarations import DRAWN, GONE, IRREVERSIBLE, REQUIRED, Declarations, Problem, removal_of
 from .drops import drops_of_actors, drops_of_messages
 from .event_keys import events_with_harmed_keys, key_types_to_remember
 from .findings import Findings
@@ -53,6 +53,7 @@ from .refusals import (
     defaulting,
     fitting,
     holding,
+    inverting,
     leaving_alone,
     refusal_for,
     removing_class,
@@ -77,6 +78,7 @@ class StrictJudge:
         self.may_drop = may_drop
         self._builds = builds
         self._is_rollback = builds.is_rollback
+        self._is_older = builds.is_older
         self._dropped_classes = dropped_classes
         self._missing_types = {
             id: actor
@@ -112,7 +114,7 @@ class StrictJudge:
                 change = builds.actor_change(id)
                 rewritten = RewrittenFields(change.root.new.body) if self.pending else None
                 loading = LoadCheck(change, self._is_rollback) if builds.compares_values else None
-                check = ActorCheck(before, after, self.new, change, keys, rewritten, loading, heaps)
+                check = ActorCheck(before, after, builds, change, keys, rewritten, loading, heaps)
                 if change.risks or check.converts or keys:
                     checks[id] = check
         return checks
@@ -165,6 +167,7 @@ class StrictJudge:
                 if check.converts:
                     converted[id] = Actors(passed, {}, untracked=passed)
         obstacles = [*self._actor_obstacles(), *self._message_obstacles()]
+        obstacles += (Obstacle(loss, "") for loss in self._builds.way_back.undone.losses)
         if not self.pending:
             obstacles += self._unconverted_timers(())
         faults += self._faults_of_versions()
@@ -221,7 +224,8 @@ class StrictJudge:
         unreadable = [timer for timer, problems in harmed if not self._can_run(problems)]
         schemas = builds.old_classes.schema, builds.new_classes.schema
         # Under the later rule, message_rewrites.py takes the lost fields out.
-        return Plan(unreadable, self._missing_types, None if builds.compares_values else schemas)
+        to_strip = None if builds.compares_values else schemas
+        return Plan(unreadable, self._missing_types, to_strip, self._messages.inverses.plan())
 
     def records(self, state: State) -> Records:
         return Records(
@@ -233,6 +237,7 @@ class StrictJudge:
 
     def report_drops(self, report: ReleaseReport) -> None:
         report.drops = sorted(self._drops())
+        report.warnings += self._messages.inverses.warnings()
 
     def _drops(self) -> Iterator[Drop]:
         for id, actor in self._missing_types.items():
@@ -251,7 +256,8 @@ class StrictJudge:
             return [each.problem for each in obstacles]
         if self.may_drop:
             obstacles = [each for each in obstacles if not each.can_be_dropped]
-        raise refusal_for(obstacles, faults, self._not_restored, is_rollback=self._is_rollback)
+        options = self._builds.way_back.options if self._is_older else ""
+        raise refusal_for(obstacles, faults, self._not_restored, going_back=options)
 
     def _can_overcome(self, obstacles: list[Obstacle]) -> bool:
         return all(self.may_drop and each.can_be_dropped for each in obstacles)
@@ -265,6 +271,8 @@ class StrictJudge:
         """A caution for a rollback that drops values, if the release has removed anything: its
         migration may have moved values from there to what is dropped."""
         removed = self.old.removed - self.new.removed if self._is_rollback else ()
+        if self._builds.way_back.undone.names:
+            return []
         return [staying_empty(removed)] if removed else []
 
     # Classes
@@ -290,15 +298,18 @@ class StrictJudge:
             if actor.cls.__name__ in self._builds.removed or actor.name in self._dropped_classes:
                 return ""
             remedy = removing_class(actor.cls.__name__)
-            if self._is_rollback:
+            if self._is_older and self._builds.way_back.options == "--back":
                 remedy = f"to drop them, run `leftfold upgrade --back --drop-actors {actor.name}`"
+            elif self._is_older:
+                remedy = "delete them, with commands or in the @inverse of a migration"
             actors = counted(len(instances), "actor")
             fault = f"it lacks the class {actor.name}, which has {actors}: {remedy}"
             return "; ".join([fault, *self._not_restored])
         if heir.key is not actor.key:
-            remedy = "" if self._is_rollback else f": {KEY_REMEDY}"
+            remedy = "" if self._is_older else f": {KEY_REMEDY}"
             return f"it changes the type of the keys of {actor.name}{remedy}"
-        if heir.version < actor.version and id not in self.state.fingerprints:
+        is_lowered = heir.version < actor.version and not self._builds.inverts_actor(id)
+        if is_lowered and id not in self.state.fingerprints:
             return self._version_has_risen(id)
         if heir.versions.oldest > actor.version:
             return (
@@ -317,7 +328,7 @@ class StrictJudge:
             )
         return (
             f"it reads only up to version {self.new.actor_types[id].version} of {actor.name}, and "
-            f"{cause}"
+            f"{cause}: {inverting(f'each newer upcaster of {actor.name}')}"
         )
 
     def _unawaited_effects(self) -> Iterator[str]:
@@ -329,7 +340,7 @@ class StrictJudge:
             effects = counted(counts[waiting], "pending effect")
             name = route.message.__qualname__
             remedy = "keep the class and the method until `leftfold effects` lists none"
-            if self._is_rollback:
+            if self._is_older:
                 remedy = "wait until `leftfold effects` lists none"
             elif route.message_id not in self.new.messages:
                 remedy = f"if it was renamed, declare that with `was=`; otherwise {remedy}"
@@ -368,8 +379,15 @@ class StrictJudge:
         sentence = self._example_of(check, check.unreadable, holders)
         if len(holders) > 1:
             sentence += f" (and {counted(len(holders) - 1, 'other actor')})"
-        remedy = fitting(check.new.name, check.old.version, is_rollback=self._is_rollback)
-        if check.change.declared.is_upcast:
+        remedy = fitting(check.new.name, check.old.version, is_rollback=self._is_older)
+        if self._builds.inverts_actor(check.old.id):
+            remedy = (
+                f"correct the inverses of {check.old.name} in the active code, release that, and then "
+                "restart the replicas with this build"
+            )
+        elif self._is_older and check.heaps.is_needed:
+            remedy += f", or {inverting('an upcaster or a migration')}"
+        elif check.change.declared.is_upcast:
             remedy = f"correct the upcasters of {check.new.name}"
         return Obstacle(sentence, remedy, can_be_dropped=False)
 
@@ -377,12 +395,15 @@ class StrictJudge:
         actor = self.old.actor_types[id]
         heir = self.new.actor_types[id]
         sentence = holding(problem, len(holders), f"{actor.name} actor")
+        if problem.change == IRREVERSIBLE:
+            example = self._example_of(self.checks[id], problem, holders)
+            return Obstacle(f"{sentence} ({some_keys(actor, holders)}), as {example}", "")
         if problem.is_loss:
             return Obstacle(sentence, declaring(problem))
         has_text_keys = actor.has_text_keys or heir.has_text_keys
         if has_text_keys and (problem.owner, problem.name) == (actor.name, KEY):
-            remedy = "delete these actors, and try again" if self._is_rollback else KEY_REMEDY
-        elif self._is_rollback:
+            remedy = "delete these actors, and try again" if self._is_older else KEY_REMEDY
+        elif self._is_older:
             remedy = "change these actors with commands or `leftfold set`, and try again"
         elif problem.declaration:
             remedy = declaring(problem)
@@ -435,6 +456,8 @@ class StrictJudge:
         result survives whatever a pending one does."""
         if part in (GIVEN_UP_EFFECTS, DROPPED_RESULTS):
             return not all(map(self._is_tolerable, problems))
+        if part.stake is not Stake.SPARE and all(each.change == IRREVERSIBLE for each in problems):
+            return False
         only_changes = all(problem.harm is Harm.CHANGED for problem in problems)
         return part.stake is Stake.SPARE or not (self._is_rollback and only_changes)
 
@@ -454,7 +477,7 @@ class StrictJudge:
     def _obstacles_in(self, part: Part, harmed: Iterable[Harmed]) -> Iterator[Obstacle]:
         counts = Counter(problem for _, problems in harmed for problem in problems)
         for problem, count in sorted(counts.items()):
-            if self._is_rollback:
+            if self._is_older:
                 remedy = part.rollback_remedy or f"wait until no such {part.noun} is left"
             elif problem.change in (REQUIRED, DRAWN):
                 remedy = defaulting(problem)

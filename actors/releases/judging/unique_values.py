@@ -21,6 +21,8 @@ def broken_indexes(old: ActorType, new: ActorType, state: State, rules: Rules) -
     """Yield the fault of an index that is new, or whose actors are upcast. Call it within
     `converting`."""
     unique = _unique_indexes(new, rules)
+    if new.version < old.version:
+        return  # The check of the actors converts them, and may need their inverses.
     if not unique or (old.version == new.version and unique <= _unique_indexes(old, rules)):
         return
     loaded = Instances()

@@ -139,7 +139,7 @@ def saved_access(schema: Schema) -> Access | None:
 
 def calls_of(app: App) -> dict[int, Route]:
     """Its commands and queries, without the migrations."""
-    migrations = {route.message_id for route in app.migrations.values()}
+    migrations = {route.message_id for route in app.release_routes}
     return {id: route for id, route in (app.commands | app.queries).items() if id not in migrations}
 
 

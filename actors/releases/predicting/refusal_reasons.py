@@ -13,9 +13,10 @@ from ...errors import ActorsError
 from ...machine_state.state import State
 from ...protocol.build_record import BuildRecord
 from ...protocol.rules import Rules
+from ...snapshot.reader import LoadBuild
 from ..converting.build_change import as_written
 from ..converting.findings import Instances
-from ..judges import compares_values, goes_back
+from ..judges import compares_values, goes_back, way_back_to
 from ..judging.actor_check import ActorCheck
 from ..judging.build_pair import BuildPair
 from ..judging.strict_judge import StrictJudge
@@ -32,14 +33,20 @@ class RefusalReasons:
     state: State
 
     @classmethod
-    def of(cls, old: App, new: App, state: State, record: BuildRecord) -> RefusalReasons | None:
+    def of(
+        cls, old: App, new: App, state: State, record: BuildRecord, load: LoadBuild | None
+    ) -> RefusalReasons | None:
         """None if the judge of this build stops at its first reason. Both Apps have the ids of the
         log."""
         rules = Rules(record.rules)
         if not (new.is_strict_under(rules) and compares_values(state, rules)):
             return None
         is_rollback = goes_back(record, state)
-        return cls(BuildPair(old, new, rules, is_rollback=is_rollback, compares_values=True), state)
+        way_back = way_back_to(record, state, load)
+        builds = BuildPair(
+            old, new, rules, is_rollback=is_rollback, compares_values=True, way_back=way_back
+        )
+        return cls(builds, state)
 
     def unconvertible_types(self) -> list[int]:
         """The actor types whose class alone is a reason."""

@@ -238,7 +238,8 @@ def _changed_keys(old: Schema, new: Schema) -> Iterator[Incompatibility]:
 def _deleted_migrations(old: Schema, app: App) -> Iterator[Incompatibility]:
     for id, was in old["messages"].items():
         name = was["name"]
-        if "migration" in was and int(id) not in app.messages and name not in app.past_migrations:
+        is_migration = "migration" in was and "inverse" not in was
+        if is_migration and int(id) not in app.messages and name not in app.past_migrations:
             sentence = (
                 f"The migration {name} is gone. If it was renamed, write "
                 f'@migration(was="{name}"). Otherwise write App(..., past_migrations=["{name}"]), '

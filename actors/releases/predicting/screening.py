@@ -94,7 +94,7 @@ def with_other_reasons(
     refusal = ""
     with suppress(ActorsError), _loaded(machine, record) as new:
         new = new.numbered(ids_with(new, old, state))
-        if reasons := RefusalReasons.of(old, new, state, record):
+        if reasons := RefusalReasons.of(old, new, state, record, machine.load):
             refusal = reasons.search(on_batch)
     return "; ".join(filter(None, [*(each for each in mistakes if each not in refusal), refusal]))
 

@@ -13,7 +13,12 @@ from typing import Any
 
 from attrs import asdict, define, field, frozen
 
-from ....actors.protocol.build_record import BuildRecord, dropping_actors, dropping_values
+from ....actors.protocol.build_record import (
+    BuildRecord,
+    dropping_actors,
+    dropping_values,
+    undoing_migrations,
+)
 from ....raft import Change, Progress, Raft, Refused, Role
 from ...errors import OperatorError
 from ...protocol import slots
@@ -140,6 +145,8 @@ class AdminRequests:
         body = b"" if back else self.upgrades.now()
         if request.get("drop_values") is True:
             body = dropping_values(body)
+        if request.get("undo_migrations") is True and not back:
+            body = undoing_migrations(body)
         if classes := request.get("drop_actors"):
             if reason := self.upgrades.refusal_to_drop(classes, back=back):
                 self._refuse(control, reason)

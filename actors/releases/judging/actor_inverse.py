@@ -1,0 +1,107 @@
+"""Takes the actors of one type back to an older version, with the inverses of their upcasters.
+
+An inverse needs no `drops`, because its result is upcast again and compared with the stored actor. That
+*round trip* finds every value that the older build would lose, round or misread.
+"""
+
+import decimal
+from collections.abc import Iterator
+from typing import Any
+
+from attrs import frozen
+
+from ...codec.former_names import renamer_for
+from ...codec.integers import decode_any, encode
+from ...errors import UpcastFailed
+from ...heaps.differences import Attribute, Difference, differences
+from ...schema.field_compatibility import names_of
+from ...schema.routes import ActorType
+from ...versions import Fields, Versions
+from .class_change import ClassChange
+from .declarations import IRREVERSIBLE, Problem
+from .inventory import Harm
+from .load_check import Examples
+from .way_back import RestoredFields
+
+
+@frozen(eq=False)
+class ActorInverse:
+    """The three steps for one actor. Each must run with the build loaded that it names."""
+
+    newer: ActorType
+    older: ActorType
+    change: ClassChange
+    restored: RestoredFields
+
+    def invert(self, instance: object) -> Any:
+        """With the newer build: run the inverses. Raises UpcastFailed."""
+        if self._is_graph(instance):
+            return self.newer.heaps.invert(instance, self.older.heaps)
+        stored = decode_any(encode(instance))
+        return lowered(stored, self.newer.versions, self.older.versions, self.change)
+
+    def load(self, key: bytes, instance: object, inverted: Any) -> object:
+        """With the older build: make its actor from the result of `invert`."""
+        restored = self.restored.get(key, {})
+        if self._is_graph(instance):
+            return self.older.heaps.take_back(instance, self.newer.heaps, inverted, restored)[0]
+        fields = inverted | {name: decode_any(body) for name, body in restored.items()}
+        return self.older.decode(encode(fields))
+
+    def losses(self, instance: object, converted: object) -> Examples:
+        """With the newer build: make the round trip, and return what does not survive it."""
+        try:
+            again = self._upcast(converted)
+        except MemoryError:
+            raise
+        except Exception as error:  # noqa: BLE001 (an upcaster or a hook may raise anything)
+            return failed_round_trip(self.newer.name, error)
+        if self.newer.encode(again) == self.newer.encode(instance):
+            return {}
+        return dict(problems_of(differences(instance, again, self.newer.heaps.shapes)))
+
+    def _is_graph(self, instance: object) -> bool:
+        heaps = self.newer.heaps
+        is_for_all = heaps.takes_all_of(self.older.version) or self.older.heaps.is_always
+        return is_for_all or heaps.is_needed(instance)
+
+    def _upcast(self, converted: object) -> object:
+        newer, older = self.newer, self.older
+        if self._is_graph(converted) or older.heaps.is_needed(converted):
+            return newer.heaps.take_over(converted, older.heaps)[0]
+        return newer.decode(encode(lifted(converted, older.version, newer.versions)))
+
+
+def lowered(stored: Fields, newer: Versions, older: Versions, change: ClassChange) -> Fields:
+    """Run the inverses on plain fields, and undo the renames of `Was`. Raises UpcastFailed."""
+    given = {*stored}
+    fields = decode_any(encode(newer.lower(older.current, stored)))
+    known = {name for field in change.root.new.body["fields"] for name in names_of(field)}
+    for name in fields.keys() - known - given - newer.fields:
+        raise UpcastFailed(
+            f"an inverse in {newer.name} writes {name!r}, which version {older.current} lacks"
+        )
+    if renamer := renamer_for(newer.cls):
+        fields = renamer.renamed(fields, change.names_in_new_build)
+    return fields
+
+
+def lifted(value: object, version: int, versions: Versions) -> Fields:
+    """Upcast an object of an older version to the plain fields of the current one."""
+    fields = decode_any(encode(value))
+    with decimal.localcontext():  # Replicas convert in different orders and slices.
+        for step in range(version, versions.current):
+            fields = versions.lift_once(step, fields)
+    return fields
+
+
+def problems_of(found: dict[Attribute, Difference]) -> Iterator[tuple[Problem, str]]:
+    """Yield a problem for each attribute that a round trip changes, with an example."""
+    for (owner, name), (stored, returned) in found.items():
+        yield Problem(owner, name, IRREVERSIBLE, Harm.DROPPED), f"{stored} would become {returned}"
+
+
+def failed_round_trip(owner: str, error: Exception) -> Examples:
+    """Describe a round trip that has raised, after which any value may be lost."""
+    problem = Problem(owner, "", IRREVERSIBLE, Harm.DROPPED)
+    return {problem: f"upcasting it again fails ({str(error).removesuffix('.')})"}

@@ -1,0 +1,264 @@
+"""Runs the inverses of migrations, before an older build takes over the state.
+
+They are the active build's code, so they run as one transaction of that build. The judge may refuse the
+older build afterwards, so they run on a copy of the state, which the activation then converts.
+
+To find what the inverses lose, the migrations run once more on the result, in a transaction that is
+always rolled back. The actors that the inverses have changed, and the timers that they have removed,
+should then be as they were.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator
+from copy import deepcopy
+from functools import cache, cached_property
+from typing import Any, Protocol, override
+
+from attrs import Factory, define, evolve, field
+
+from ..app import App
+from ..codec.integers import encode
+from ..codec.unfolding import holds_objects
+from ..context import CancelTimer, Lifetime, Output, SetTimer
+from ..errors import BuildRefused, ContextMisuse
+from ..heaps.differences import differences
+from ..heaps.plain_fields import field_decoder
+from ..machine_state.pending_effects import EFFECT
+from ..machine_state.state import State
+from ..machine_state.timers import Timer, Timers
+from ..migration import FormerTimer
+from ..protocol.rules import Rules
+from ..schema.routes import Route
+from ..snapshot.writer import named
+from .converting.build_change import as_written, rules_of
+from .converting.former_state import FormerFields, FormerState, serving_former_state
+from .converting.former_timers import FormerTimers, PendingTimer
+from .converting.timer_successors import TimerSuccessors
+from .judges import transfer_for
+from .judging.build_pair import BuildPair
+from .judging.declarations import IRREVERSIBLE
+from .judging.way_back import RestoredFields, UndoneMigrations
+from .report import counted
+
+Owner = tuple[int, bytes]
+"""The type and the key of an actor."""
+
+
+class RunTransaction(Protocol):
+    """Runs functions as one transaction of the active build, on the copy of the state."""
+
+    def __call__(self, routes: list[Route], review: Callable[[Iterable[Output]], None], /) -> str:
+        """Return why it was rolled back, if it was. `review` may raise BuildRefused."""
+        ...
+
+
+def invertible_migrations(active: App, incoming: App) -> list[str]:
+    """Return the migrations with an inverse that the incoming build does not know, in their order."""
+    return [name for name in active.inverses if incoming.predates(active.migrations[name])]
+
+
+def undo(
+    names: list[str], active: App, older: App, stored: State, copy: State, run: RunTransaction
+) -> UndoneMigrations:
+    """Run the inverses of these migrations on the copy of the `stored` state, latest first. Raises
+    BuildRefused."""
+    inverses = _Inverses(*_arguments(active, active, copy), older=older)
+    with serving_former_state(inverses):
+        failure = run([active.inverses[name] for name in reversed(names)], inverses.review)
+    if failure:
+        raise BuildRefused(failure)
+    restored = inverses.restored_timers.values()
+    timers = [each for each in restored if each.timer.id not in copy.timers.by_id]
+    timers = [each for each in timers if each.timer.key in copy.actors[each.timer.actor_type]]
+    round_trip = _RoundTrip(active, stored, copy)
+    if round_trip.has_changes:
+        returned = evolve(copy, timers=Timers())
+        for pending in timers:
+            pending.put_into(returned.timers)
+        with serving_former_state(
+            _Rerun(*_arguments(older, active, returned), fields=inverses.fields)
+        ):
+            failure = run([active.migrations[name] for name in names], round_trip.review)
+        if not round_trip.is_complete:
+            round_trip.losses.append(f"what the inverses change {IRREVERSIBLE}, as {failure}")
+    return UndoneMigrations(tuple(names), inverses.fields, timers, round_trip.losses)
+
+
+def _arguments(old: App, new: App, state: State) -> tuple[Any, ...]:
+    """Return the arguments of a `FormerState` that shows the timers of this state."""
+    judge = transfer_for(old, new, state).judge
+    successors = TimerSuccessors(state.timers, state.timers.next_id)
+    return judge, FormerTimers(state), successors, True, True
+
+
+class _AssignableFields:
+    """The result of `former` in an inverse."""
+
+    def __init__(self, assign: Callable[[str, object], None]) -> None:
+        vars(self)["_assign"] = assign
+
+    def __getattr__(self, name: str) -> object:
+        raise ContextMisuse(f"an inverse can only assign to `former(...).{name}`, and not read it")
+
+    def __setattr__(self, name: str, value: object) -> None:
+        vars(self)["_assign"](name, value)
+
+
+@define(eq=False, slots=False)
+class _Inverses(FormerState):
+    """Serves `former`, `take_timers` and `restore_timer` while the inverses run."""
+
+    older: App = field(kw_only=True)
+    fields: dict[int, RestoredFields] = Factory(dict[int, RestoredFields])
+    restored_timers: dict[int, PendingTimer] = Factory(dict[int, PendingTimer])
+
+    @override
+    def fields_of(self, actor: Any) -> Any:
+        newer, key = self._identify(actor)
+        older = self.older.actor_types.get(newer.id)
+
+        def assign(name: str, value: object) -> None:
+            if older is None or name not in older.versions.fields:
+                raise AttributeError(f"{newer.name} has no field {name!r} in the older build")
+            if name in newer.versions.fields and older.version == newer.version:
+                raise ContextMisuse(f"both builds have {newer.name}.{name}: assign it on the actor")
+            if holds_objects(value):
+                raise ContextMisuse(
+                    f"the value for {newer.name}.{name} holds shared or undeclared objects: return it "
+                    "from the inverse of an upcaster instead"
+                )
+            self.fields.setdefault(newer.id, {}).setdefault(key, {})[name] = encode(value)
+
+        return _AssignableFields(assign)
+
+    @override
+    def restore_timer(self, timer: FormerTimer, method: str, arguments: dict[str, Any]) -> None:
+        pending = self._successors.taken(timer.id)
+        stored = pending.timer
+        for id, route in self.older.timers.items():
+            if (route.actor.id, route.method.name.rpartition(".")[2]) == (
+                stored.actor_type,
+                method,
+            ):
+                body = encode(
+                    self.older.decode_whole(id, encode(arguments), route.versions.current)
+                )
+                rewritten = stored.rewritten(stored.id, body, rules_of(self._judge.state.build))
+                self.restored_timers[stored.id] = evolve(
+                    pending, timer=evolve(rewritten, message_id=id)
+                )
+                return
+        raise ContextMisuse(f"this actor has no timer method {method!r} in the older build")
+
+    def review(self, outputs: Iterable[Output]) -> None:
+        """Refuse whatever would leave the state, since the older build may yet be refused."""
+        self.check_reads()
+        for output in outputs:
+            is_effect = type(output) in (Timer, SetTimer) and _timer_of(output).message_id == EFFECT
+            if is_effect or type(output) not in (Lifetime, Timer, SetTimer, CancelTimer):
+                raise BuildRefused(
+                    "the inverse of a migration may change actors and timers, but must not emit an "
+                    "event, post, or start an effect or a job: correct it in a new release"
+                )
+
+
+@define(eq=False, slots=False)
+class _Rerun(FormerState):
+    """Shows the migrations what the older build would hold after the inverses."""
+
+    fields: dict[int, RestoredFields] = field(kw_only=True)
+
+    @override
+    def fields_of(self, actor: Any) -> FormerFields:
+        newer, key = self._identify(actor)
+        older = self._judge.old.actor_types[newer.id]
+        restored = self.fields.get(newer.id, {}).get(key, {})
+
+        def read(name: str) -> object:
+            if name in restored:
+                return self._copy(self._decoder_of(older.cls, name)(restored[name]))
+            if name in newer.versions.fields:
+                return deepcopy(getattr(actor, name))
+            return self._copy(getattr(older.blank(), name))
+
+        return FormerFields(read)
+
+    @cached_property
+    def _decoder_of(self) -> Callable[[type, str], Callable[[bytes], object]]:
+        return cache(field_decoder)
+
+
+class _RoundTrip:
+    """Compares what the migrations make of the copy with the stored state."""
+
+    def __init__(self, app: App, stored: State, copy: State) -> None:
+        self._app = app
+        self._copy = copy
+        rules: Rules = rules_of(stored.build)
+        with BuildPair(app, app, rules, is_rollback=True, compares_values=True).converting():
+            self._changed = dict(_changed_actors(app, stored, copy))
+        timers = stored.timers.by_id.values()
+        self._removed = {each.id: each for each in timers if each.id not in copy.timers.by_id}
+        self.losses: list[str] = []
+        self.is_complete = False
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether the inverses have changed an actor or removed a timer."""
+        return bool(self._changed or self._removed)
+
+    def review(self, outputs: Iterable[Output]) -> None:
+        """Find the losses, and have the transaction rolled back."""
+        self.losses = [*self._lost_values(), *self._lost_timers(outputs)]
+        self.is_complete = True
+        raise BuildRefused("it was only a trial")
+
+    def _lost_values(self) -> Iterator[str]:
+        counts, examples = Counter[tuple[str, str]](), dict[tuple[str, str], str]()
+        for (id, key), stored in self._changed.items():
+            actor = self._app.actor_types[id]
+            again = self._copy.actors[id].get(key)
+            found = {actor.name: f"{named(actor, key)} would be gone"}
+            if again is not None:
+                differing = differences(stored, again, self._app.shapes, self._is_timer_id)
+                found = {
+                    f"{owner}.{name}": f"{before} would become {after} in {named(actor, key)}"
+                    for (owner, name), (before, after) in differing.items()
+                }
+            for subject, example in found.items():
+                counts[subject, actor.name] += 1
+                examples.setdefault((subject, actor.name), example)
+        for (subject, name), count in counts.items():
+            holders = counted(count, f"{name} actor")
+            yield f"{subject} {IRREVERSIBLE} in {holders}, as {examples[subject, name]}"
+
+    def _is_timer_id(self, value: object) -> bool:
+        """Tell whether an actor keeps a timer's id here, which each run of a migration renews."""
+        return type(value) is int and value in self._removed
+
+    def _lost_timers(self, outputs: Iterable[Output]) -> Iterator[str]:
+        renewed = (_timer_of(each) for each in outputs if type(each) in (Timer, SetTimer))
+        lost = Counter(map(_call_of, self._removed.values())) - Counter(map(_call_of, renewed))
+        for id, count in Counter(id for id, _, _ in lost.elements()).items():
+            if id == EFFECT:
+                yield f"{counted(count, 'pending effect')} would be gone"
+            else:
+                name = self._app.timers[id].method.name
+                yield f"{name} {IRREVERSIBLE} in {counted(count, 'pending timer')}"
+
+
+def _changed_actors(app: App, stored: State, copy: State) -> Iterator[tuple[Owner, object]]:
+    """Yield the stored actors that differ in the copy, or are missing there."""
+    for id, actor in sorted(app.actor_types.items()):
+        copies = copy.actors[id]
+        for key, instance in as_written(actor, stored.actors[id], stored).items():
+            if key not in copies or actor.encode(instance) != actor.encode(copies[key]):
+                yield (id, key), instance
+
+
+def _timer_of(output: Any) -> Timer:
+    return output.as_timer() if type(output) is SetTimer else output
+
+
+def _call_of(timer: Timer) -> tuple[int, Owner, bytes]:
+    return timer.message_id, timer.owner, timer.body
