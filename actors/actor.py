@@ -1,4 +1,5 @@
-"""Actors that take message classes. Those with plain methods (plain/) are translated into these.
+"""Actors whose methods take message classes. Actors with plain methods (plain/) are translated into
+this form.
 
     @actor(id=1, key=str, emits=(Deposited,))
     class Account:
@@ -68,9 +69,11 @@ class Mark:
 
     kind: Kind
     internal: bool | None
-    """None, as for `creates`, `frees` and `leaves`, if the decorator has left it out."""
+    """None if the decorator has left this option out. The same holds for `creates`, `frees` and
+    `leaves`."""
     is_plain: bool | None = False
-    """Whether its arguments are the message's fields (plain/methods.py); None: inferred."""
+    """Whether the method's arguments are the message's fields (plain/methods.py). None means that
+    this is inferred."""
     web: bool = False
     was: tuple[str, ...] = ()
     id: int | None = None
@@ -95,13 +98,13 @@ class Method:
     as_handler: Callable[[Method], Callable[[Any, Any, Any], Any]] | None = None
     """For a plain method: builds a function that takes the actor, the message and the context."""
     creates: bool = attrs.field(default=False, repr=False)
-    """Whether it is a `@command(creates=True)`."""
+    """Whether the method is a `@command(creates=True)`."""
     guard: Guard | None = attrs.field(default=None, repr=False)
-    """Its own `allow=`."""
+    """The method's own `allow=`."""
     frees: bool = attrs.field(default=False, repr=False)
-    """Whether a leader takes it even while memory is full."""
+    """Whether a leader accepts this command even while memory is full."""
     leaves: bool = attrs.field(default=False, repr=False)
-    """Whether it is the command for leaving a presence."""
+    """Whether this is the command for leaving a presence."""
 
     @cached_property
     def handler(self) -> Callable[[Any, Any, Any], Any]:
@@ -393,7 +396,8 @@ def define_actor(
 
 
 def _with_required_defaults(cls: type, fields: list[Any]) -> list[Any]:
-    """This runs before attrs complains about the order of fields with and without defaults."""
+    """Give each instance its own defaults, and refuse a field that has none. This runs before attrs
+    would complain about the order of fields with and without defaults."""
     fields = with_own_defaults(cls, fields)
     for field in fields:
         if field.default is attrs.NOTHING:

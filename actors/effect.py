@@ -35,12 +35,12 @@ F = TypeVar("F", bound=Callable[..., object])
 PauseScope = Literal["class", "group", "url"]
 """Which effects wait along with one that has failed."""
 RECEIVER_SCOPE: PauseScope = "url"
-"""Those with the same receiver, as logs spell it. Only webhooks use it."""
+"""The scope of the effects that have the same receiver, as logs spell it. Only webhooks use it."""
 
 SECONDS_MAX = 10 * 366 * 86_400
 PER_SECOND_MIN, PER_SECOND_MAX = 0.00001, 1_000_000
 HEARTBEAT_TIMEOUT_MIN_S = 3
-"""Workers renew their leases every second."""
+"""The shortest heartbeat timeout. Workers renew their leases every second."""
 KEY_NAMESPACE = UUID("6c656674-666f-4c64-a566-666563747321")
 """Providers remember the keys that were made from it, so it can never change."""
 
@@ -80,7 +80,8 @@ class GaveUp:
     last_error: str = ""
 
     def __bool__(self) -> bool:
-        """In its @on_result method it raises, since `if result:` would take it for a success."""
+        """Raise inside the @on_result method that gets this result, since `if result:` would take
+        it for a success."""
         if self is _Delivery.untestable:
             raise ContextMisuse(
                 "the result is GaveUp, which is neither true nor false: test "

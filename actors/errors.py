@@ -12,10 +12,10 @@ from typing import Any, ClassVar, get_origin
 
 from . import _native
 from .base_error import LeftfoldError
-lazy from .app_modules.class_scope import own_annotations  # It imports this module.
+lazy from .app_modules.class_scope import own_annotations  # That module imports this one.
 
 REMEMBERED_MAX = 4_096
-"""Of the classes of rejections, and of the names of their attributes."""
+"""The size of the caches of rejection classes, and of their attributes' names."""
 
 
 class Rejected(Exception):
@@ -40,7 +40,7 @@ class Rejected(Exception):
     """
 
     applied = may_retry = False
-    """For clients: see runtime/client/errors.py."""
+    """Attributes that clients read on every error (runtime/client/errors.py)."""
 
     def __init__(self, reason: str = "", **fields: object) -> None:
         if fields:
@@ -174,7 +174,7 @@ class StateNotEncodable(SnapshotError):
         self.actor = actor
         """The actor's type and key, if known."""
         self.value = value
-        """What it holds."""
+        """A description of the value that cannot be encoded."""
 
 
 class SnapshotRefused(SnapshotError):

@@ -117,15 +117,16 @@ class Actors(Mapping[Key, Any]):
         return len(self.state.actors[self.actor.id])
 
     def all(self) -> Any:
-        """As on an actor class, for expressions in which this stands for the class."""
+        """Return all actors. An actor class has this method too, and in an expression this object
+        stands for the class."""
         return self.values()
 
     def at(self, key: Key) -> Any:
-        """As on an actor class."""
+        """Return the actor with this key, as `at` of an actor class does."""
         return self[key]
 
     def values(self) -> Any:
-        """Without decoding and looking up each key."""
+        """Return the actors without decoding and looking up each key."""
         instances = self.state.actors[self.actor.id]
         if issubclass(self.actor.cls, _native.ActorBase):
             return [_with_key(instance, key) for key, instance in instances.items()]
@@ -149,19 +150,19 @@ class Check:
 
     function: Invariant
     actor: ActorType | None
-    """The class of a method."""
+    """The actor type, if the invariant is a method."""
     parameters: list[ActorType]
 
     @property
     def name(self) -> str:
-        """As in its `BrokenInvariant`."""
+        """The invariant's name, as its `BrokenInvariant` gives it."""
         return (
             f"{self.actor.name}.{self.function.__name__}" if self.actor else self.function.__name__
         )
 
     def failures(self, state: State, read: Callable[[Any], Any]) -> dict[bytes | None, str]:
-        """What it has raised, or an empty string, by the key of each actor for which it fails. None
-        stands for the whole state."""
+        """Map the key of each actor that breaks the invariant to the error that it raised, or to an
+        empty string. The key None stands for the whole state."""
         found: dict[bytes | None, str] = {}
 
         def note(key: bytes | None, *arguments: object) -> None:
@@ -190,7 +191,8 @@ class Invariants:
     """The invariants of an App, ready to be checked."""
 
     def __init__(self, app: App, more: Iterable[Invariant] = ()) -> None:
-        """Raises DefinitionError for one whose parameters cannot be filled."""
+        """Collect the app's invariants. Raises DefinitionError if the parameters of one cannot be
+        filled."""
         actors = app.actor_types.values()
         modules = (sys.modules.get(actor.cls.__module__) for actor in actors)
         namespaces = [app.namespace, *(vars(module) for module in modules if module)]
@@ -204,7 +206,7 @@ class Invariants:
         return len(self._functions) + len(self._methods)
 
     def checks(self) -> list[Check]:
-        """Each of them."""
+        """Return a `Check` for each invariant."""
         functions = (Check(function, None, actors) for function, actors in self._functions.items())
         return [*functions, *(Check(method, actor, []) for actor, method in self._methods)]
 
@@ -215,7 +217,7 @@ class Invariants:
     def verdicts(
         self, state: State, read: Callable[[Any], Any]
     ) -> Iterator[BrokenInvariant | None]:
-        """For each of `checks` in turn, how it fails, or None if it holds."""
+        """Yield how each invariant fails, or None if it holds, in the order of `checks`."""
         for function, parameters in self._functions.items():
             arguments = (Actors(actor, state) for actor in parameters)
             yield _checked(read, function.__name__, partial(_holds, function, *arguments))

@@ -14,17 +14,20 @@ SECOND_NS = 1_000_000_000
 MESSAGE_BYTES_MAX = 256 << 10
 """Arguments, a reply or any other message, from cluster version 13 on."""
 SMALL_MESSAGE_BYTES_MAX = 60 << 10
-"""A reply, an event, a timer or a send before that version. A longer message is called large."""
+"""The limit of a reply, an event, a timer or a send before cluster version 13. A longer message is
+called large."""
 OUTSIDE_BYTES_MAX = 48 << 10
-"""An effect, its result, a post or an imported command before that version. It still sizes what must
-reach any client: a batch of exported events, a part of a build, and a rejection's fields."""
+"""The limit of an effect, its result, a post or an imported command before cluster version 13. It
+still sizes what must reach any client: a batch of exported events, a part of a build, and a
+rejection's fields."""
 POST_ENVELOPE_BYTES = 4_096
-"""For both keys of a post, and a reason."""
+"""The room that a post needs for its two keys and a reason."""
 OUTPUTS_MAX = 10_000
 LARGE_OUTPUTS_BYTES_MAX = 64 << 20
 """The large messages of one command, for each OUTPUTS_MAX that it may have."""
 LARGE_REPLIES_BYTES_MAX = 256 << 20
-"""The large replies that all sessions keep. Beyond it, the older ones are forgotten."""
+"""The limit of the large replies that all sessions keep. Beyond it, the older ones are
+forgotten."""
 LARGE_DROPPED_BYTES_MAX = 64 << 20
 """Before cluster version 16, this limited large dropped timers, large dropped results, and one class's
 large given-up effects."""
@@ -37,7 +40,8 @@ SOURCES_MAX = 64
 LOCATIONS_MAX = 4
 """The paths or servers that are remembered for one source."""
 HOLDS_RESERVE = 16
-"""For posts that cannot be refused (machine/replay_only/shared_limits.py)."""
+"""Extra holds beyond HOLDS_MAX, for posts that cannot be refused
+(machine/replay_only/shared_limits.py)."""
 SESSIONS_RESERVE = 1_024
 """How far the sessions of workers and operators may exceed `sessions_max`."""
 SENDERS_MAX = 1_024
@@ -51,9 +55,11 @@ DEAD_LETTERS_MAX = 100
 JOBS_MAX = 10_000
 """This many jobs may run at the same time."""
 DEBTS_MAX = 100_000
-"""No job starts while this many are debts. An app in which one fails each hour has eleven years."""
+"""No job starts while this many jobs are debts (machine_state/jobs.py). An app in which one job
+fails each hour reaches this in eleven years."""
 MIGRATION_OUTPUTS_MAX = 20_000_000
-"""A migration may emit an event, or set a timer, for every actor."""
+"""The limit of a migration's outputs. A migration may emit an event, or set a timer, for every
+actor."""
 RAISED_MAX = {"outputs_per_command_max": MIGRATION_OUTPUTS_MAX, "timers_max": 100_000_000}
 """How far an App may raise a limit."""
 HOLD_BYTES, HOLD_AGE_NS = 256 << 20, 7 * 86_400 * SECOND_NS
@@ -134,7 +140,8 @@ class Limits:
             )
 
     def raised(self, limits: dict[str, int]) -> Limits:
-        """With those of these values that are higher."""
+        """Return these limits, with each one replaced by its value in `limits` if that is
+        higher."""
         higher = {name: value for name, value in limits.items() if value > getattr(self, name)}
         return attrs.evolve(self, **higher) if higher else self
 

@@ -164,7 +164,7 @@ def event(
 
 
 def is_event(value: object) -> bool:
-    """Whether it is a class with `@event`."""
+    """Whether the value is a class with `@event`."""
     return issubclass(type(value), type) and bool(vars(cast(type, value)).get("__event__"))
 
 
@@ -363,7 +363,7 @@ def message_id(cls: type) -> int | None:
 
 
 def is_message(cls: type) -> bool:
-    """Whether it is a message class, with an id or with a name."""
+    """Whether this is a message class, with an id or with a name."""
     return "__message_id__" in vars(cls)
 
 
@@ -379,7 +379,8 @@ def message_class(target: Any) -> type:
 
 
 def as_inherited(message: Any, actor: type) -> Any:
-    """The same call as a message of this actor class, if it was built on one of the class's bases."""
+    """Return the same call as a message of this actor class, if the message was built on one of the
+    class's bases."""
     owner, name = getattr(message, "__method__", (None, ""))
     method = getattr(actor, name, None) if owner in actor.__mro__[1:] else None
     if not isinstance(method, _native.Method):

@@ -31,9 +31,9 @@ class AppSettings:
     """The settings of one build."""
 
     values: Mapping[str, str] = field(factory=dict[str, str])
-    """As JSON, by name: every reader gets its own copy, with the same key order."""
+    """Each value as JSON, by name. So every reader gets its own copy, with the same key order."""
     defaults: dict[str, object] = field(factory=dict[str, object])
-    """For the settings that were requested."""
+    """The default of each setting that the app has asked for."""
 
 
 _in_use = AppSettings()

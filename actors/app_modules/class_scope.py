@@ -48,7 +48,7 @@ def evaluated(hint: Any, module: dict[str, Any], members: dict[str, Any]) -> Any
     holder = type("Holder", (), {"__annotations__": {"hint": hint}})
     try:
         return typing.get_type_hints(holder, dict(members), module, include_extras=True)["hint"]
-    except (ImportError, AttributeError) as error:  # Its module may still be being imported.
+    except (ImportError, AttributeError) as error:  # The hint's module may still be being imported.
         raise NameError(str(error)) from error
 
 
@@ -57,10 +57,11 @@ def referent(hint: Any, module: dict[str, Any]) -> Any:
     Raises NameError if it is not defined yet."""
     try:
         if isinstance(hint, ForwardRef) and getattr(hint, "__owner__", None) is not None:
-            return cast(Any, hint).evaluate()  # It was written without quotes, and knows its scope.
+            # The hint was written without quotes, and knows its scope.
+            return cast(Any, hint).evaluate()
         text = hint.__forward_arg__ if isinstance(hint, ForwardRef) else hint
         return eval(text, module) if isinstance(text, str) else hint
-    except ImportError as error:  # That of a lazy import.
+    except ImportError as error:  # A lazy import has failed.
         raise NameError(str(error)) from error
 
 

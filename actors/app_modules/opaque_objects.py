@@ -33,7 +33,7 @@ DESCRIPTORS = (
 ORDINARY = frozenset[type](
     {str, bytes, int, float, bool, NoneType, FunctionType, *CONTAINERS, *DESCRIPTORS}
 )
-"""Their instances are never opaque, and are most of what classes and modules hold."""
+"""The classes whose instances are never opaque. They are most of what classes and modules hold."""
 EXPECTED_OF: dict[type, tuple[str, ...]] = {
     FunctionType: ("__code__", "__globals__"),
     ModuleType: ("__name__", "__dict__"),
@@ -84,17 +84,17 @@ def _expected_of_proxy(subject: object) -> Iterable[str]:
 
 
 def inspectable(value: object) -> Any:
-    """The value, or OPAQUE in its place."""
+    """Return the value, or OPAQUE if it is opaque."""
     return OPAQUE if is_opaque(value) else value
 
 
 def member_of(owner: object, name: str, default: object = None) -> Any:
-    """An attribute as it is stored, or OPAQUE in its place. No descriptor runs."""
+    """Return an attribute as it is stored, or OPAQUE if it is opaque. No descriptor runs."""
     return inspectable(getattr_static(owner, name, default))
 
 
 class Namespace(Mapping[str, Any]):
-    """A view of a module's or a class's names, with OPAQUE in the place of each such value."""
+    """A view of a module's or a class's names, in which each opaque value reads as OPAQUE."""
 
     def __init__(self, names: Mapping[str, object]) -> None:
         self._names = names
@@ -113,10 +113,10 @@ class Namespace(Mapping[str, Any]):
 
 
 def globals_of(function: FunctionType) -> Namespace:
-    """Those of its module."""
+    """Return the globals of a function's module as a `Namespace`."""
     return Namespace(function.__globals__)
 
 
 def members_of(owner: object) -> Namespace:
-    """Like `vars`."""
+    """Return `vars(owner)` as a `Namespace`."""
     return Namespace(vars(owner))

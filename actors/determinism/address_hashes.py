@@ -38,7 +38,7 @@ def call_mode() -> int:
 
 
 def _other_order(members: list[Any]) -> list[Any] | None:
-    """None if their order is the same in every process."""
+    """Return a set's members in reverse, or None if their order is the same in every process."""
     kind = _first_hashed_by_address(members)
     if not kind or len(members) < 2:
         return None
@@ -50,7 +50,7 @@ def _other_order(members: list[Any]) -> list[Any] | None:
 
 
 def _first_hashed_by_address(values: Iterable[Any]) -> str:
-    """What within these values has such a hash; empty if nothing has."""
+    """Describe the first thing within these values whose hash is an address, or return ""."""
     for value in values:
         cls = cast(type[Any], type(value))
         if value is None:

@@ -17,7 +17,7 @@ class Hazard(NamedTuple):
 
 CLOCK = Hazard("the clock", "use context.time_ns")
 CALENDAR_REMEDY = "use context.now"
-"""For the clock of `datetime`, wherever the text is not replicated."""
+"""The remedy for reading the clock of `datetime`, wherever the text is not replicated."""
 RANDOMNESS = Hazard(
     "randomness", "use context.uuid() or context.secure_rng, or context.rng if it is no secret"
 )

@@ -27,14 +27,15 @@ def always_stop(_: FrameType) -> bool:
 
 @define
 class Breakpoints:
-    """One thread runs all handlers of a process, so there is one instance."""
+    """The debugger of this process, and the breakpoints that it has skipped. One thread runs all
+    handlers of a process, so there is one instance."""
 
     debugger: Debugger | None = None
     skipped: dict[Place, tuple[int, int] | None] = field(factory=dict[Place, Any])
     """For each line, the position of the last command that has reached it; None for a query."""
 
     def reach(self) -> bool:
-        """Whether the call goes on to Python's own hook."""
+        """Handle a call of `breakpoint()`, and return whether it goes on to Python's own hook."""
         frame = sys._getframe(1)  # pyright: ignore[reportPrivateUsage]
         if self.debugger is not None:
             return self.debugger(frame)

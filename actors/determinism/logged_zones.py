@@ -19,7 +19,8 @@ from ..protocol.entry_rules import RUNNING_ENTRY
 
 @cache
 def divert_zones() -> None:
-    """It changes nothing until a machine runs an entry under the rule `zones_kept`."""
+    """Install the diversion of `ZoneInfo`. It changes nothing until a machine runs an entry under
+    the rule `zones_kept`."""
     _native.divert_zones(ZoneInfo, _rules_of, _check_name)
     loading: Any = sys.modules["zoneinfo._common"]
     loading.load_tzdata = partial(_open_zone, loading.load_tzdata)
@@ -34,12 +35,13 @@ def _check_name(key: Any) -> None:
     """Raise what `ZoneInfo` would if the system had only the recorded files."""
     files = RUNNING_ENTRY.zone_files
     if files is not None and key not in files.names:
-        sys.modules["zoneinfo._tzpath"].find_tzfile(key)  # It raises for a malformed name.
+        sys.modules["zoneinfo._tzpath"].find_tzfile(key)  # This raises for a malformed name.
         raise ZoneInfoNotFoundError(f"No time zone found with key {key}")
 
 
 def _open_zone(open_installed: Callable[[str], IO[bytes]], key: str) -> IO[bytes]:
-    """For a zone that the system lacks. The installed tzdata may be older than the recorded one."""
+    """Open a zone that the system lacks. The recorded rules come first, since the installed tzdata
+    may be older."""
     files = RUNNING_ENTRY.zone_files
     if files is not None and key in files.names:
         return BytesIO(files.file(key))

@@ -35,7 +35,8 @@ def call(original: Callable[..., float], arguments: tuple[Any, ...]) -> float:
         return call(original, arguments[:1]) / call(original, arguments[1:])
     if not math.isfinite(result) or (not result and name != "lgamma"):
         return result
-    if name in ("log", "log2", "log10") and isinstance(arguments[0], int):  # It may be of any size.
+    # The integer may be of any size.
+    if name in ("log", "log2", "log10") and isinstance(arguments[0], int):
         return FUNCTIONS[name](*arguments)
     numbers = [*map(float, arguments)]
     return (
@@ -242,7 +243,8 @@ def _arc(x: float, *, of_sine: bool) -> float:
 
 
 def _hyperbolic(x: float, sign: int) -> tuple[int, int]:
-    """cosh and its bits; with sign -1, sinh."""
+    """Return cosh(x) in fixed point, and its number of bits. With `sign` -1, return sinh(x)
+    instead."""
     bits = _bits(x)
     number = _fixed(x, bits)
     return _exp_fixed(number, bits) + sign * _exp_fixed(-number, bits), bits + 1

@@ -10,10 +10,10 @@ from ..app_modules.own_packages import is_declared_own
 from ..protocol.file_paths import is_installed
 
 EXEMPT = frozenset({
-    # They only report, as each replica is configured, and return nothing.
+    # These packages only report, as each replica is configured, and return nothing.
     "logging", "warnings", "_py_warnings", "traceback", "linecache", "structlog", "loguru", "rich",
     "sentry_sdk", "opentelemetry", "prometheus_client",
-    # They load tables on first use.
+    # These load tables on first use.
     "zoneinfo", "encodings", "_strptime", "gettext", "mimetypes", "sysconfig", "platform",
     # Debuggers, and finalizers.
     "bdb", "pdb", "pydevd", "_pydevd_bundle", "_pydevd_sys_monitoring", "coverage", "weakref",

@@ -20,7 +20,7 @@ class CommandFailed(ActorsError):
         self.text = self.reason = text
 
     def __str__(self) -> str:
-        return self.args[0]  # Not the wording of the client's class.
+        return self.args[0]  # Avoid the wording of the client's class.
 
     def __reduce__(self) -> tuple[Any, ...]:
         return failure_for, (self.status, self.text), vars(self)

@@ -79,7 +79,7 @@ def _codec_in_c(box: type) -> _native.MessageCodec | None:
     """C only saves time, so it must not decide whether a field is sent."""
     try:
         return codec_for(box)
-    except TypeError, NameError:  # Such as a type that is not defined yet.
+    except TypeError, NameError:  # For example, a type is not defined yet.
         return None
 
 
@@ -87,8 +87,8 @@ _PLAIN_CODEC = _codec(__name__, "attribute", PLAIN)
 
 
 def fields_so_far(cls: type[Rejected]) -> dict[str, FieldCodec | str]:
-    """For each declared field, its codec, or why its type is not supported. During an import, that
-    may be a type that is not defined yet."""
+    """Return the codec of each declared field, or why its type is not supported. During an import,
+    the reason may be that the type is not defined yet."""
     fields: dict[str, FieldCodec | str] = {}
     for name, (owner, hint) in (dict(_kept_parameters(cls)) | annotated_fields(cls)).items():
         try:
@@ -102,7 +102,8 @@ fields_of = lru_cache(CLASSES_MAX)(fields_so_far)
 
 
 def boxes_of(cls: type[Rejected]) -> dict[str, type]:
-    """For each declared field of a supported type, a message class whose `value` has that type."""
+    """Return, for each declared field of a supported type, a message class whose `value` has that
+    type."""
     codecs = fields_of(cls).items()
     return {name: codec.box for name, codec in codecs if isinstance(codec, FieldCodec)}
 
@@ -131,7 +132,7 @@ def _head_of(cls: type[Rejected]) -> tuple[list[str], int]:
 
 
 def _codecs_of(error: Rejected) -> dict[str, FieldCodec | str]:
-    """Its declared fields, and then its other public attributes."""
+    """Return the codecs of an error's declared fields, and then of its other public attributes."""
     codecs = fields_of(type(error)).copy()
     for name in vars(error):
         if is_field_name(name):
@@ -210,11 +211,11 @@ def decode_rejection(body: bytes, message: type | None = None) -> Rejected:
     cls = next(filter(None, known), None)
     if details is None or cls is None:
         return Rejected(reason_in(body))
-    error = Exception.__new__(cls)  # Its `__init__` may take anything.
+    error = Exception.__new__(cls)  # The class's `__init__` may take anything.
     reason = reason_in(body)
     values = {"args": (reason,), "reason": reason} | read_fields(cls, details)
     for name, value in values.items():
-        with suppress(AttributeError):  # It is a property.
+        with suppress(AttributeError):  # The attribute is a property.
             object.__setattr__(error, name, value)
     return error
 
@@ -231,8 +232,8 @@ def read_fields(cls: type[Rejected], details: Details) -> dict[str, Any]:
 
 
 def _class_named(name: str, message: type | None) -> type[Rejected] | None:
-    """Of several classes with this name, the one that the message's module has imported, or else
-    one from its package, or else the newest."""
+    """Find a rejection class by name. If several have the name, prefer the one that the message's
+    module has imported, then one from its package, and then the newest."""
     module = getattr(message, "__module__", "")
     imported: Any = getattr(sys.modules.get(module), "__dict__", {}).get(name.partition(".")[0])
     for part in name.split(".")[1:]:

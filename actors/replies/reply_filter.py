@@ -32,9 +32,9 @@ ENCODED_GIVEN = encode(GIVEN)
 MAY_HAVE_OTHER_FIELDS = OTHER_RECORD | OTHER_ATTRIBUTE
 
 Fields = dict[bytes, "_Place | None"]
-"""The places of a record's fields, under each of their encoded names."""
+"""The `_Place` of each field of a record, under each of the field's encoded names."""
 Part = tuple[bytes | Raw, "_Place | None"]
-"""An encoded value and its place, which is None if no record can be in it."""
+"""An encoded value and its `_Place`, which is None if the value can hold no record."""
 
 
 @define(eq=False)
@@ -42,9 +42,9 @@ class _Place:
     """Where a value of one type may hold records. A union fills in several of these attributes."""
 
     records: dict[bytes, Fields] = Factory(dict[bytes, Fields])
-    """By encoded tag."""
+    """The fields of each class of record, by its encoded tag."""
     items: tuple[_Place | None, ...] = ()
-    """One for each position of a tuple, or one for all items."""
+    """A `_Place` for each position of a tuple, or a single one for all items."""
     key_and_value: tuple[_Place | None, ...] = ()
 
 
@@ -114,7 +114,7 @@ class ReplyFilter:
             fields: Fields = {ENCODED_TAG: None}
             if hasattr(info.cls, GIVEN):
                 fields[ENCODED_GIVEN] = None
-            self._records[info.cls] = fields  # It is noted first, since a class may contain itself.
+            self._records[info.cls] = fields  # Note the class first, since it may contain itself.
             former = former_names_of(get_origin(info.cls) or info.cls)
             for field in info.fields:
                 names = field.encode_name, *former.get(field.name, ())
@@ -124,7 +124,8 @@ class ReplyFilter:
 
 @lru_cache(CLASSES_MAX)
 def filter_for(message: type) -> ReplyFilter | None:
-    """None if a message of this class has no place for an undeclared field."""
+    """Return the filter for a message class, or None if its messages can hold no undeclared
+    field."""
     if has_only_scalars(message) and not is_open(message):
         return None
     reply_filter = ReplyFilter(message)
@@ -150,7 +151,7 @@ def _declared_parts(record: bytes, classes: dict[bytes, Fields]) -> list[Part]:
     if len(classes) == 1:
         (fields,) = classes.values()
     elif (fields := classes.get(bytes(values.get(ENCODED_TAG, b"")))) is None:
-        # Without a tag, it may be any of the classes.
+        # Without a tag, the record may be of any of the classes.
         fields = {name: place for each in classes.values() for name, place in each.items()}
     parts: list[Part] = []
     for name, value in values.items():
@@ -161,7 +162,8 @@ def _declared_parts(record: bytes, classes: dict[bytes, Fields]) -> list[Part]:
 
 
 def _declared_given(value: Raw, fields: Fields) -> bytes | None:
-    """A model's `Given` without the names that a subclass adds. None for what a dict has in its place."""
+    """Return a model's `Given` without the names that a subclass adds, or None if the value is no
+    `Given`, as can happen in a dict."""
     try:
         given = decode(value, type=Ext)
         names = decode(given.data, type=list[str])

@@ -22,7 +22,8 @@ def check_event_guards(actor: ActorType) -> None:
 
 
 def check_event_guard(event: type, actor: str, key: type | None) -> None:
-    """The same for one event. `key` is None for a function."""
+    """Check the `allow=` of one event against the key type of what emits it. `key` is None for a
+    function."""
     if guard := event_guard(event):
         emitter = "a function" if key is None else actor
         guard_of(guard.allow, f"{event.__qualname__}, which {emitter} emits", key)
@@ -46,7 +47,8 @@ def objection_of_pages(actor: type, event: type) -> Objection | None:
 
 
 def objection_to_unaddressed(actor: type, event: type) -> Objection:
-    """For a borrowed event for pages (plain/shared_events.py) that has no guard of its own."""
+    """Return the objection to a borrowed event for pages (plain/shared_events.py) that has no guard
+    of its own."""
     name = event.__qualname__
     return Objection(
         f"{actor.__qualname__} emits {name}, which other code has built, so no guard says which "

@@ -34,7 +34,7 @@ class Incompatibility:
     sentence: str
     # The path of the field, if the effect is that it is gone.
     lost_field: str = ""
-    # Likewise, the full name of an enum's member.
+    # The full name of an enum's member, if the effect is that it is gone.
     lost_member: str = ""
 
     def to_dict(self) -> dict[str, object]:
@@ -58,7 +58,7 @@ def compare(
                 continue
             was, now = old[table][id], new[table].get(id)
             if "keyless" in was or ("boxed" in was and now is None):
-                continue  # Its functions, or its method, are reported.
+                continue  # The report names its functions, or its method, instead.
             if "migration" in was:
                 continue  # Nothing that is stored or sent holds its message.
             subject = f"{was['name']} ({kind} {id})"

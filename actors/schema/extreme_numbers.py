@@ -41,7 +41,7 @@ KEY_QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
 
 @lru_cache(CLASSES_MAX)
 def may_be_extreme(cls: type) -> bool:
-    """Whether messages of this class need the check."""
+    """Whether messages of this class must be checked for extreme numbers."""
     if has_only_scalars(cls):  # msgspec takes long to describe a class.
         return any(field.type in FRACTIONAL for field in attrs.fields(cls))
     if holds_any(cls):
@@ -70,7 +70,7 @@ def is_extreme_for(value: object, fields: Sequence[tuple[type, str]]) -> bool:
 
 
 def holds_extreme(value: object) -> bool:
-    """Whether a value has such a number, outside of any field that accepts it."""
+    """Whether a value holds an extreme number, outside of any field that accepts one."""
     return _find(value) is not None
 
 
@@ -148,7 +148,7 @@ def _is_extreme(number: float | Decimal) -> bool:
 
 
 def _is_same(value: object, default: object) -> bool:
-    """By their text, since NaN does not equal itself."""
+    """Compare a value with a default by their text, since NaN does not equal itself."""
     try:
         return repr(value) == repr(default)
     except ValueError:  # Python refuses to print an integer of thousands of digits.

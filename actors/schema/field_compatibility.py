@@ -41,7 +41,7 @@ class Fault:
     remedy: str = ""
     # The path of the field, if the problem is that it is gone.
     lost_field: str = ""
-    # Likewise, the full name of an enum's member.
+    # The full name of an enum's member, if the problem is that it is gone.
     lost_member: str = ""
     # Whether a conversion by name could cure it: it is about an enum or a NamedTuple.
     is_about_names: bool = False
@@ -199,7 +199,8 @@ class FieldComparison:
                     name in names and names.index(name) != at
                     for at, name in enumerate(limits.get("names", ()))
                 ):
-                    yield evolve(changed, is_about_names=True)  # Its items are stored by position.
+                    # A NamedTuple's items are stored by position.
+                    yield evolve(changed, is_about_names=True)
                 elif self.compares_names and any(map(ne, limits.get("names", ()), names)):
                     yield evolve(changed, is_about_names=True)
                 for old_part, new_part in zip(inner, others, strict=False):

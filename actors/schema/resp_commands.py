@@ -50,7 +50,7 @@ class RespCommand:
 
     @property
     def reads(self) -> bool:
-        """Whether it is a query."""
+        """Whether the command is a query."""
         return self.route.method.kind == "query"
 
 

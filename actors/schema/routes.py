@@ -89,16 +89,18 @@ class Objection(NamedTuple):
 
 @attrs.frozen(eq=False)
 class SharedEvents:
-    """How a plain actor stands to its app's events (plain/shared_events.py)."""
+    """Which of its app's events a plain actor borrows, and which it may not emit
+    (plain/shared_events.py)."""
 
     borrowed: frozenset[type] = frozenset()
-    """Those that its own code does not name."""
+    """The events that the actor's own code does not name."""
     withheld: dict[type, Objection] = attrs.field(factory=dict[type, Objection])
-    """Those that it may not emit, whether it names them or not."""
+    """The events that the actor may not emit, whether it names them or not."""
 
     @property
     def withheld_from_pages(self) -> list[type]:
-        """Those that it names. They may be in no App, yet their other mistakes belong in its report."""
+        """Return the withheld events for pages that the actor names. They may be in no App, yet
+        their other mistakes belong in the App's report."""
         named = (event for event in self.withheld if event not in self.borrowed)
         return [event for event in named if vars(event).get("__web__")]
 
@@ -118,9 +120,9 @@ class ActorType:
     indexes: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
     """Each `DeclaredIndex` (indexes/indexes.py), by the names of its fields."""
     is_keyless: bool = attrs.field(default=False, repr=False)
-    """Whether it stands in for the actor of the app's functions."""
+    """Whether this type stands in for the actor of the app's functions."""
     is_created_explicitly: bool = attrs.field(default=False, repr=False)
-    """Whether only a `@command(creates=True)` creates its actors."""
+    """Whether only a `@command(creates=True)` creates actors of this type."""
     domains: dict[str, Any] = attrs.field(factory=dict[str, Any], repr=False)
     """Each `Domain` (indexes/domains.py), by the name of its field."""
     shared: SharedEvents = attrs.field(factory=SharedEvents, repr=False)
@@ -129,16 +131,16 @@ class ActorType:
         init=False,
         repr=False,
     )
-    """For the events without a guard of their own."""
+    """Who receives the events that have no guard of their own."""
     event_audiences: dict[int, AudienceRule] = attrs.field(init=False, repr=False)
-    """For the others, by message id."""
+    """Who receives each event that has a guard of its own, by message id."""
 
     has_text_keys: bool = attrs.field(
         default=attrs.Factory(lambda self: text_key_of(self.cls) is not None, takes_self=True),
         init=False,
         repr=False,
     )
-    """Whether its keys are tuples or enums, which not every string stands for."""
+    """Whether the keys are tuples or enums, so that not every string stands for one."""
     create: Callable[[], Any] = attrs.field(init=False, repr=False)
     """Makes a new actor. Its fields without a default are unset."""
 
@@ -155,7 +157,7 @@ class ActorType:
 
     @property
     def named_events(self) -> dict[type, int]:
-        """Those of `emits` that it does not borrow."""
+        """The events of `emits` that the actor does not borrow."""
         return {cls: id for cls, id in self.emits.items() if cls not in self.shared.borrowed}
 
     def needs_receivers(self, event: type) -> bool:
@@ -163,7 +165,8 @@ class ActorType:
         return event in self.shared.borrowed and event_guard(event) is None
 
     def audience_of(self, message_id: int) -> AudienceRule:
-        """Who receives one of its events. For any other id, it is the class's rule."""
+        """Return who receives the event with this id. For any other id, that is the class's
+        rule."""
         return self.event_audiences.get(message_id, self.audience)
 
     def encode_key(self, key: Any, *, takes_enums: bool = True) -> bytes:

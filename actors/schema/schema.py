@@ -230,7 +230,7 @@ class Description:
         shown = cls.__name__ if is_named else str(cls).rpartition(".")[2]
         name, is_new = self._name(cls, shown, self.classes)
         if is_new:
-            self.classes[name] = {}  # It may contain itself.
+            self.classes[name] = {}  # Note the class first, since it may contain itself.
             self.classes[name] = self.body(info)
         return name
 

@@ -1,7 +1,7 @@
 """How the instances of one actor type are encoded in a snapshot.
 
-It knows the version of the type, how to decode its states, older versions included, and which of
-its fields may be large. One is made for each snapshot that is written or read.
+An `ActorCodec` knows the version of the type, how to decode its states, older versions included,
+and which of its fields may be large. One is made for each snapshot that is written or read.
 """
 
 from functools import cached_property
@@ -29,11 +29,11 @@ class ActorCodec:
         return self.actor.version
 
     def decode(self, version: int, payload: bytes | memoryview) -> list[Any]:
-        """Several states. Those of an older version are upcast to the current one."""
+        """Decode several states. Those of an older version are upcast to the current one."""
         return self.actor.decode_states(version, payload)
 
     def decode_flat(self, payload: bytes | memoryview) -> list[Any] | None:
-        """Like `decode` for the current version, but in C. None unless all values are plain."""
+        """Decode states of the current version in C. Returns None unless all values are plain."""
         return self._row_codec and self._row_codec.decode_all(payload)
 
     @cached_property
@@ -51,7 +51,8 @@ class ActorCodec:
         return tuple(field for field in fields if field.path in paths)
 
     def large(self, instance: Any) -> list[tuple[large_fields.LargeField, large_fields.Container]]:
-        """The large dicts and lists of this actor. A heap is written in one piece."""
+        """Return the large dicts and lists of this actor. An actor that is serialized as a graph
+        has none, since it is written in one piece."""
         if self.actor.heaps.is_needed(instance):
             return []
         candidates = [(field, field.container(instance)) for field in self.splittable_fields]

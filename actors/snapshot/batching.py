@@ -55,8 +55,8 @@ def halved(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
 
 
 def doubled(batch: list[Column], encode: Callable[..., P]) -> Iterator[P]:
-    """The same pieces as `halved`, for items of unknown size. If the first few are already too
-    large, the whole is never encoded: that could take more memory than is left."""
+    """Yield the pieces that `halved` would, for items of unknown size. If the first few are already
+    too large, the whole batch is never encoded: that could take more memory than is left."""
     count = len(batch[0])
     if count <= COUNT_PROBED or not _is_too_large(batch, count // 2, encode):
         yield from halved(batch, encode)

@@ -74,9 +74,9 @@ class Table:
 
     values: array[int] = field(factory=lambda: array("I", bytes(4 * (GROUPS + 1))))
     actors: list[tuple[int, int, bytes]] = field(factory=list[tuple[int, int, bytes]])
-    """(index, actor type, key) of the actors in it."""
+    """(index, actor type, key) of the actors in the group."""
     has_all: bool = True
-    """Whether `actors` has all of them."""
+    """Whether `actors` lists every actor of the group."""
 
 
 def digest(app: App, state: State, seed: int) -> bytes:
@@ -98,11 +98,12 @@ def _digest(app: App, state: State, seed: int) -> bytes:
         receipts=Receipts(),
         jobs=Jobs(),
         forgetting=Forgetting(),
-        fingerprints={},  # A difference in them is one in an actor.
-        former_events=(),  # They follow from the events.
+        fingerprints={},  # A difference in these is also a difference in an actor.
+        former_events=(),  # These follow from the events.
         former_keys=(),
         first_events=FirstEvents(),
-        history=None,  # It outlives a rollback to a cluster version whose releases do not keep it.
+        # This outlives a rollback to a cluster version whose releases do not keep it.
+        history=None,
     )
     for record in Writer(app, bare, seed, False).records():
         hasher.add(record)

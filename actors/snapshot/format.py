@@ -192,13 +192,13 @@ class Header:
     schema: bytes
     # Left out while it is unset, as cluster versions before 11 require.
     history: HistoryId | msgspec.UnsetType = msgspec.UNSET
-    # Likewise, before version 14.
+    # Left out while it is unset, as cluster versions before 14 require.
     resumed_ns: int | msgspec.UnsetType = msgspec.UNSET
-    # Likewise, before version 15.
+    # Left out while it is unset, as cluster versions before 15 require.
     overrun_ns: int | msgspec.UnsetType = msgspec.UNSET
-    # Likewise, before version 17.
+    # Left out while it is unset, as cluster versions before 17 require.
     reading_ns: int | msgspec.UnsetType = msgspec.UNSET
-    # Likewise, unless the log marks a restore.
+    # Left out unless the log marks a restore.
     restore: Restore | msgspec.UnsetType = msgspec.UNSET
 
 

@@ -68,12 +68,13 @@ class Layout:
         self.place = self._place(inspect.type_info(hint), has_tags=True)
 
     def _place(self, info: inspect.Type, has_tags: bool) -> Place:
-        """`has_tags`: whether `tagged` of codec/unions.py reaches this place."""
+        """Describe what a value of this type may hold. `has_tags` says whether `tagged` of
+        codec/unions.py reaches the value."""
         plain_kinds = 0
         forms: dict[type, Form] = {}
         for member, _ in members(info):
             if isinstance(member, inspect.AnyType):
-                continue  # Only a heap holds it.
+                continue  # Only a serialized graph holds such a value.
             if _may_refuse(member):
                 self.decodes_surely = False
             if isinstance(member, inspect.LiteralType):
@@ -127,7 +128,7 @@ class Layout:
     def _typed_dict(self, info: TypedDictType, has_tags: bool) -> Form:
         places: dict[str, Place] = {}
         form = Form(Kind.TYPED_DICT, places, is_mutable=True)
-        self._records[info.cls, has_tags] = form  # It may hold itself.
+        self._records[info.cls, has_tags] = form  # The TypedDict may hold itself.
         places.update((field.name, self._place(field.type, has_tags)) for field in info.fields)
         return form
 
@@ -145,7 +146,7 @@ class Layout:
         fields: list[Field] = []
         details = encoded_tag, fields, cls.__dictoffset__ != 0
         form = Form(Kind.RECORD, details, is_mutable=not is_frozen(cls))
-        self._records[info.cls, has_tags] = form  # It may hold itself.
+        self._records[info.cls, has_tags] = form  # The record may hold itself.
         for name in names:
             owner = slot_owner(cls, name)
             offset = _native.slot_offset(owner, name) if owner else 0

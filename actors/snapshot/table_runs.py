@@ -64,7 +64,8 @@ def runs(
 def _analysis_of(
     value: Any,
 ) -> tuple[MessageCodec | None, Place | None, Callable[[bytes], list[Any]]]:
-    """The codec of a flat record, the place of a value that is not plain, and a decoder of lists."""
+    """Return the codec of a flat record, the layout of a value that is not plain, and a decoder of
+    lists."""
     codec = None
     if isinstance(value, type) and attrs.has(value) and not tag_of(value):
         cached = vars(value).get("__row_codec__")

@@ -43,7 +43,7 @@ from .format import Header, Kind
 from .table_runs import Run, runs
 
 HEAP_RECORD_BYTES = 256 * 1024
-"""A record of heaps ends with the one that takes it beyond this."""
+"""A record of serialized graphs ends with the graph that takes it beyond this size."""
 
 
 def empty(limits: Limits) -> State:
@@ -136,7 +136,7 @@ class Writer:
     verify: bool
     # In an upgrade: the App that is going to read the records.
     heir: App | None = None
-    # Mutable objects, in all actors, that may be in two places.
+    # The mutable objects, in all actors, that may have a second reference.
     seen: round_trip.Seen = Factory(round_trip.Seen)
 
     def _take_rules(self) -> None:
@@ -290,7 +290,7 @@ class Writer:
     # Actors
 
     def actors(self, actor_type: int) -> Iterator[bytes]:
-        """The records of one type. Each has either trees or heaps."""
+        """Yield the records of one actor type. Each holds either trees or serialized graphs."""
         actor, instances = self.app.actor_types[actor_type], self.state.actors[actor_type]
         quarantined = {key for id, key in self.state.quarantined if id == actor.id}
         if not actor.heaps.may_be_needed(instances):
@@ -338,7 +338,8 @@ class Writer:
     def _trees(
         self, actor: ActorType, instances: Table[bytes, Any], quarantined: set[bytes]
     ) -> Iterator[bytes]:
-        """Each record is followed by the parts of its actors."""
+        """Yield the records of the actors that are trees, each followed by the parts of its
+        actors."""
         codec = ActorCodec(actor, self.heir.actor_types.get(actor.id) if self.heir else None)
 
         def encode(keys: list[bytes], states: list[Any]) -> Actors:
@@ -473,7 +474,8 @@ class Writer:
         return _not_encodable(problem, culprit)
 
     def _shared(self) -> tuple[str, tuple[int, bytes]]:
-        """Which two actors hold one object, and the second of them."""
+        """Return a text that says which two actors hold one object, and the type and key of the
+        second."""
         paths: round_trip.SeenPaths = {}
         for id, instances in sorted(self.state.actors.items()):
             actor = self.app.actor_types[id]
