@@ -40,7 +40,8 @@ class Shelf(MutableMapping[Name, "Dropped"]):
         self._first_serials = Table[bytes, int]()
         """The serial number of the first item of each living actor that has items."""
         self._names_by_owner = Table[bytes, Name | Table[Name, None]]()
-        """Orphans included. Most actors have a single item, which needs no table."""
+        """The names of each actor's items, including those of deleted actors. Most actors have a
+        single item, which needs no table."""
         self._latest_ns = 0
         self._out_of_order = Table[Name, int]()
         """The deadlines of the items that were added after one with a later deadline."""

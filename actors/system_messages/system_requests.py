@@ -260,7 +260,7 @@ class ParkedRows:
 
 @system_message(60, since=6)
 class ListParked(Command[ParkedRows]):
-    """A query: a page of them, oldest first."""
+    """A query: one page of the parked timers and effects, oldest first."""
 
     skip: Count = 0
     count: Count = added(since=8, default=0)
@@ -382,7 +382,7 @@ class ReleaseActor(Command[Done]):
 
 @system_message(71, since=7)
 class ListQuarantined(Command[QuarantinedRows]):
-    """A query: a page of them, oldest first."""
+    """A query: one page of the quarantined actors, oldest first."""
 
     skip: Count = 0
 

@@ -1,4 +1,5 @@
-"""Places in an actor: a field, or an item or a field inside it, with the type that it is declared with.
+"""Follows a path into an actor. A *place* is what a path leads to: a field, or an item or a field
+inside it, with its declared type.
 
 A path holds the name of each field and the encoding of each key or index (operator_requests.py).
 Following one runs no code of the application, except to decode a key.
@@ -36,7 +37,8 @@ MISSING: Any = object()
 """The value of a key that its dict lacks."""
 HINTS_MAX = 256
 _list_hints: dict[int, tuple[inspect.Type, Any]] = {}
-"""By the id of a type, which is not hashable. Holding the type keeps its id from being reused."""
+"""The cache of `list_hint_of`, by the id of a type, since a type is not hashable. Holding the type
+keeps its id from being reused."""
 _is_record = lru_cache(HINTS_MAX)(is_record)
 """Asking the class takes longer than reading or writing its field."""
 
@@ -55,19 +57,19 @@ class Place(NamedTuple):
 
     @property
     def value(self) -> Any:
-        """What is there now, or MISSING."""
+        """The value that the place holds now, or MISSING."""
         return read(self.holder, self.label)
 
     @property
     def is_writable(self) -> bool:
-        """If not, its holder has to be replaced as a whole."""
+        """Whether the place can be assigned. If not, its holder has to be replaced as a whole."""
         if type(self.label) is Attribute:
             return True
         cls = self.holder.__class__
         return not is_frozen(cls) if is_record(cls) else not issubclass(cls, tuple)
 
     def decode(self, encoded: bytes) -> Any:
-        """A value for it, with the fields that hooks compute."""
+        """Decode a value for this place, with the fields that hooks compute."""
         decode = decoder(list_hint_of(self.type))
         (value,) = decoding_from(DataOrigin.CLIENT, decode, encoded)
         if open_places.is_open(self.type):
@@ -133,7 +135,7 @@ def digest_of(value: object) -> bytes:
         return b""
     try:
         encoded = encode([unfolded(value)])
-    except TypeError:  # It is undeclared, and has no parts.
+    except TypeError:  # The value's type is undeclared, and it has no parts.
         encoded = encode([unfolded(value, OPEN)])
     return blake2b(encoded, digest_size=16).digest()
 
@@ -185,7 +187,8 @@ def member_for(value: object, info: inspect.Type) -> inspect.Type:
 
 
 def _is_declared_record(value: object) -> bool:
-    """One with slots is treated as a plain object, and the commit checks what it gets."""
+    """Whether the value is a declared record. A record with slots is treated as a plain object
+    instead, and the commit checks what it gets."""
     cls = type(value)
     return (
         has_owner(value)
@@ -196,13 +199,13 @@ def _is_declared_record(value: object) -> bool:
 
 
 def field_types(member: inspect.Type) -> dict[str, inspect.Type] | None:
-    """By name, if the type has named fields."""
+    """Return the type of each field by name, or None if the type has no named fields."""
     has_fields = isinstance(member, inspect.DataclassType | NamedTupleType)
     return {field.name: field.type for field in member.fields} if has_fields else None
 
 
 def step_into(value: Any, member: inspect.Type, step: Step) -> Place:
-    """One part of a value of this type."""
+    """Return the place that one step leads to, inside a value of this type."""
     if member is OPEN:
         try:
             return Place(value, open_places.label_for(step, value), OPEN)
@@ -227,7 +230,7 @@ def step_into(value: Any, member: inspect.Type, step: Step) -> Place:
 
 
 def path_text(path: Sequence[Step]) -> str:
-    """As an operator writes it: `holds["h1"].cents`."""
+    """Format a path as an operator writes it: `holds["h1"].cents`."""
     return "".join(map(_step_text, path)).removeprefix(".")
 
 
@@ -238,8 +241,8 @@ def _step_text(step: Step) -> str:
 
 
 def plain(encoded: bytes) -> Any:
-    """An encoded key or value, for people. It needs no type."""
-    with suppress(Exception):  # It may be any bytes.
+    """Decode a key or a value for people to read, without knowing its type."""
+    with suppress(Exception):  # The input may be any bytes.
         return to_plain(decode_untyped(encoded)[0], STATE)
     return encoded.hex()
 

@@ -70,7 +70,8 @@ class TerminalQueries:
     executor: Executor
 
     def prepare_call(self, request: requests.PrepareCall) -> requests.PreparedCall:
-        """Without a method, the answer names the class whose methods to list."""
+        """Turn the words that an operator has typed into a call. If they name no method, the answer
+        names the class whose methods to list."""
         first, *rest = request.words or [""]
         functions = {
             _short_name(route): route for route in self._routes() if route.actor.is_keyless
@@ -119,7 +120,7 @@ class TerminalQueries:
         return self.show_reply(requests.ShowReply(id, self.app.versions.get(id, 0), body))
 
     def methods(self, request: requests.ListMethods) -> requests.MethodRows:
-        """A page of them."""
+        """Return one page of the methods that an operator can call."""
         routes = [route for route in self._routes() if request.actor in ("", route.actor.name)]
         page = routes[request.skip : request.skip + ROWS_MAX]
         return requests.MethodRows([*map(_method_row, page)], len(routes))
@@ -231,7 +232,8 @@ def _readings(text: str, info: inspect.Type) -> Iterator[tuple[object, bool]]:
 
 
 def _value_of(text: str, info: inspect.Type, name: str) -> Any:
-    """That of an open place is still the JSON that shows it."""
+    """Parse a value of this type. If the type is undeclared, the result is still the JSON that
+    shows the value."""
     if open_places.is_open(info):
         try:
             return open_places.typed_value(text)
@@ -286,7 +288,8 @@ def _reply_type(cls: type | None) -> inspect.Type:
 
 
 def _prepared(route: Route, key: bytes, arguments: list[str]) -> requests.PreparedCall:
-    """An argument without a name takes the place of the next parameter."""
+    """Build a call from its arguments as typed. An argument without a name fills the next
+    parameter."""
     fields, method = _fields(route.message), route.method
     values: dict[str, Any] = {}
     for argument in arguments:
@@ -404,7 +407,7 @@ def _shown(value: object, info: inspect.Type) -> str | None:
 
 
 def change_row(path: list[Step], place: Place, value: object) -> requests.ChangeRow:
-    """How an operator sees that this place gets this value."""
+    """Return the row that shows an operator a place's value before and after a change."""
     before = _shown(place.value, place.type)
     return requests.ChangeRow(places.path_text(path), before, _shown(value, place.type))
 
@@ -441,7 +444,8 @@ class Edits:
         self.rows.append(change_row(path, found[-1], read_shown(value) if is_shown else value))
 
     def put(self, path: list[Step], found: list[Place], value: object) -> None:
-        """A place inside an immutable value changes that whole value."""
+        """Record a new value for the place at this path. A place inside an immutable value changes
+        that whole value."""
         self._claim(path)
         depth = max((at for at, place in enumerate(found) if place.is_writable), default=0) + 1
         outer, whole = found[depth - 1], tuple(path[:depth])
@@ -462,7 +466,7 @@ class Edits:
         self.changes[whole] = requests.Change([*whole], places.digest_of(outer.value), encoded)
 
     def remove(self, text: str) -> None:
-        """Only an item of a dict or a list can be removed."""
+        """Add the removal of an item of a dict or a list. Nothing else can be removed."""
         labels, value_text = split_place(text)
         path, found = self.find(labels)
         place = found[-1]
@@ -476,8 +480,8 @@ class Edits:
         self.changes[tuple(path)] = requests.Change(path, places.digest_of(place.value), None)
 
     def in_order(self) -> list[requests.Change]:
-        """Removals come last, the innermost and those with the highest index first, since each
-        shifts the items after it."""
+        """Return the changes in the order in which to apply them. Removals come last, the innermost
+        and those with the highest index first, since each shifts the items after it."""
         removal_order = partial(_removal_order, self.instance)
         changes = self.changes.values()
         for path in self.changes:
